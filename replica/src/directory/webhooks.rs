@@ -16,7 +16,7 @@ use crate::command::Called;
 pub(super) use backlog::Progress;
 pub use backlog::{Backlog, Batch};
 pub(super) use event::Recorded;
-pub use event::{EventType, EventTypes};
+pub use event::{EventType, EventTypes, QueuedEvent};
 
 /// The replicated part of an endpoint's configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use imbl::Vector;
 use rollcall_shared::id::Revision;
 use serde::{Deserialize, Serialize};
 
-use super::{Endpoint, EventTypes, Recorded};
+use super::{Endpoint, EventTypes, QueuedEvent, Recorded};
 use crate::fault::{Fault, planted};
 
 /// The undelivered events of one endpoint.
@@ -35,6 +35,24 @@ pub struct Batch {
     pub events: Vec<String>,
     /// The revision of the last event.
     pub through: Revision,
+}
+
+impl Batch {
+    fn fill(
+        revisions: impl Iterator<Item = (Revision, Vec<String>)>,
+        max_bytes: usize,
+    ) -> Option<Self> {
+        let (mut events, mut through, mut bytes) = (Vec::new(), None, 0);
+        for (revision, more) in revisions {
+            bytes += more.iter().map(|text| text.len() + 1).sum::<usize>();
+            if bytes > max_bytes && !events.is_empty() {
+                break;
+            }
+            events.extend(more);
+            through = Some(revision);
+        }
+        Some(Self { events, through: through? })
+    }
 }
 
 impl Progress {
@@ -110,16 +128,22 @@ impl Backlog {
             (to, vec![format!(r#"{{"type":"gap","revision":{to},"from":{from},"to":{to}}}"#)])
         });
         let queued = self.queued_after(after).map(|(types, it)| (it.revision, it.encode(*types)));
-        let (mut batch, mut bytes) = (Batch { events: Vec::new(), through: after }, 0);
-        for (revision, events) in gap.into_iter().chain(queued) {
-            bytes += events.iter().map(|text| text.len() + 1).sum::<usize>();
-            if bytes > max_bytes && !batch.events.is_empty() {
-                break;
-            }
-            batch.events.extend(events);
-            batch.through = revision;
-        }
-        (!batch.events.is_empty()).then_some(batch)
+        Batch::fill(gap.into_iter().chain(queued), max_bytes)
+    }
+
+    /// Like [`Self::batch`] with another encoding, which has no gap event and may omit others. An empty batch
+    /// must still be acknowledged.
+    pub fn batch_with(
+        &self,
+        after: Revision,
+        max_bytes: usize,
+        encode: impl Fn(QueuedEvent<'_>) -> Option<String>,
+    ) -> Option<Batch> {
+        let gap = self.gap_after(after).map(|(_, to)| (to, Vec::new()));
+        let queued = self
+            .queued_after(after)
+            .map(|(types, it)| (it.revision, it.events(*types).filter_map(&encode).collect()));
+        Batch::fill(gap.into_iter().chain(queued), max_bytes)
     }
 
     pub(crate) fn queued_after(

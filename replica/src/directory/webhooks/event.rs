@@ -31,10 +31,12 @@ pub enum EventType {
     RoomOccupied,
     /// A room lost its last member.
     RoomVacated,
+    /// A session sent a message to its room, whether stored or not. Only protocol adapters select this.
+    MessageSent,
 }
 
 impl EventType {
-    /// All types.
+    /// The types of native endpoints.
     pub const ALL: [Self; 8] = [
         Self::UserConnected,
         Self::UserUpdated,
@@ -58,6 +60,7 @@ impl EventType {
             Self::MessageDeleted => "message.deleted",
             Self::RoomOccupied => "room.occupied",
             Self::RoomVacated => "room.vacated",
+            Self::MessageSent => "message.sent",
         }
     }
 
@@ -90,6 +93,21 @@ impl FromIterator<EventType> for EventTypes {
     }
 }
 
+/// One queued event, for an encoder other than the native one.
+#[derive(Clone, Copy, Debug)]
+pub struct QueuedEvent<'a> {
+    /// The type.
+    pub kind: EventType,
+    /// The user who joined, left or sent a message.
+    pub username: &'a Username,
+    /// That user's device.
+    pub device: &'a Device,
+    /// Whether a join or leave was the first or last of its name and room.
+    pub edges: Edges,
+    /// The event name and data of a message.
+    pub message: Option<(Option<&'a EventName>, &'a Data)>,
+}
+
 /// A change as a backlog stores it. A join or leave can also stand for a room event.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Recorded {
@@ -115,6 +133,8 @@ enum Detail {
         published: Option<bool>,
     },
     Deleted(RoomName, Revision),
+    /// A session's message with `store: false`.
+    Transient(Option<EventName>, Data),
 }
 
 impl Recorded {
@@ -127,7 +147,15 @@ impl Recorded {
             Event::Disconnected { reason, .. } => {
                 Detail::Disconnected { expired: reason == Reason::Expired }
             }
-            Event::Said(said) if said.transient || said.message.user.is_some() => return None,
+            Event::Said(said) if said.message.user.is_some() => return None,
+            Event::Said(said) if said.transient => {
+                let Message { to: None, published: None | Some(false), event, data, .. } =
+                    &said.message
+                else {
+                    return None;
+                };
+                Detail::Transient(event.clone(), data.clone())
+            }
             Event::Said(said) => {
                 let Message { to, data, sent_at_ms, event, published, .. } = said.message.clone();
                 Detail::Message { to, data, sent_at_ms, event, published }
@@ -171,6 +199,19 @@ impl Recorded {
         self.types().filter(|kind| selected.contains(*kind)).map(encode).collect()
     }
 
+    /// The selected events, in delivery order.
+    pub(super) fn events(&self, selected: EventTypes) -> impl Iterator<Item = QueuedEvent<'_>> {
+        let Self { username, device, edges, detail, .. } = self;
+        let message = match detail {
+            Detail::Message { event, data, .. } | Detail::Transient(event, data) => {
+                Some((event.as_ref(), data))
+            }
+            _ => None,
+        };
+        let kinds = self.types().filter(move |kind| selected.contains(*kind));
+        kinds.map(move |kind| QueuedEvent { kind, username, device, edges: *edges, message })
+    }
+
     /// The approximate memory. It decides evictions, so it must not depend on the build.
     pub(super) fn bytes(&self) -> u64 {
         let detail = match &self.detail {
@@ -180,6 +221,9 @@ impl Recorded {
             Detail::Message { to, data, event, .. } => {
                 let to = to.as_ref().map_or(0, |to| to.as_str().len());
                 to + data.as_str().len() + event.as_ref().map_or(0, |event| event.as_str().len())
+            }
+            Detail::Transient(event, data) => {
+                data.as_str().len() + event.as_ref().map_or(0, |event| event.as_str().len())
             }
             Detail::Deleted(room, _) => room.as_str().len(),
             Detail::Disconnected { .. } => 0,
@@ -198,7 +242,9 @@ impl Recorded {
                 &[Type::UserDisconnected, Type::RoomVacated]
             }
             Detail::Disconnected { .. } => &[Type::UserDisconnected],
-            Detail::Message { to: None, .. } => &[Type::Message],
+            Detail::Message { to: None, published: Some(true), .. } => &[Type::Message],
+            Detail::Message { to: None, .. } => &[Type::Message, Type::MessageSent],
+            Detail::Transient(..) => &[Type::MessageSent],
             Detail::Message { .. } => &[Type::MessageDirect],
             Detail::Deleted(..) => &[Type::MessageDeleted],
         };
@@ -244,6 +290,8 @@ impl Recorded {
                 }
                 .add_members(object);
             }
+            // No native endpoint selects it.
+            Detail::Transient(..) => {}
             Detail::Deleted(room, deleted) => {
                 MessageDeleted { room, deleted, revision }.add_members(object)
             }
