@@ -155,8 +155,8 @@ fn resolve(arguments: &[OsString], between: &str) -> Result<Invocation, Failure>
     let found =
         invocation.cli.command.faults(invocation.file.as_deref()).into_iter().map(|fault| {
             match &fault {
-                // Webhook errors name their own line.
-                StartError::Config(of) if of.key != "webhooks" => {
+                // Errors in these tables name their own line.
+                StartError::Config(of) if !matches!(of.key, "webhooks" | "pusher_apps") => {
                     format!("{}{fault}", invocation.place(of.key))
                 }
                 _ => fault.to_string(),

@@ -25,7 +25,7 @@ use super::{logging, output, values};
 /// monitoring endpoints (/metrics, /healthz, /readyz) share one port. Once listening, the server prints its id,
 /// process id and URL to standard output; logs go to standard error. On Ctrl-C or SIGTERM it transfers leadership,
 /// tells its clients to fail over and exits; a second signal stops it immediately. SIGHUP reloads tokens, keys,
-/// certificates, allowed origins, webhooks and the log level.
+/// certificates, allowed origins, webhooks, Pusher apps and the log level.
 ///
 /// State is stored in --data-dir, which is created if missing and belongs to one server. Writes are acknowledged
 /// only once they are on disk, so they survive a power failure of all servers. With --in-memory, a server loses its
@@ -169,8 +169,8 @@ impl ServerArgs {
                     Ok((config, filter)) => match reloader.reload(&config) {
                         Ok(()) => {
                             logging::set_filter(&filter);
-                            tracing::info!("configuration reloaded (tokens, keys, certificates, origins, webhooks, log \
-                                level); other settings require a restart");
+                            tracing::info!("configuration reloaded (tokens, keys, certificates, origins, webhooks, \
+                                Pusher apps, log level); other settings require a restart");
                         }
                         Err(why) => tracing::error!(error = %why, "{RELOAD_FAILED}"),
                     },

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::auth::{Auth, Mark, mark};
-use crate::config::Config;
+use crate::config::{Config, pusher};
 use crate::error::StartError;
 use crate::net::tls::{self, TlsError};
+use crate::protocol::pusher::apps::Apps;
 
 /// All of it, as it was read at one moment.
 pub(crate) struct Access {
@@ -23,6 +24,7 @@ pub(crate) struct Access {
     pub(crate) tls_ends: Option<u64>,
     /// Whose pages may connect, besides those of this cluster.
     pub(crate) allow_origins: Vec<String>,
+    pub(crate) pusher: Apps,
     /// Where it came from.
     source: Source,
     /// The files that are read again by themselves, and how they were.
@@ -32,6 +34,7 @@ pub(crate) struct Access {
 /// The settings that say where to look.
 #[derive(Clone)]
 struct Source {
+    requires_token: bool,
     auth: Option<PathBuf>,
     tokens: Option<PathBuf>,
     tls: Option<(PathBuf, PathBuf)>,
@@ -46,10 +49,23 @@ impl Access {
     pub(crate) fn load(config: &Config) -> Result<Self, Vec<StartError>> {
         let tls = config.tls_cert.clone().zip(config.tls_key.clone());
         let (auth, allow_origins) = (config.auth.clone(), config.allow_origins.clone());
-        Self::read(Source { auth, tokens: config.tuning.tokens.clone(), tls, allow_origins })
+        let (requires_token, tokens) = (config.requires_token(), config.tuning.tokens.clone());
+        let source = Source { requires_token, auth, tokens, tls, allow_origins };
+        match (Self::read(source, Apps::default()), pusher::load(config)) {
+            (Ok(access), Ok(pusher)) => Ok(Self { pusher, ..access }),
+            (access, pusher) => {
+                Err(access.err().into_iter().chain(pusher.err()).flatten().collect())
+            }
+        }
     }
 
-    fn read(source: Source) -> Result<Self, Vec<StartError>> {
+    /// Valid settings that are probably unintended.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let of_auth = self.auth.iter().flat_map(|auth| auth.warnings.clone());
+        of_auth.chain(pusher::warnings(&self.pusher)).collect()
+    }
+
+    fn read(source: Source, pusher: Apps) -> Result<Self, Vec<StartError>> {
         // Before the files are read: what changes meanwhile is read once more.
         let certificate = source.tls.iter().flat_map(|(cert, key)| [cert, key]);
         let mut files: Vec<_> = certificate.map(|file| (file.clone(), mark(file))).collect();
@@ -64,17 +80,19 @@ impl Access {
                 return Err(of_auth.chain(of_tls).collect());
             }
         };
+        // A server that only serves Pusher apps accepts no token.
+        let auth = auth.or_else(|| source.requires_token.then(Auth::default));
         files.extend(auth.iter().flat_map(|auth| auth.files.clone()));
         let tls_ends = tls.as_ref().and_then(|it| it.ends);
         let (tls, is_outdated) = tls.map(|it| (it.config, it.is_outdated)).unzip();
         let (is_outdated, allow_origins) = (is_outdated.flatten(), source.allow_origins.clone());
-        Ok(Self { auth, tls, is_outdated, tls_ends, allow_origins, source, files })
+        Ok(Self { auth, tls, is_outdated, tls_ends, allow_origins, pusher, source, files })
     }
 
     /// The same from its files as they are now, if keys or certificate are others.
     pub(crate) fn follow(&self) -> Option<Result<Self, Vec<StartError>>> {
         let changed = self.files.iter().any(|(file, before)| mark(file) != *before);
-        changed.then(|| Self::read(self.source.clone()))
+        changed.then(|| Self::read(self.source.clone(), self.pusher.clone()))
     }
 
     /// Whether it answers the same questions: a server cannot begin or cease to ask for tokens or to speak TLS

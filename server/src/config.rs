@@ -14,6 +14,8 @@ pub use rollcall_replica::consensus::config::MAX_MEMBERS;
 use rollcall_shared::id::NodeId;
 use tokio_tungstenite::tungstenite::http::Uri;
 
+pub(crate) mod pusher;
+pub(crate) mod tables;
 mod tuning;
 
 pub use tuning::{Tuning, whole};
@@ -89,10 +91,13 @@ impl Config {
         }
     }
 
-    /// Whether clients must authenticate, through `[auth]` or the deprecated `--tokens` file.
+    /// Whether native clients must authenticate, through `[auth]` or the deprecated `--tokens` file. Also true
+    /// if the server is reachable from other machines only for its Pusher apps; it then accepts no token.
     #[must_use]
     pub const fn requires_token(&self) -> bool {
-        self.auth.is_some() || self.tuning.tokens.is_some()
+        let is_for_pusher =
+            self.tuning.pusher_apps.is_some() && !self.open_to_all && !self.listens_here_only();
+        self.auth.is_some() || self.tuning.tokens.is_some() || is_for_pusher
     }
 
     /// All that is wrong and no single value can tell.
@@ -209,8 +214,9 @@ impl Config {
     }
 
     /// Whether only this machine reaches it.
-    fn listens_here_only(&self) -> bool {
-        std::iter::once(self.listen).chain(self.listen_inside).all(|it| it.ip().is_loopback())
+    const fn listens_here_only(&self) -> bool {
+        self.listen.ip().is_loopback()
+            && !matches!(self.listen_inside, Some(inside) if !inside.ip().is_loopback())
     }
 
     fn check_number_of_urls(&self) -> Result<(), String> {
@@ -319,6 +325,17 @@ pub fn origin(text: &str) -> Result<String, String> {
         return Err(expected());
     }
     Ok(written.to_ascii_lowercase())
+}
+
+/// Whether an origin is the allowed one, or the same with a port where any will do.
+pub(crate) fn origin_matches(origin: &str, allowed: &str) -> bool {
+    let Some(portless) = allowed.strip_suffix(ANY_PORT) else {
+        return origin.eq_ignore_ascii_case(allowed);
+    };
+    let (start, port) = origin.split_at_checked(portless.len()).unwrap_or_default();
+    let is_port = |rest: &str| rest.parse::<u16>().is_ok();
+    start.eq_ignore_ascii_case(portless)
+        && (port.is_empty() || port.strip_prefix(':').is_some_and(is_port))
 }
 
 /// What an allowed [`origin`] ends in that stands for all of its ports.

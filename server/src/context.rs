@@ -47,11 +47,12 @@ impl Context {
         let cluster_secret = cluster_secret.map_err(StartError::Secret)?;
         let commit = config.commit;
         let access = Access::load(&config).map_err(first)?;
+        let endpoints = webhooks::load(&config, &access.pusher).map_err(first)?;
         warn_of(&access);
         Ok(Self {
             access: watch::Sender::new(Arc::new(access)),
             origin: format!("server/{}", config.id),
-            webhooks: Arc::new(Webhooks::new(webhooks::load(&config).map_err(first)?)),
+            webhooks: Arc::new(Webhooks::new(endpoints)),
             config,
             cluster_secret,
             urls,
@@ -130,7 +131,7 @@ impl Context {
 }
 
 fn warn_of(access: &Access) {
-    for warning in access.auth.iter().flat_map(|auth| &auth.warnings) {
+    for warning in access.warnings() {
         tracing::warn!("{warning}");
     }
     if let Some(why) = &access.is_outdated {

@@ -3,6 +3,7 @@
 //! It does no I/O and makes no decision about a request.
 
 pub(crate) mod json;
+pub(crate) mod pusher;
 pub(crate) mod sse;
 
 use std::rc::Rc;

@@ -56,7 +56,7 @@ impl Reloader {
         if !access.can_follow(&self.0.access()) {
             return Err(StartError::OnlyAtStart);
         }
-        self.0.webhooks.reload(webhooks::load(config).map_err(first)?);
+        self.0.webhooks.reload(webhooks::load(config, &access.pusher).map_err(first)?);
         self.0.set_access(access);
         Ok(())
     }
@@ -90,12 +90,14 @@ impl Server {
     /// server starts.
     #[must_use]
     pub fn faults(config: &Config) -> Vec<StartError> {
-        let access = Access::load(config).err().into_iter().flatten();
+        let access = Access::load(config);
+        let apps = access.as_ref().map(|access| access.pusher.clone()).unwrap_or_default();
+        let access = access.err().into_iter().flatten();
         let secret = ClusterSecret::load(config.cluster_secret.as_deref());
         let secret = secret.err().map(StartError::Secret);
         let log = gateway::check(config).err().map(StartError::Log);
         let faults = config.faults().into_iter().map(StartError::Config);
-        let webhooks = webhooks::load(config).err().into_iter().flatten();
+        let webhooks = webhooks::load(config, &apps).err().into_iter().flatten();
         faults.chain(access).chain(webhooks).chain(secret).chain(log).collect()
     }
 
@@ -118,7 +120,7 @@ impl Server {
     /// Settings that are valid but probably unintended. A server logs the same at start-up.
     #[must_use]
     pub fn warnings(config: &Config) -> Vec<String> {
-        Access::load(config).ok().and_then(|it| it.auth).map(|it| it.warnings).unwrap_or_default()
+        Access::load(config).map(|access| access.warnings()).unwrap_or_default()
     }
 
     /// Checks the configuration and opens the port.

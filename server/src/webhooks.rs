@@ -4,6 +4,7 @@
 //! Which events an endpoint receives, and its backlog and cursor, are `rollcall_replica::webhooks`.
 
 mod config;
+mod encoding;
 mod lag;
 mod monitor;
 mod sender;

@@ -46,6 +46,9 @@ fn parse(name: &str, text: &str, settings: &[Setting], faults: &mut Vec<String>)
             DeValue::Array(_) | DeValue::Table(_) if key.get_ref() == WEBHOOKS => {
                 entries.push(reader.said("", WEBHOOKS, vec![name.to_owned()], &key.span()));
             }
+            DeValue::Array(_) | DeValue::Table(_) if key.get_ref() == "pusher" => {
+                entries.push(reader.said("", "pusher_apps", vec![name.to_owned()], &key.span()));
+            }
             DeValue::Table(inner) if reader.has_table(key.get_ref()) => {
                 let table = key.get_ref();
                 let of = |(key, value)| reader.entry(table, key, value);
@@ -228,6 +231,7 @@ fn sample(key: &str) -> &'static str {
         "log" => "info",
         "meta" => r#"{"room":"blue"}"#,
         "prefix" => "team-",
+        "pusher_apps" => "pusher.toml",
         "auth" => "auth.toml",
         "ca" => "ca.pem",
         "listen_inside" => "10.0.0.1:7201",

@@ -22,6 +22,10 @@ pub struct Tuning {
     /// [default: the configuration file, if it has such tables]
     #[arg(long, value_name = "FILE")]
     pub(crate) webhooks: Option<PathBuf>,
+    /// Serve the Pusher protocol for the `[[pusher.apps]]` tables of this TOML file; use the same apps on every
+    /// server [default: the configuration file, if it has such tables]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) pusher_apps: Option<PathBuf>,
     /// Keep a session's registrations for this many milliseconds after its last connection closes. Allow enough
     /// time for failover, or each reconnect appears as a leave and a join. The leader's value applies
     #[arg(id = "session_grace_ms", long = "session-grace-ms", value_name = "MS",

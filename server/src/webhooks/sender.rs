@@ -1,6 +1,6 @@
 //! Delivery to one endpoint: one request at a time, in revision order, retried until it succeeds.
 //!
-//! The body and the headers of a request are [`super::standard`]'s.
+//! The body and the headers of a request are [`super::encoding`]'s.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl Sender<'_> {
     async fn deliver_batch(&mut self) -> Option<()> {
         let (endpoint, mut failures) = (self.name, 0);
         let mut pending = self.next_batch(None).await?;
-        loop {
+        while !pending.payload.events.is_empty() {
             let webhook = self.configuration().await?;
             let result = self.post(&webhook, &pending.payload).await;
             self.webhooks.monitor.record(endpoint, result.clone());
@@ -87,22 +87,23 @@ impl Sender<'_> {
     /// Waits for undelivered events. A failed batch is repeated unchanged, unless a gap has replaced its events.
     async fn next_batch(&mut self, mut failed: Option<Pending>) -> Option<Pending> {
         loop {
-            if let Some(pending) = self.take_batch(failed.take()) {
+            let webhook = self.configuration().await?;
+            if let Some(pending) = self.take_batch(&webhook, failed.take()) {
                 return Some(pending);
             }
             self.view.changed().await.ok()?;
         }
     }
 
-    fn take_batch(&mut self, failed: Option<Pending>) -> Option<Pending> {
+    fn take_batch(&mut self, webhook: &Webhook, failed: Option<Pending>) -> Option<Pending> {
         // Encoding under the borrow would block the thread that commits.
         let view = self.view.borrow_and_update().clone();
         let backlog = view.webhooks.get(self.name).filter(|_| view.is_sender)?;
         let after = *self.delivered.borrow();
         let gap = backlog.gap().filter(|(_, to)| *to > after);
         failed.filter(|failed| failed.gap == gap).or_else(|| {
-            let batch = backlog.batch(after, Payload::EVENT_BYTES)?;
-            let payload = Payload::new(&self.backend.cluster().id, &batch.events);
+            let batch = webhook.encoding.batch(backlog, after)?;
+            let payload = Payload::new(self.backend.cluster().id, batch.events);
             let is_last = batch.through >= backlog.newest();
             Some(Pending { payload, through: batch.through, gap, is_last })
         })
@@ -115,11 +116,11 @@ impl Sender<'_> {
     }
 
     async fn post(&mut self, webhook: &Webhook, payload: &Payload) -> Result<(), String> {
-        let Webhook { url, secrets, .. } = webhook;
+        let Webhook { url, encoding, .. } = webhook;
         self.client.take_if(|(connected, _)| connected != url);
         let connect = || (url.clone(), HttpClient::new(url.clone(), REQUEST_TIMEOUT));
         let (_, client) = self.client.get_or_insert_with(connect);
-        let (headers, body) = payload.sign(secrets, clock::unix_millis());
+        let (headers, body) = encoding.sign(payload, clock::unix_millis());
         match client.post(headers, body).await.map_err(|error| error.to_string())? {
             status if status.is_success() => Ok(()),
             status if status.is_redirection() => Err(format!(

@@ -26,10 +26,11 @@ impl Secret {
     }
 }
 
-/// A body and its `webhook-id`, which stay the same across attempts.
+/// Events and their `webhook-id`, which stay the same across attempts.
 pub(super) struct Payload {
     id: String,
-    body: Bytes,
+    cluster: String,
+    pub(super) events: Vec<String>,
 }
 
 impl Payload {
@@ -37,21 +38,22 @@ impl Payload {
     pub(super) const EVENT_BYTES: usize = (64 << 10) - 128;
 
     /// Wraps events that are already JSON.
-    pub(super) fn new(cluster: &str, events: &[String]) -> Self {
+    pub(super) fn new(cluster: String, events: Vec<String>) -> Self {
         let mut random = [0; 16];
         getrandom::fill(&mut random).expect("the system provided randomness at startup");
-        let body =
-            [r#"{"cluster":""#, cluster, r#"","events":["#, &events.join(","), "]}"].concat();
-        Self { id: format!("msg_{:032x}", u128::from_le_bytes(random)), body: body.into() }
+        Self { id: format!("msg_{:032x}", u128::from_le_bytes(random)), cluster, events }
     }
 
     /// The request for one attempt, with one signature per secret.
     pub(super) fn sign(&self, secrets: &[Secret], now_ms: u64) -> (HeaderMap, Bytes) {
+        let Self { cluster, events, .. } = self;
+        let body =
+            [r#"{"cluster":""#, cluster, r#"","events":["#, &events.join(","), "]}"].concat();
         let timestamp = (now_ms / 1000).to_string();
         let signature = |Secret(key): &Secret| {
             let mut signer = hmac::Context::with_key(key);
             signer.update(format!("{}.{timestamp}.", self.id).as_bytes());
-            signer.update(&self.body);
+            signer.update(body.as_bytes());
             format!("v1,{}", BASE64_STANDARD.encode(signer.sign()))
         };
         let signatures = secrets.iter().map(signature).collect::<Vec<_>>().join(" ");
@@ -64,7 +66,7 @@ impl Payload {
         ] {
             headers.insert(name, value.parse().expect("the value is printable ASCII"));
         }
-        (headers, self.body.clone())
+        (headers, body.into())
     }
 }
 

@@ -13,7 +13,7 @@ use send_wrapper::SendWrapper;
 use super::error::ApiError;
 use super::exchange::Exchange;
 use super::{client_address, files};
-use crate::config::{ANY_PORT, leads_here};
+use crate::config::{leads_here, origin_matches};
 use crate::context::Context;
 use crate::net::remote::{FORWARDED_FOR, Remote};
 use crate::net::reply::{Reply, text};
@@ -163,21 +163,10 @@ fn origin_allowed(headers: &HeaderMap, local: SocketAddr, service: &Service) -> 
     }
     let Ok(origin) = origin.to_str() else { return false };
     let context = &service.context;
-    let listed = context.access().allow_origins.iter().any(|it| is_listed(origin, it));
+    let listed = context.access().allow_origins.iter().any(|it| origin_matches(origin, it));
     // The console of any member may: it goes on with another server when its own is lost.
     let own = service.console_origins(local).any(|it| it == origin);
     listed || own || context.is_for_this_machine() && is_loopback_origin(origin)
-}
-
-/// Whether an origin is the allowed one, or the same with a port where any will do.
-fn is_listed(origin: &str, allowed: &str) -> bool {
-    let Some(portless) = allowed.strip_suffix(ANY_PORT) else {
-        return origin.eq_ignore_ascii_case(allowed);
-    };
-    let (start, port) = origin.split_at_checked(portless.len()).unwrap_or_default();
-    let is_port = |rest: &str| rest.parse::<u16>().is_ok();
-    start.eq_ignore_ascii_case(portless)
-        && (port.is_empty() || port.strip_prefix(':').is_some_and(is_port))
 }
 
 fn is_loopback_origin(origin: &str) -> bool {
@@ -210,14 +199,14 @@ mod tests {
     #[test]
     fn an_allowed_origin_may_leave_the_port_open() {
         for good in ["http://10.0.0.7:5173", "http://10.0.0.7", "HTTP://10.0.0.7:1"] {
-            assert!(is_listed(good, "http://10.0.0.7:*"), "{good}");
+            assert!(origin_matches(good, "http://10.0.0.7:*"), "{good}");
         }
         let others =
             ["http://10.0.0.77:1", "http://10.0.0.7:x", "https://10.0.0.7:1", "http://1", ""];
         for bad in others {
-            assert!(!is_listed(bad, "http://10.0.0.7:*"), "{bad}");
+            assert!(!origin_matches(bad, "http://10.0.0.7:*"), "{bad}");
         }
-        assert!(!is_listed("http://10.0.0.7:5173", "http://10.0.0.7"));
+        assert!(!origin_matches("http://10.0.0.7:5173", "http://10.0.0.7"));
     }
 
     #[test]

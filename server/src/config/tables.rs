@@ -1,0 +1,119 @@
+//! Reads TOML tables that contain secrets. It reports every error with its line, and never the source text.
+
+use std::ops::Range;
+use std::path::Path;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::InvalidConfig;
+use crate::error::StartError;
+
+/// Reads the file that the setting `key` names. `parse` returns `None` only after reporting an error.
+pub(crate) fn read<T>(
+    key: &'static str,
+    file: &Path,
+    parse: impl FnOnce(&mut Reader<'_>, &DeTable<'_>) -> Option<T>,
+) -> Result<T, Vec<StartError>> {
+    let invalid = |error| {
+        let reason = format!("in {}{error}", file.display());
+        StartError::Config(InvalidConfig { key, reason })
+    };
+    let text = rollcall_files::read_text(file)
+        .map_err(|error| vec![invalid(format!(" cannot be read: {error}"))])?;
+    let mut reader = Reader { text: &text, errors: Vec::new() };
+    let parsed = match DeTable::parse(&text) {
+        Ok(root) => parse(&mut reader, root.get_ref()),
+        Err(error) => reader.fail(error.span().unwrap_or_default(), "invalid TOML"),
+    };
+    reader.errors.sort();
+    let errors = reader.errors.iter().map(|(line, error)| invalid(format!(":{line}: {error}")));
+    parsed.filter(|_| reader.errors.is_empty()).ok_or_else(|| errors.collect())
+}
+
+pub(crate) struct Reader<'a> {
+    text: &'a str,
+    /// With their line numbers.
+    errors: Vec<(usize, String)>,
+}
+
+/// The keys of one kind of table.
+pub(crate) struct Shape {
+    pub(crate) keys: &'static [&'static str],
+    /// With an example of each.
+    pub(crate) required: &'static [(&'static str, &'static str)],
+    /// The error for a value of another type.
+    pub(crate) expected: &'static str,
+}
+
+impl Reader<'_> {
+    /// Reports unknown and missing keys.
+    pub(crate) fn table<'a, 'i>(
+        &mut self,
+        value: &'a Spanned<DeValue<'i>>,
+        shape: &Shape,
+    ) -> Option<&'a DeTable<'i>> {
+        let DeValue::Table(table) = value.get_ref() else {
+            return self.fail(value.span(), shape.expected);
+        };
+        for key in table.keys().filter(|key| !shape.keys.contains(&key.get_ref().as_ref())) {
+            let (unknown, valid) = (quote(key.get_ref()), shape.keys.join(", "));
+            self.fail::<()>(key.span(), format!("unknown key {unknown}; valid keys: {valid}"));
+        }
+        for (key, example) in shape.required.iter().filter(|(key, _)| !table.contains_key(*key)) {
+            self.fail::<()>(value.span(), format!("{key} is required; example: {key} = {example}"));
+        }
+        Some(table)
+    }
+
+    /// The elements of an array of tables.
+    pub(crate) fn array<'a, 'i>(
+        &mut self,
+        value: &'a Spanned<DeValue<'i>>,
+        shape: &Shape,
+    ) -> Option<&'a [Spanned<DeValue<'i>>]> {
+        match value.get_ref() {
+            DeValue::Array(array) => Some(array),
+            _ => self.fail(value.span(), shape.expected),
+        }
+    }
+
+    /// The value of a key, if it is present and valid.
+    pub(crate) fn value<T>(
+        &mut self,
+        table: &DeTable<'_>,
+        key: &str,
+        parse: impl FnOnce(&DeValue<'_>) -> Result<T, String>,
+    ) -> Option<T> {
+        let value = table.get(key)?;
+        parse(value.get_ref())
+            .map_or_else(|error| self.fail(value.span(), format!("{key} {error}")), Some)
+    }
+
+    pub(crate) fn fail<T>(&mut self, at: Range<usize>, error: impl Into<String>) -> Option<T> {
+        let before = self.text.get(..at.start).unwrap_or(self.text);
+        self.errors.push((before.matches('\n').count() + 1, error.into()));
+        None
+    }
+}
+
+pub(crate) fn string<'a>(value: &'a DeValue<'_>) -> Result<&'a str, String> {
+    value.as_str().ok_or_else(|| "must be a string".to_owned())
+}
+
+pub(crate) fn strings<'a>(value: &'a DeValue<'_>) -> Option<Vec<&'a str>> {
+    value.as_array()?.iter().map(|it| it.get_ref().as_str()).collect()
+}
+
+pub(crate) fn positive(value: &DeValue<'_>, max: u64) -> Result<u64, String> {
+    let number =
+        value.as_integer().and_then(|it| u64::from_str_radix(it.as_str(), it.radix()).ok());
+    number
+        .filter(|number| (1..=max).contains(number))
+        .ok_or_else(|| format!("must be a whole number from 1 to {max}"))
+}
+
+/// Quotes an offending value, unless it is a secret in the wrong place.
+pub(crate) fn quote(text: &str) -> String {
+    format!("{:?}", if text.contains("whsec_") { "whsec_…" } else { text })
+}

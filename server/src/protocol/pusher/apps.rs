@@ -1,0 +1,114 @@
+//! The configured Pusher apps and what each one allows. `config::pusher` reads them from a file.
+
+use std::sync::Arc;
+
+use rollcall_replica::webhooks::EventTypes;
+
+use super::names::{Channel, Kind};
+use super::signature::Secret;
+use crate::config::origin_matches;
+use crate::net::http_client::Url;
+
+/// All apps. Ids and keys are unique.
+#[derive(Clone, Default)]
+pub(crate) struct Apps(Vec<Arc<App>>);
+
+/// One `[[pusher.apps]]` table.
+pub(crate) struct App {
+    pub(crate) id: String,
+    pub(crate) key: String,
+    pub(crate) secret: Secret,
+    pub(crate) client_events: bool,
+    pub(crate) track_public: bool,
+    pub(crate) history: bool,
+    pub(crate) max_members: usize,
+    pub(crate) origins: Vec<String>,
+    pub(crate) webhooks: Vec<AppWebhook>,
+}
+
+/// A webhook endpoint of an app.
+pub(crate) struct AppWebhook {
+    /// Identifies the endpoint's backlog within the app.
+    pub(crate) name: String,
+    pub(crate) url: Url,
+    pub(crate) events: EventTypes,
+}
+
+impl Apps {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<App>> {
+        self.0.iter()
+    }
+
+    pub(crate) fn by_key(&self, key: &str) -> Option<&Arc<App>> {
+        self.0.binary_search_by_key(&key, |app| &app.key).ok().map(|at| &self.0[at])
+    }
+
+    /// The current settings of an app from before a reload, if its credentials are unchanged.
+    pub(crate) fn successor(&self, app: &App) -> Option<&Arc<App>> {
+        self.by_key(&app.key).filter(|new| new.id == app.id && new.secret == app.secret)
+    }
+}
+
+impl FromIterator<App> for Apps {
+    fn from_iter<I: IntoIterator<Item = App>>(apps: I) -> Self {
+        let mut apps: Vec<_> = apps.into_iter().map(Arc::new).collect();
+        apps.sort_by(|a, b| a.key.cmp(&b.key));
+        Self(apps)
+    }
+}
+
+impl App {
+    /// An app with the default settings.
+    pub(crate) fn new(id: &str, key: &str, secret: &str) -> Self {
+        Self {
+            id: id.to_owned(),
+            key: key.to_owned(),
+            secret: Secret::new(secret),
+            client_events: false,
+            track_public: false,
+            history: false,
+            max_members: 1000,
+            origins: vec!["*".to_owned()],
+            webhooks: Vec::new(),
+        }
+    }
+
+    pub(crate) fn allows_origin(&self, origin: &str) -> bool {
+        self.origins.iter().any(|allowed| allowed == "*" || origin_matches(origin, allowed))
+    }
+
+    /// Whether the channel's subscribers are registered, so that every server can count them.
+    pub(crate) fn tracks(&self, channel: &Channel) -> bool {
+        match channel.kind() {
+            Kind::Public => self.track_public,
+            Kind::Private | Kind::Encrypted | Kind::Presence => true,
+            Kind::User => false,
+        }
+    }
+
+    pub(crate) fn verify_subscription(
+        &self,
+        auth: &str,
+        socket_id: &str,
+        channel: &str,
+        channel_data: Option<&str>,
+    ) -> bool {
+        match channel_data {
+            Some(data) => self.verify(auth, &[socket_id, channel, data].join(":")),
+            None => self.verify(auth, &[socket_id, channel].join(":")),
+        }
+    }
+
+    pub(crate) fn verify_sign_in(&self, auth: &str, socket_id: &str, user_data: &str) -> bool {
+        self.verify(auth, &[socket_id, "user", user_data].join("::"))
+    }
+
+    fn verify(&self, auth: &str, text: &str) -> bool {
+        auth.split_once(':')
+            .is_some_and(|(key, signature)| key == self.key && self.secret.verify(text, signature))
+    }
+}

@@ -1,0 +1,52 @@
+//! Encodes and signs Pusher webhooks. Queuing, ordering and retries are those of native webhooks.
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use rollcall_replica::webhooks::{EventType, QueuedEvent};
+use serde_json::json;
+
+use super::apps::App;
+use super::data;
+use super::names::{Channel, Kind, client_event, user_id};
+
+/// The JSON object for an event, or `None` if Pusher has no equivalent.
+pub(crate) fn encode(app: &App, event: QueuedEvent<'_>) -> Option<String> {
+    let (name, _) = EVENTS.iter().find(|(_, kind)| *kind == event.kind)?;
+    let (channel, _) = Channel::of(event.username).filter(|(channel, _)| app.tracks(channel))?;
+    let user = (channel.kind() == Kind::Presence).then(|| user_id(event.username));
+    let mut object = json!({ "name": name, "channel": channel.as_str() });
+    if let Some((name, content)) = event.message {
+        object["event"] = client_event(name).into();
+        object["data"] = data::to_string(content).into();
+        object["socket_id"] = event.device.as_str().into();
+        if let Some(user) = user {
+            object["user_id"] = user.into();
+        }
+    } else if matches!(event.kind, EventType::UserConnected | EventType::UserDisconnected) {
+        object["user_id"] = user.filter(|_| event.edges.name)?.into();
+    }
+    Some(object.to_string())
+}
+
+/// The request for one attempt. Each has the current time, because SDKs reject an old `time_ms`.
+pub(crate) fn sign(app: &App, events: &[String], now_ms: u64) -> (HeaderMap, Bytes) {
+    let body = format!(r#"{{"time_ms":{now_ms},"events":[{}]}}"#, events.join(","));
+    let mut headers = HeaderMap::new();
+    for (name, value) in [
+        ("content-type", "application/json"),
+        ("x-pusher-key", &app.key),
+        ("x-pusher-signature", &app.secret.sign(&body)),
+    ] {
+        headers.insert(name, value.parse().expect("the value is printable ASCII"));
+    }
+    (headers, body.into())
+}
+
+/// Pusher's events, each with the type that it is derived from.
+pub(crate) const EVENTS: [(&str, EventType); 5] = [
+    ("channel_occupied", EventType::RoomOccupied),
+    ("channel_vacated", EventType::RoomVacated),
+    ("member_added", EventType::UserConnected),
+    ("member_removed", EventType::UserDisconnected),
+    ("client_event", EventType::MessageSent),
+];

@@ -1,0 +1,39 @@
+//! The formats in which an endpoint can receive its events.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use rollcall_replica::webhooks::{Backlog, Batch};
+use rollcall_shared::id::Revision;
+
+use super::standard::{Payload, Secret};
+use crate::protocol::pusher::apps::App;
+use crate::protocol::pusher::webhook as pusher;
+
+/// A format with its credentials. An endpoint never changes format, because their names cannot collide.
+#[derive(Clone)]
+pub(super) enum Encoding {
+    /// Standard Webhooks, with two secrets during a rotation.
+    Standard(Vec<Secret>),
+    Pusher(Arc<App>),
+}
+
+impl Encoding {
+    pub(super) fn batch(&self, backlog: &Backlog, after: Revision) -> Option<Batch> {
+        match self {
+            Self::Standard(_) => backlog.batch(after, Payload::EVENT_BYTES),
+            Self::Pusher(app) => {
+                backlog.batch_with(after, Payload::EVENT_BYTES, |event| pusher::encode(app, event))
+            }
+        }
+    }
+
+    /// The request for one attempt.
+    pub(super) fn sign(&self, payload: &Payload, now_ms: u64) -> (HeaderMap, Bytes) {
+        match self {
+            Self::Standard(secrets) => payload.sign(secrets, now_ms),
+            Self::Pusher(app) => pusher::sign(app, &payload.events, now_ms),
+        }
+    }
+}
