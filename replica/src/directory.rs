@@ -11,6 +11,7 @@ mod held;
 mod keys;
 mod messages;
 mod pages;
+mod reserved;
 mod revocations;
 mod rooms;
 mod session;

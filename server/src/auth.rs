@@ -227,6 +227,10 @@ impl Auth {
         names(&self.public_rooms, "", room.as_str())
     }
 
+    pub(crate) fn public_rooms(&self) -> &[String] {
+        &self.public_rooms
+    }
+
     /// The grant of a client without a token, if there are public rooms.
     pub(crate) fn anonymous(&self) -> Option<Grant> {
         let proof = (!self.public_rooms.is_empty()).then_some(Proof::Anonymous)?;

@@ -3,6 +3,7 @@
 //! [`Service`] is shared by all threads, and each thread has a [`shard::Shard`]. Nothing here parses or
 //! encodes, and all replicated state is behind [`crate::backend`].
 
+pub(crate) mod adapter;
 pub(crate) mod authorize;
 pub(crate) mod call;
 pub(crate) mod error_texts;
@@ -16,6 +17,7 @@ mod metrics;
 mod outbox;
 pub(crate) mod output;
 pub(crate) mod reads;
+pub(crate) mod reserved;
 pub(crate) mod sessions;
 pub(crate) mod shard;
 mod status;

@@ -140,7 +140,11 @@ macro_rules! name {
 
         impl Json for $name {
             fn read(text: &str) -> Result<Self, Fault> {
-                Self::new(&String::read(text)?).map_err(|why| Fault::new(&why.to_string()))
+                let text = String::read(text)?;
+                let name = $(if text.starts_with(limits::RESERVED_PREFIX) { Self::$stored(&text) } else)? {
+                    Self::new(&text)
+                };
+                name.map_err(|why| Fault::new(&why.to_string()))
             }
 
             fn write(&self, out: &mut String) {

@@ -34,6 +34,8 @@ pub const DEFAULT_PAGE_ITEMS: u32 = 50;
 pub const IDEMPOTENCY_KEY_BYTES: usize = 128;
 /// Maximum length of a name that a protocol adapter creates below a reserved prefix, in bytes.
 pub const RESERVED_NAME_BYTES: usize = 512;
+/// The prefix that a cluster reserves when its first Pusher app is configured.
+pub const RESERVED_PREFIX: &str = "$pusher/";
 /// The most usernames of one lookup or subscription.
 pub const USERNAMES: usize = 1000;
 /// The most sequence numbers of one request.

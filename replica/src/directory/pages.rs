@@ -22,10 +22,10 @@ impl Users {
         api::Messages { messages, more }
     }
 
-    /// The first `limit` of [`Users::rooms`].
+    /// The first `limit` of [`Users::rooms`], without the reserved ones unless `prefix` is reserved too.
     #[must_use]
     pub fn rooms_page(&self, prefix: &str, after: Option<&RoomName>, limit: usize) -> api::Rooms {
-        let rooms = self.rooms(prefix, after);
+        let rooms = self.visible_rooms(prefix, after);
         let rooms =
             rooms.map(|(room, size)| api::Room { room: room.clone(), members: size as u64 });
         let (rooms, more) = take_page(rooms, limit);

@@ -44,7 +44,7 @@ impl Users {
         &'a self,
         prefix: &'a str,
         after: Option<&RoomName>,
-    ) -> impl Iterator<Item = (&'a RoomName, usize)> {
+    ) -> impl Iterator<Item = (&'a RoomName, usize)> + use<'a> {
         let sizes = &self.rooms.sizes;
         let parent = prefix.strip_suffix('/').and_then(|room| sizes.get_key_value(room));
         let parent = parent.filter(|(room, _)| Some(*room) > after);

@@ -202,7 +202,7 @@ impl Users {
         &'a self,
         prefix: &'a str,
         after: Option<&Username>,
-    ) -> impl Iterator<Item = (&'a Username, &'a User)> {
+    ) -> impl Iterator<Item = (&'a Username, &'a User)> + use<'a> {
         let start = after
             .map(Username::as_str)
             .filter(|after| *after >= prefix)

@@ -103,7 +103,9 @@ impl Sink for Native {
             Ok(Response::Deleted(it)) => self.send(link, id, tag::DELETED, &it),
             Ok(Response::Messages(it)) => link.send_parts(Page(envelope(), tag::MESSAGES, it)),
             Ok(Response::Rooms(it)) => link.send_parts(Page(envelope(), tag::ROOMS, it)),
-            Ok(Response::Members(_)) => unreachable!("this protocol has no such request"),
+            Ok(Response::Members(_) | Response::Closed) => {
+                unreachable!("this protocol has no such request")
+            }
             Ok(Response::Resumed(it)) => self.send(link, id, tag::SUBSCRIBED, &it),
             Ok(Response::Unsubscribed(it)) => self.send(link, id, tag::UNSUBSCRIBED, &it),
             Ok(Response::Status(it)) => self.send(link, id, tag::STATUS, &*it),

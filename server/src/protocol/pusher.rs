@@ -1,7 +1,11 @@
 //! The Pusher Channels protocol, as an adapter over rooms, registrations and messages.
 
 pub(crate) mod apps;
+pub(crate) mod close;
 pub(crate) mod data;
+mod frames;
 pub(crate) mod names;
+mod replies;
 pub(crate) mod signature;
+pub(crate) mod socket;
 pub(crate) mod webhook;

@@ -176,6 +176,10 @@ async fn serve_shard(
     links.spawn_local(async move { emptied.links.empty().await });
     let members = Rc::clone(&shard);
     links.spawn_local(async move { members.links.tell_members().await });
+    if number == 0 {
+        let service = Arc::clone(&shard.service);
+        links.spawn_local(async move { service.reserve_for_apps().await });
+    }
     let host = Rc::new(Host { shard: Rc::clone(&shard), first, peers });
     let mut access = shard.context().access_changes();
     loop {

@@ -32,6 +32,8 @@ pub(super) fn check(service: &Service, link: &Link, request: &Request) -> Result
         None if request.kind() == RequestKind::EndSession => Err(not_admin()),
         None => Ok(()),
     };
+    let result =
+        result.and_then(|()| service.isolation(link.state().grant.as_ref()).check(request));
     result.map_err(|error| denied(service, link, request.kind().as_str(), error))
 }
 
@@ -44,6 +46,9 @@ pub(super) fn check_revoke(service: &Service, link: &Link, subject: &Subject) ->
 }
 
 fn denied(service: &Service, link: &Link, request: &str, error: Error) -> Error {
+    if error.code != ErrorCode::Forbidden {
+        return error;
+    }
     let grant = &link.state().grant;
     let who = grant.as_ref().map_or("an unauthenticated client", Grant::name);
     let text = format!("permission denied for {who} at {}: {request}", link.peer.ip());
@@ -113,6 +118,7 @@ pub(super) fn narrow(grant: &Grant, filter: &Filter) -> Option<Filter> {
 pub(super) fn covers(service: &Service, grant: &Grant, topic: &Topic) -> bool {
     may_follow(service, grant, &topic.filter, topic.messages, topic.presence).is_ok()
         && topic.inbox.iter().all(|inbox| may_register(grant, "inbox", inbox).is_ok())
+        && service.isolation(Some(grant)).covers(topic)
 }
 
 pub(super) fn may_follow(
@@ -155,8 +161,10 @@ pub(super) fn may_register(grant: &Grant, field: &str, name: &Username) -> Resul
 
 /// Replaces the error of a failed leave, which would reveal whether the name is registered.
 pub(super) fn hide_holder(service: &Service, link: &Link, name: &Username, error: Error) -> Error {
+    let grant = link.state().grant.clone();
+    let refusal = grant.as_ref().and_then(|it| may_register(it, "username", name).err());
     let refusal =
-        link.state().grant.as_ref().and_then(|it| may_register(it, "username", name).err());
+        refusal.or_else(|| service.isolation(grant.as_ref()).register("username", name).err());
     refusal.map_or(error, |it| denied(service, link, RequestKind::DisconnectUser.as_str(), it))
 }
 

@@ -189,7 +189,7 @@ impl Sink for Once {
 }
 
 /// Removes the link even if the call is cancelled.
-struct Unlink<'a>(&'a Shard, &'a Link);
+pub(super) struct Unlink<'a>(pub(super) &'a Shard, pub(super) &'a Link);
 
 impl Drop for Unlink<'_> {
     fn drop(&mut self) {

@@ -5,6 +5,7 @@
 mod backlog;
 mod delivery;
 mod index;
+mod live;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -27,6 +28,8 @@ use crate::backend::{Follows, State};
 use crate::limits::quotas::STEP;
 use backlog::Work;
 use index::Audience;
+use live::Deferred;
+pub(crate) use live::Position;
 
 pub(crate) struct Hub {
     service: Arc<Service>,
@@ -45,6 +48,8 @@ pub(crate) struct Hub {
     parked: RefCell<Vec<(Rc<Link>, SubscriptionId)>>,
     /// Subscriptions that must see more than this shard has applied.
     waiting: RefCell<Vec<Waiting>>,
+    /// The same for adapters.
+    deferred: RefCell<Vec<Deferred>>,
     /// Changes that are not announced yet.
     work: RefCell<Work>,
 }
@@ -75,15 +80,14 @@ impl Hub {
             released: RefCell::default(),
             parked: RefCell::default(),
             waiting: RefCell::default(),
+            deferred: RefCell::default(),
             work: RefCell::default(),
         }
     }
 
     /// Begins a subscription as soon as this shard has applied `read_point`.
     pub(super) fn begin_from(&self, read_point: Revision, wanted: Wanted) {
-        if self.follows.begin() {
-            *self.applied.borrow_mut() = State::clone(&self.service.backend.state());
-        }
+        self.follow();
         if self.applied.borrow().users.revision() < read_point {
             wanted.link.state().waiting += 1;
             wanted.link.state().waiting_names += names_of(&wanted.subscribe.filter);
@@ -134,13 +138,7 @@ impl Hub {
             has_changes && !topic.lacks_some_after(*since, said)
         };
         let kept = since.filter(has_all);
-        let number = {
-            let mut state = link.state();
-            state.last_subscription += 1;
-            state.subscribed_names += names_of(&topic.filter);
-            state.subscribed_bytes += bytes;
-            SubscriptionId(state.last_subscription)
-        };
+        let number = account(&link, &topic, bytes);
         let feed = if let Some(since) = kept {
             let payload = Subscribed {
                 subscription: number,
@@ -157,7 +155,7 @@ impl Hub {
             let looked_at = Cell::new(0);
             let hears = |said: &Said| {
                 looked_at.set(looked_at.get() + 1);
-                topic.is_about(said) && link.may_hear(said)
+                self.hears(&link, &topic, said)
             };
             let (after, most, lacks_some) = match since {
                 // It lacks more than is kept of comings and goings, or of what was said: it gets what there is.
@@ -184,6 +182,16 @@ impl Hub {
         link.state().wake();
     }
 
+    /// Whether a subscription receives a stored message.
+    fn hears(&self, link: &Link, topic: &Topic, said: &Said) -> bool {
+        let is_omitted = || said.message.to.is_none() && self.omits(topic, &said.message.username);
+        topic.is_about(said) && link.may_hear(said) && !is_omitted()
+    }
+
+    fn omits(&self, topic: &Topic, name: &Username) -> bool {
+        topic.omits_reserved() && self.service.hides(name.as_str())
+    }
+
     fn may_begin(&self, link: &Link, subscribe: &Subscribe, bytes: usize) -> Result<(), Error> {
         // It may have waited, and lost its right meanwhile.
         let grant = link.state().grant.clone();
@@ -198,6 +206,9 @@ impl Hub {
                 subscribe.wants_presence(),
             )?;
         }
+        let isolation = self.service.isolation(grant.as_ref());
+        isolation.follow(filter, messages.is_some(), subscribe.wants_presence())?;
+        subscribe.inbox.iter().try_for_each(|inbox| isolation.register("inbox", inbox))?;
         if let Some(inbox) = &subscribe.inbox
             && !link.holds(inbox, &self.applied.borrow().users)
         {
@@ -209,6 +220,10 @@ impl Hub {
         if let Some((grant, inbox)) = grant.as_ref().zip(subscribe.inbox.as_ref()) {
             may_register(grant, "inbox", inbox)?;
         }
+        self.check_limits(link, subscribe, bytes)
+    }
+
+    fn check_limits(&self, link: &Link, subscribe: &Subscribe, bytes: usize) -> Result<(), Error> {
         let (state, tuning) = (link.state(), &self.service.context.config.tuning);
         if state.subscriptions.len() >= tuning.link_subscriptions {
             self.service.context.metrics.limited("subscriptions");
@@ -257,7 +272,7 @@ impl Hub {
     }
 
     /// Ends all subscriptions of a link that has ended.
-    pub(super) fn drop_subscriptions(&self, link: &Link) {
+    pub(crate) fn drop_subscriptions(&self, link: &Link) {
         let subscriptions = std::mem::take(&mut link.state().subscriptions);
         link.state().subscribed_bytes = 0;
         self.waiting.borrow_mut().retain(|waiting| waiting.wanted.link.id() != link.id());
@@ -276,9 +291,17 @@ impl Hub {
         self.subscribed.set(self.subscribed.get() + begun - ended);
     }
 
+    fn follow(&self) {
+        if self.follows.begin() {
+            *self.applied.borrow_mut() = State::clone(&self.service.backend.state());
+        }
+    }
+
     /// Without subscriptions, begun or waiting, changes do not matter here.
     fn follow_less(&self) {
-        let is_needed = self.subscribed.get() > 0 || !self.waiting.borrow().is_empty();
+        let is_needed = self.subscribed.get() > 0
+            || !self.waiting.borrow().is_empty()
+            || !self.deferred.borrow().is_empty();
         if !is_needed && self.follows.is_on() {
             self.follows.end();
             // An old state takes memory that the new one does not share.
@@ -286,6 +309,15 @@ impl Hub {
             *self.applied.borrow_mut() = State::empty(&self.service.context.config);
         }
     }
+}
+
+/// Counts a new subscription against its link's limits, and numbers it.
+fn account(link: &Link, topic: &Topic, bytes: usize) -> SubscriptionId {
+    let mut state = link.state();
+    state.last_subscription += 1;
+    state.subscribed_names += names_of(&topic.filter);
+    state.subscribed_bytes += bytes;
+    SubscriptionId(state.last_subscription)
 }
 
 /// Estimates the memory of a subscription: its names, and an entry for each in every index that it uses.

@@ -56,7 +56,7 @@ pub(super) fn charge_publish(service: &Service, link: &Link, count: usize) -> Re
 /// A subject has so many registrations, with those that are on their way a few more. And whoever has many client ids
 /// could take all there are: when half of them are taken, one address gets further
 /// ones slowly, so that there are some for others.
-fn permit_to_register(
+pub(super) fn permit_to_register(
     service: &Service,
     link: &Link,
     username: &Username,
@@ -80,7 +80,7 @@ fn permit_to_register(
     })
 }
 
-fn permit_to_speak(
+pub(super) fn permit_to_speak(
     service: &Service,
     link: &Link,
     message: &SendMessage,

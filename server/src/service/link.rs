@@ -44,6 +44,8 @@ pub(crate) struct Link {
     /// How the client came to this server.
     pub(crate) way: UrlChoice,
     pub(crate) sink: Rc<dyn Sink>,
+    /// A copy of [`Sink::is_adapter`], for the fan-out.
+    pub(crate) is_adapted: bool,
     queue_bytes: usize,
     state: RefCell<State>,
 }
@@ -62,6 +64,8 @@ pub(crate) struct State {
     pub(crate) grant: Option<Grant>,
     /// Whether a `Hello` is waiting for keys or a read point.
     pub(crate) is_logging_in: bool,
+    /// Whether an adapter has as much unprocessed input as it accepts.
+    pub(crate) is_backlogged: bool,
     /// What it has asked lately.
     asked: Account,
     /// Bytes of what it has said lately.
@@ -161,7 +165,18 @@ impl Link {
         let is_here = peer.ip().to_canonical().is_loopback();
         let rate = (!is_here).then(|| Rate::new(tuning.link_requests_s, REQUESTS_AT_ONCE));
         let (opened, queue_bytes) = (Instant::now(), tuning.link_queue_bytes);
-        Self { id, peer, opened, rate, way, sink, queue_bytes, state: RefCell::default() }
+        let is_adapted = sink.is_adapter();
+        Self {
+            id,
+            peer,
+            opened,
+            rate,
+            way,
+            sink,
+            is_adapted,
+            queue_bytes,
+            state: RefCell::default(),
+        }
     }
 
     /// Takes what a request costs, or says when there is that much.
@@ -312,6 +327,7 @@ impl State {
     pub(crate) fn may_read(&self) -> bool {
         self.closing.is_none()
             && !self.is_logging_in
+            && !self.is_backlogged
             && self.paused_until.is_none()
             && self.pending.len() < PENDING
             && self.out_bytes < HIGH_WATER_BYTES

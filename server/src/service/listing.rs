@@ -103,7 +103,7 @@ impl Listing {
                 users.members(room, after.as_ref()).take(LARGE).count()
             }
             Source::Prefix { users, prefix, after } => {
-                users.matching(prefix, after.as_ref()).take(LARGE).count()
+                users.visible(prefix, after.as_ref()).take(LARGE).count()
             }
         };
         users + self.unknown.len() + self.messages.len() >= LARGE
@@ -129,7 +129,7 @@ impl Source {
                 Some(found)
             }
             Self::Prefix { users, prefix, after } => {
-                let (name, user) = users.matching(prefix, after.as_ref()).next()?;
+                let (name, user) = users.visible(prefix, after.as_ref()).next()?;
                 let found = (name.clone(), user.clone());
                 *after = Some(found.0.clone());
                 Some(found)

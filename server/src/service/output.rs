@@ -17,6 +17,8 @@ pub(crate) enum Response {
     Disconnected(Registered),
     SequenceNumber(SequenceNumber),
     SessionEnded(SessionEnded),
+    /// An adapter has ended its own session.
+    Closed,
     Sent(Sent),
     Published(Published),
     Deleted(Deleted),

@@ -22,6 +22,7 @@ use super::listing::Listing;
 use super::login::check_revocation;
 use super::outbox::Outbox;
 use super::output::Response;
+use super::reserved::Isolation;
 use super::topic::names_of;
 use super::{Service, error_texts};
 use crate::backend::{SHARD_SHIFT, State};
@@ -146,6 +147,9 @@ impl Reads {
     /// Serves a read from a state that includes every write acknowledged before the read arrived.
     fn answer(&self, Read { link, ticket, query }: Read, users: &Users, hub: &Hub) {
         let valid = check_revocation(link.state().grant.as_ref(), users);
+        // The prefix may have been reserved since the request was authorized.
+        let valid =
+            valid.and_then(|()| query.check(self.service.isolation(link.state().grant.as_ref())));
         if let Err(error) = valid {
             return self.service.respond(&link, ticket, Err(error));
         }
@@ -179,6 +183,17 @@ impl Read {
 }
 
 impl Query {
+    fn check(&self, isolation: Isolation<'_>) -> Result<(), Error> {
+        match self {
+            Self::Users(names) => isolation.look_up("usernames", names),
+            Self::Messages(page) => isolation.read_room(&page.room, false),
+            Self::Members(page) => isolation.read_room(&page.room, true),
+            Self::Rooms(page) => isolation.list_rooms(page.prefix.as_ref()),
+            // The hub checks a subscription when it starts.
+            Self::Subscribe(_) => Ok(()),
+        }
+    }
+
     /// The memory and work of the query, in usernames.
     fn size(&self) -> usize {
         match self {

@@ -151,8 +151,9 @@ impl Sessions<'_> {
     /// Tokens and keys are others now: whose was taken back has to go.
     pub(crate) fn renew_grants(&self) {
         let access = self.service.context.access();
-        let Some(auth) = &access.auth else { return };
         for link in self.links.all() {
+            link.sink.reload(&link, &access);
+            let Some(auth) = &access.auth else { continue };
             let Some(grant) = link.state().grant.clone() else { continue };
             match auth.renew(&grant) {
                 Some(grant) => self.take_grant(&link, grant),

@@ -4,6 +4,7 @@
 
 mod admission;
 
+use std::cell::Cell;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
@@ -32,6 +33,8 @@ pub(crate) struct Shard {
     pub(crate) hub: Hub,
     pub(crate) outbox: Outbox,
     reads: Reads,
+    /// Whether a delivered state has had the reserved prefix.
+    is_isolated: Cell<bool>,
     /// For the tasks that the shard spawns.
     this: Weak<Self>,
     /// Whether the backend has stopped responding.
@@ -46,6 +49,7 @@ impl Shard {
             hub: Hub::new(Arc::clone(&service), follows),
             outbox: Outbox::default(),
             reads: Reads::new(Arc::clone(&service), number as u64),
+            is_isolated: Cell::new(false),
             stopped: watch::Sender::new(false),
             service,
         })
@@ -186,6 +190,7 @@ impl Shard {
     fn take(&self, delivery: Delivery) {
         let Delivery { state, steps, outputs, over } = delivery;
         self.expel_revoked(&outputs, &state.users);
+        self.isolate(&state.users);
         self.hub.enqueue(steps, &state);
         for output in outputs {
             self.handle_output(output, &state);
@@ -225,7 +230,7 @@ impl Shard {
             ClientOutput::CutOff => links.close_where(CloseCode::CutOff, |link| {
                 // Any link of a known client may have a session without requesting one (R29).
                 let state = link.state();
-                state.linked || !state.subscriptions.is_empty()
+                state.linked || link.is_adapted || !state.subscriptions.is_empty()
             }),
         }
     }

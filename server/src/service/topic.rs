@@ -2,6 +2,7 @@
 
 use rollcall_replica::{Change, Event, Messages, Said};
 use rollcall_shared::id::{Revision, Username};
+use rollcall_shared::limits::RESERVED_PREFIX;
 use rollcall_shared::message::api::Filter;
 
 /// What a subscription is about.
@@ -38,6 +39,15 @@ impl Topic {
         let is_deletion = matches!(change.event, Event::Deleted(_));
         let is_enabled = if is_deletion { self.deletions } else { self.presence };
         is_enabled && matches(&self.filter, &change.username)
+    }
+
+    /// Whether its filter can match reserved names without naming the reserved prefix.
+    pub(crate) fn omits_reserved(&self) -> bool {
+        match &self.filter {
+            Filter::All => true,
+            Filter::Prefix(prefix) => !prefix.as_str().starts_with(RESERVED_PREFIX),
+            _ => false,
+        }
     }
 
     /// The users in its snapshot.

@@ -98,7 +98,7 @@ fn response(applied: Applied, pending: &Pending) -> Result<Response, Error> {
         Applied::Sent { revision } => Response::Sent(Sent { revision }),
         Applied::Published { revision } => Response::Published(Published { revision }),
         Applied::Deleted { revision } => Response::Deleted(Deleted { revision }),
-        Applied::Closed => return Err(error_texts::unexpected()),
+        Applied::Closed => Response::Closed,
         Applied::Refused { .. } if pending.ticket.kind == RequestKind::DeleteMessage => {
             return Err(error_texts::no_such_message());
         }

@@ -12,7 +12,10 @@ use crate::limits::connections::Slot;
 use crate::limits::quotas::Visit;
 use crate::net::metered_stream::Metered;
 use crate::net::stream::Stream;
+use crate::protocol::Protocol;
 use crate::protocol::json::Native;
+use crate::protocol::pusher::apps::App;
+use crate::protocol::pusher::socket::Socket;
 use crate::service::shard::Shard;
 use crate::service::url_choice::UrlChoice;
 use crate::transport::sse::EventStream;
@@ -48,6 +51,7 @@ pub(crate) struct Upgraded {
 
 pub(super) enum Purpose {
     WebSocket(UrlChoice),
+    Pusher(UrlChoice, Arc<App>),
     Events(Box<EventStream>),
 }
 
@@ -82,16 +86,22 @@ impl Upgraded {
     pub(crate) async fn serve(self, shard: Rc<Shard>) {
         let Self { stream, ahead, purpose, admission, seat: _seat } = self;
         let Ok(stream) = stream.arrive() else { return };
-        match purpose {
+        let (link, protocol): (_, Rc<dyn Protocol>) = match purpose {
             Purpose::WebSocket(way) => {
                 let protocol = Rc::new(Native::new(shard.context()));
-                let link = shard.links.open(admission.peer, way, Rc::<Native>::clone(&protocol));
-                websocket::serve(Metered::new(stream, ahead), link, shard, protocol).await;
+                (shard.links.open(admission.peer, way, Rc::<Native>::clone(&protocol)), protocol)
+            }
+            Purpose::Pusher(way, app) => {
+                let Some(socket) = Socket::new(app) else { return };
+                let link = shard.links.open(admission.peer, way, Rc::<Socket>::clone(&socket));
+                socket.start(&shard, &link);
+                (link, socket)
             }
             Purpose::Events(events) => {
-                Box::pin(events.serve(Metered::new(stream, ahead), shard)).await
+                return Box::pin(events.serve(Metered::new(stream, ahead), shard)).await;
             }
-        }
+        };
+        websocket::serve(Metered::new(stream, ahead), link, shard, protocol).await;
     }
 }
 

@@ -34,8 +34,10 @@ use crate::service::shard::Shard;
 /// How a link ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// The peer is gone, or said goodbye.
+    /// The connection is lost.
     Gone,
+    /// The peer sent a close frame.
+    Left,
     /// The server closes it.
     Close(CloseCode),
 }
@@ -106,7 +108,7 @@ pub(crate) async fn serve(
         share: shard.service.quotas.share(link.peer.ip()),
     };
     let end = poll_fn(|cx| driver.poll(cx)).await;
-    shard.unlink(&link);
+    driver.protocol.release(&shard, &link, end == End::Left);
     let peer = driver.link.peer;
     if let End::Close(code) = end {
         shard.context().metrics.link_closed(code.code());
@@ -122,8 +124,8 @@ impl Driver {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.link.state().waker = Some(cx.waker().clone());
         let read = self.read(cx);
-        if read == Read::Ended(End::Gone) {
-            return Poll::Ready(End::Gone);
+        if let Read::Ended(end @ (End::Gone | End::Left)) = read {
+            return Poll::Ready(end);
         }
         let written = self.poll_write(cx);
         if let Read::Ended(end) = read {
@@ -213,7 +215,8 @@ impl Driver {
                         self.shard.context().metrics.limited("control_frames");
                     }
                 }
-                Some(Ok(Message::Close(_))) | None => return Read::Ended(End::Gone),
+                Some(Ok(Message::Close(_))) => return Read::Ended(End::Left),
+                None => return Read::Ended(End::Gone),
                 Some(Err(error)) => return Read::Ended(end_of(&error)),
             }
         }
@@ -322,7 +325,7 @@ impl Driver {
         self.share.set(self.holds());
         self.socket.get_mut().turn = None;
         let (frame, patience) = match end {
-            End::Gone => (None, LINGER),
+            End::Gone | End::Left => (None, LINGER),
             End::Close(code) => {
                 let (number, reason) = self.protocol.close_frame(code);
                 let frame = CloseFrame { code: number.into(), reason: reason.into() };

@@ -7,7 +7,7 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rollcall_shared::id::{Device, EventName, RoomName, Username};
-use rollcall_shared::limits::RESERVED_NAME_BYTES;
+use rollcall_shared::limits::{RESERVED_NAME_BYTES, RESERVED_PREFIX};
 use rollcall_shared::message::api::Message;
 
 /// A valid channel name.
@@ -196,7 +196,7 @@ fn is_reserved(event: &str) -> bool {
 }
 
 /// The prefix of the names of all apps.
-pub(crate) const PREFIX: &str = "$pusher/";
+pub(crate) const PREFIX: &str = RESERVED_PREFIX;
 pub(crate) const APP_ID_BYTES: usize = 20;
 const CHANNEL_BYTES: usize = 200;
 const USER_BYTES: usize = 256;

@@ -65,6 +65,7 @@ impl Hub {
                     self.end_lost_inboxes();
                     self.wake_parked();
                     self.retry_waiting();
+                    self.run_deferred();
                 }
             }
         }
@@ -83,27 +84,37 @@ impl Hub {
         let (mut pushed, mut bytes) = (0, 0);
         let (mut frames, mut behind) = (Vec::new(), Vec::new());
         let index = self.subscriptions.borrow();
-        index.for_each_listener(announcement.change(), |link, number| {
-            if link.state().may_wait(number) {
-                behind.push((Rc::clone(link), number));
-                return;
-            }
-            let key = (<dyn Any>::type_id(&*link.sink), number);
-            let known = frames.iter().find(|(known, _)| *known == key);
-            let frame = if let Some((_, frame)) = known {
-                Bytes::clone(frame)
-            } else {
-                // A link gets a frame of each number at most once.
-                let Some(frame) = link.sink.encode_event(announcement, number) else { return };
-                bytes += frame.len();
-                if frames.len() < FRAMES {
-                    frames.push((key, frame.clone()));
+        let change = announcement.change();
+        index.for_each_listener(
+            change,
+            self.service.hides(change.username.as_str()),
+            |link, mut number| {
+                if link.is_adapted {
+                    if link.sink.skips(change) {
+                        return;
+                    }
+                    number = SubscriptionId::default();
+                } else if link.state().may_wait(number) {
+                    behind.push((Rc::clone(link), number));
+                    return;
                 }
-                frame
-            };
-            link.send(frame);
-            pushed += 1;
-        });
+                let key = (<dyn Any>::type_id(&*link.sink), number);
+                let known = frames.iter().find(|(known, _)| *known == key);
+                let frame = if let Some((_, frame)) = known {
+                    Bytes::clone(frame)
+                } else {
+                    // A link gets a frame of each number at most once.
+                    let Some(frame) = link.sink.encode_event(announcement, number) else { return };
+                    bytes += frame.len();
+                    if frames.len() < FRAMES {
+                        frames.push((key, frame.clone()));
+                    }
+                    frame
+                };
+                link.send(frame);
+                pushed += 1;
+            },
+        );
         drop(index);
         for (link, number) in behind {
             self.fall_behind(&link, number, announcement.change().revision);
@@ -237,9 +248,12 @@ impl Hub {
             looked_at += 1;
             let heard = match past {
                 Past::Changed(change) => {
-                    topic.wants(change.change()).then(|| Announcement::clone(change))
+                    let is_wanted = topic.wants(change.change())
+                        && !self.omits(&topic, &change.change().username);
+                    is_wanted.then(|| Announcement::clone(change))
                 }
-                Past::Said(said) => (topic.is_about(said) && link.may_hear(said))
+                Past::Said(said) => self
+                    .hears(link, &topic, said)
                     .then(|| Announcement::new(Arc::clone(said).into())),
             };
             if let Some(frame) = heard.and_then(|it| link.sink.encode_event(&it, number)) {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use rollcall_replica::{Change, Event, LinkId};
 use rollcall_shared::id::{Prefix, RoomName, Subject, SubscriptionId, Username};
+use rollcall_shared::limits::RESERVED_PREFIX;
 use rollcall_shared::message::api::Filter;
 
 use crate::service::link::Link;
@@ -59,8 +60,10 @@ impl Audience {
     pub(crate) fn for_each_listener(
         &self,
         change: &Change,
+        is_reserved: bool,
         mut hears: impl FnMut(&Rc<Link>, SubscriptionId),
     ) {
+        let shortest = if is_reserved { RESERVED_PREFIX.len() } else { 0 };
         match &change.event {
             Event::Said(said) => match &said.message.to {
                 None if let Some(user) = &said.message.user => {
@@ -69,15 +72,15 @@ impl Audience {
                         hears(link, *number);
                     }
                 }
-                None => self.messages.for_each_match(&change.username, hears),
-                Some(to) => self.inboxes.for_each_match(to, |link, number| {
+                None => self.messages.for_each_match(&change.username, shortest, hears),
+                Some(to) => self.inboxes.for_each_match(to, 0, |link, number| {
                     if link.may_hear(said) {
                         hears(link, number);
                     }
                 }),
             },
-            Event::Deleted(_) => self.deletions.for_each_match(&change.username, hears),
-            _ => self.presence.for_each_match(&change.username, hears),
+            Event::Deleted(_) => self.deletions.for_each_match(&change.username, shortest, hears),
+            _ => self.presence.for_each_match(&change.username, shortest, hears),
         }
     }
 
@@ -87,7 +90,7 @@ impl Audience {
         name: &Username,
         each: impl FnMut(&Rc<Link>, SubscriptionId),
     ) {
-        self.inboxes.for_each_match(name, each);
+        self.inboxes.for_each_match(name, 0, each);
     }
 }
 
@@ -163,25 +166,31 @@ impl Index {
         }
     }
 
-    /// Calls `hears` for each live subscription that `username` matches.
+    /// Calls `hears` for each live subscription that `username` matches, except by a prefix of fewer than
+    /// `shortest` bytes.
     pub(crate) fn for_each_match(
         &self,
         username: &Username,
+        shortest: usize,
         mut hears: impl FnMut(&Rc<Link>, SubscriptionId),
     ) {
-        for ((_, number), link) in self.places(username.as_str()).flatten().flatten() {
+        for ((_, number), link) in self.places(username.as_str(), shortest).flatten().flatten() {
             hears(link, *number);
         }
     }
 
     /// Everywhere somebody could be who hears of `username`: one place for its name, one for its room, one for each
     /// length a prefix has, one for all. Whoever is in them matches, so this is the whole cost.
-    fn places<'a>(&'a self, username: &'a str) -> impl Iterator<Item = Option<&'a Subscribers>> {
+    fn places<'a>(
+        &'a self,
+        username: &'a str,
+        shortest: usize,
+    ) -> impl Iterator<Item = Option<&'a Subscribers>> {
         let by_name = std::iter::once(self.by_name.get(username));
-        let of_length = |&length| self.by_prefix.get(username.get(..length)?);
-        let by_prefix = self.lengths.keys().map(of_length);
+        let of_length = |(&length, _)| self.by_prefix.get(username.get(..length)?);
+        let by_prefix = self.lengths.range(shortest..).map(of_length);
         let by_room = username.rsplit_once('/').map(|(room, _)| self.by_room.get(room));
-        by_name.chain(by_room).chain(by_prefix).chain([Some(&self.all)])
+        by_name.chain(by_room).chain(by_prefix).chain([(shortest == 0).then_some(&self.all)])
     }
 }
 
@@ -243,7 +252,7 @@ mod tests {
         // Of 10,003 subscriptions, three match, and four places are looked at: the name, prefixes
         // of two bytes, of nine, and all.
         for (username, places, matches) in [("ann", 4, 3), ("user-0007", 4, 2), ("nobody", 4, 1)] {
-            let seen: Vec<_> = index.places(username).collect();
+            let seen: Vec<_> = index.places(username, 0).collect();
             assert_eq!(seen.len(), places, "{username}");
             let found: usize = seen.into_iter().flatten().map(BTreeMap::len).sum();
             assert_eq!(found, matches, "{username}");
@@ -271,7 +280,7 @@ mod tests {
                 }
             }
             let mut heard = BTreeSet::new();
-            index.for_each_match(&name, |link, number| {
+            index.for_each_match(&name, 0, |link, number| {
                 assert!(heard.insert((link.id(), number)), "told twice");
             });
             let expected: BTreeSet<_> = live

@@ -3,10 +3,12 @@
 use std::any::Any;
 
 use bytes::Bytes;
+use rollcall_replica::Change;
 use rollcall_shared::id::{RequestId, Revision, SubscriptionId};
 use rollcall_shared::message::Error;
 
 use super::Link;
+use crate::access::Access;
 use crate::backend::Announcement;
 use crate::service::output::{Notice, Response};
 
@@ -21,6 +23,20 @@ pub(crate) trait Sink: Any {
     fn encode_event(&self, _: &Announcement, _: SubscriptionId) -> Option<Bytes> {
         None
     }
+
+    /// Whether the protocol uses [`crate::service::adapter`]. Its subscriptions are never fed from the
+    /// history, and its frames do not depend on the subscription number.
+    fn is_adapter(&self) -> bool {
+        false
+    }
+
+    /// Whether this link is excluded from an event that it subscribes to. Only adapters are asked.
+    fn skips(&self, _: &Change) -> bool {
+        false
+    }
+
+    /// Applies a reloaded configuration.
+    fn reload(&self, _: &Link, _: &Access) {}
 
     /// False for a link that carries a single call.
     fn is_connection(&self) -> bool {

@@ -18,6 +18,7 @@ use crate::service::authorize::may_register;
 use crate::service::error_texts;
 use crate::service::link::{Closing, Link, Ticket};
 use crate::service::login::check_revocation;
+use crate::service::reserved::is_reserved_in;
 
 impl Shard {
     pub(super) fn hello(&self, link: &Rc<Link>, ticket: Ticket, hello: Hello) {
@@ -79,7 +80,11 @@ impl Shard {
         else {
             return Ok(());
         };
-        let allows = |name: &Username| may_register(grant, "username", name).is_ok();
+        let isolation = self.service.isolation(Some(grant));
+        let allows = |name: &Username| {
+            may_register(grant, "username", name).is_ok()
+                && isolation.register("username", name).is_ok()
+        };
         self.service.backend.calls().restrict(&client, subject, allows).await.map_err(|why| {
             // An open link would keep those registrations alive.
             link.close(Closing::AfterQueue(CloseCode::TryLater));
@@ -119,7 +124,24 @@ impl Shard {
         }
     }
 
-    fn shared(&self) -> Rc<Self> {
+    /// When the prefix becomes reserved, closes the links whose subscriptions need a permission for it.
+    pub(super) fn isolate(&self, users: &Users) {
+        let is_reserved = is_reserved_in(users);
+        if self.is_isolated.replace(is_reserved) || !is_reserved {
+            return;
+        }
+        for link in self.links.all().into_iter().filter(|link| !link.is_adapted) {
+            let state = link.state();
+            let isolation = self.service.isolation(state.grant.as_ref());
+            if !state.subscriptions.values().all(|it| isolation.covers(&it.topic)) {
+                drop(state);
+                self.hub.drop_subscriptions(&link);
+                link.close(Closing::AfterQueue(CloseCode::RightLost));
+            }
+        }
+    }
+
+    pub(crate) fn shared(&self) -> Rc<Self> {
         self.this.upgrade().expect("the shard is borrowed from its Rc")
     }
 }

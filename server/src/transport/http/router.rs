@@ -16,7 +16,7 @@ use tower_service::Service as _;
 use super::exchange::Exchange;
 use super::{
     backup, cors, drain, entrance, error, events, files, guards, members, messages, monitoring,
-    revocations, rooms, sequence, upgrade, users,
+    pusher_socket, revocations, rooms, sequence, upgrade, users,
 };
 use crate::net::remote::Channel;
 use crate::net::reply::Reply;
@@ -43,6 +43,7 @@ fn routes() -> Routes {
         .public(guards::HEALTH, get(monitoring::health))
         .handshake("/", get(upgrade::client_or_console))
         .handshake("/ws", get(upgrade::client))
+        .handshake("/app/{key}", axum::routing::any(pusher_socket::open))
         .handshake(PEER, get(upgrade::peer))
 }
 

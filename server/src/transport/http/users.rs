@@ -6,7 +6,7 @@ use std::iter::once;
 use hyper::Uri;
 use rollcall_replica::User;
 use rollcall_shared::id::{Revision, Username};
-use rollcall_shared::json::Json as _;
+use rollcall_shared::json::{self, Json as _};
 use rollcall_shared::message::api::Request;
 use rollcall_shared::message::{Address, Error, ErrorCode, GetUserAddress};
 
@@ -20,8 +20,7 @@ use crate::service::output::Response;
 pub(super) async fn look_up(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     let name = uri.path().strip_prefix("/v1/users/").and_then(decoded);
     let name = name.ok_or_else(|| Error::in_field("name", error_texts::NOT_ENCODED))?;
-    let name =
-        Username::new(&name).map_err(|why| Error::in_field("name", format!("name {why}")))?;
+    let name = Username::read(&json::text(&name)).map_err(|why| Error::from(why.within("name")))?;
     let request = Request::GetUserAddress(GetUserAddress { usernames: vec![name.clone()] });
     let in_name = |error: Error| Error { field: error.field.map(|_| "name".to_owned()), ..error };
     let Response::Listing(mut found) = api.call(request).await.map_err(in_name)? else {

@@ -273,7 +273,9 @@ impl Publish {
         };
         let field = if self.from.is_some() { "from" } else { "room" };
         let too_long = "<room>/<from> is longer than 128 bytes; shorten room or from";
-        Username::new(name).map_err(|_| Error::in_field(field, too_long))
+        let is_reserved = name.starts_with(crate::limits::RESERVED_PREFIX);
+        let name = if is_reserved { Username::reserved(name) } else { Username::new(name) };
+        name.map_err(|_| Error::in_field(field, too_long))
     }
 }
 

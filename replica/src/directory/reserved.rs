@@ -1,0 +1,54 @@
+//! Lists that omit reserved names, unless their own prefix lies within the reservation.
+//!
+//! They jump over a reserved range, so its size does not add to their cost.
+
+use std::iter::from_fn;
+
+use rollcall_shared::id::{RoomName, Username};
+
+use super::{User, Users};
+
+impl Users {
+    /// [`Users::matching`] without the reserved names.
+    pub fn visible<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&Username>,
+    ) -> impl Iterator<Item = (&'a Username, &'a User)> + use<'a> {
+        let mut rest = self.matching(prefix, after);
+        from_fn(move || {
+            loop {
+                let (name, user) = rest.next()?;
+                let Some(end) = self.hidden_until(prefix, name.as_str()) else {
+                    return Some((name, user));
+                };
+                rest = self.matching(prefix, end.parse().ok().as_ref().max(Some(name)));
+            }
+        })
+    }
+
+    /// [`Users::rooms`] without the rooms whose members have reserved names.
+    pub(super) fn visible_rooms<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&RoomName>,
+    ) -> impl Iterator<Item = (&'a RoomName, usize)> + use<'a> {
+        let mut rest = self.rooms(prefix, after);
+        from_fn(move || {
+            loop {
+                let (room, size) = rest.next()?;
+                if let Some(end) = self.hidden_until(prefix, room.as_str()) {
+                    rest = self.rooms(prefix, end.parse().ok().as_ref().max(Some(room)));
+                } else if self.hidden_until(prefix, room.prefix().as_str()).is_none() {
+                    return Some((room, size));
+                }
+            }
+        })
+    }
+
+    /// If a list of `prefix` omits `name`, a name near the end of the omitted range.
+    fn hidden_until(&self, prefix: &str, name: &str) -> Option<String> {
+        let reserved = self.reserved_prefix(name)?.as_str();
+        (!prefix.starts_with(reserved)).then(|| format!("{reserved}{}", char::MAX))
+    }
+}

@@ -1,0 +1,165 @@
+//! Encodes the server's frames. Their `data` is a string, except in `pusher:error`.
+
+use rollcall_replica::{Change, Event, Registration, User, Users};
+use rollcall_shared::id::{RoomName, Username};
+use rollcall_shared::json::{Members, Object, quote};
+use rollcall_shared::message::api::Message;
+use rollcall_shared::meta::Meta;
+use serde_json::json;
+
+use super::data;
+use super::names::{Channel, Kind, delivered_event, user_id};
+
+/// Why a subscription or a sign-in is refused.
+pub(super) enum Refusal {
+    Invalid(String),
+    Unauthorized(String),
+    OverLimit(String),
+}
+
+impl Refusal {
+    pub(super) fn of_subscription(&self, channel: &str) -> String {
+        let (kind, error, status) = match self {
+            Self::Invalid(error) => ("InvalidRequest", error, 400),
+            Self::Unauthorized(error) => ("AuthError", error, 401),
+            Self::OverLimit(error) => ("LimitReached", error, 403),
+        };
+        let channel = &channel[..channel.floor_char_boundary(ECHOED_BYTES)];
+        let data = json!({ "type": kind, "error": error, "status": status });
+        frame("pusher:subscription_error", Some(channel), &data.to_string(), None)
+    }
+
+    pub(super) fn of_sign_in(&self) -> String {
+        let (Self::Invalid(message) | Self::Unauthorized(message) | Self::OverLimit(message)) =
+            self;
+        error(Some(UNAUTHORIZED), message)
+    }
+}
+
+pub(super) fn error(code: Option<u16>, message: &str) -> String {
+    json!({ "event": "pusher:error", "data": { "message": message, "code": code } }).to_string()
+}
+
+pub(super) fn established(socket_id: &str) -> String {
+    let data = json!({ "socket_id": socket_id, "activity_timeout": ACTIVITY_TIMEOUT_S });
+    frame("pusher:connection_established", None, &data.to_string(), None)
+}
+
+pub(super) fn signed_in(user_data: &str) -> String {
+    frame("pusher:signin_success", None, &json!({ "user_data": user_data }).to_string(), None)
+}
+
+/// The confirmation of a subscription. `joining` adds a member that is not registered yet.
+pub(super) fn subscribed(
+    channel: &Channel,
+    room: &RoomName,
+    users: &Users,
+    joining: Option<(&Username, Option<&Meta>)>,
+) -> String {
+    let data = if channel.kind() == Kind::Presence {
+        let members = users.members(room, None);
+        &member_list(
+            members.map(|(name, user)| (name, oldest(user).presence.meta.as_ref())).chain(joining),
+        )
+    } else {
+        "{}"
+    };
+    frame("pusher_internal:subscription_succeeded", Some(channel.as_str()), data, None)
+}
+
+/// The last event of a cache channel, or the notice that there is none.
+pub(super) fn cached(channel: &Channel, last: Option<&Message>) -> String {
+    let miss = || frame("pusher:cache_miss", Some(channel.as_str()), "{}", None);
+    last.and_then(message).unwrap_or_else(miss)
+}
+
+pub(super) fn watchlist(names: &[Username], is_online: impl Fn(&Username) -> bool) -> String {
+    let events = [("online", true), ("offline", false)].into_iter().filter_map(|(event, state)| {
+        let ids: Vec<_> = names.iter().filter(|it| is_online(it) == state).map(user_id).collect();
+        (!ids.is_empty()).then(|| json!({ "name": event, "user_ids": ids }))
+    });
+    let data = json!({ "events": events.collect::<Vec<_>>() });
+    frame("pusher_internal:watchlist_events", None, &data.to_string(), None)
+}
+
+/// The frame that all subscribed sockets receive for a change, if it has one.
+pub(super) fn event(change: &Change) -> Option<String> {
+    let joined = match &change.event {
+        Event::Said(said) => return message(&said.message),
+        Event::Connected(registration) if change.edges.name => Some(registration),
+        Event::Disconnected { .. } if change.edges.name => None,
+        _ => return None,
+    };
+    // Outside channels, sockets subscribe only to the names of signed-in users.
+    let Some((channel, _)) = Channel::of(&change.username) else {
+        return Some(watchlist(std::slice::from_ref(&change.username), |_| joined.is_some()));
+    };
+    let mut data = String::new();
+    let mut fields = Members::new(&mut data);
+    quote(&user_id(&change.username), fields.begin("user_id"));
+    if let Some(registration) = joined {
+        fields.begin("user_info").push_str(user_info(registration.presence.meta.as_ref()));
+    }
+    fields.end();
+    let event = if joined.is_some() {
+        "pusher_internal:member_added"
+    } else {
+        "pusher_internal:member_removed"
+    };
+    Some(frame(event, Some(channel.as_str()), &data, None))
+}
+
+/// The registration of a user's first device.
+pub(super) fn oldest(user: &User) -> &Registration {
+    let registrations = user.devices().iter().map(|(_, registration)| registration);
+    registrations
+        .min_by_key(|it| (it.presence.connected_at_ms, it.revision))
+        .expect("a user has a device")
+}
+
+fn message(message: &Message) -> Option<String> {
+    let (event, (channel, _)) = (delivered_event(message)?, Channel::of(&message.username)?);
+    let is_from_member = channel.kind() == Kind::Presence && message.published != Some(true);
+    let sender = is_from_member.then(|| user_id(&message.username));
+    Some(frame(&event, Some(channel.as_str()), &data::to_string(&message.data), sender.as_deref()))
+}
+
+fn member_list<'a>(members: impl Iterator<Item = (&'a Username, Option<&'a Meta>)>) -> String {
+    let (mut ids, mut hash, mut count) = (String::new(), String::new(), 0);
+    for (name, meta) in members {
+        let start = ids.len();
+        ids.push_str(if count == 0 { "" } else { "," });
+        quote(&user_id(name), &mut ids);
+        hash.extend([&ids[start..], ":", user_info(meta)]);
+        count += 1;
+    }
+    format!(r#"{{"presence":{{"ids":[{ids}],"hash":{{{hash}}},"count":{count}}}}}"#)
+}
+
+fn user_info(meta: Option<&Meta>) -> &str {
+    meta.and_then(|meta| Object::read(meta.as_str()).ok()?.text("user_info")).unwrap_or("null")
+}
+
+fn frame(event: &str, channel: Option<&str>, data: &str, user_id: Option<&str>) -> String {
+    let mut text = String::with_capacity(128 + data.len() * 5 / 4);
+    let mut fields = Members::new(&mut text);
+    let all =
+        [("event", Some(event)), ("channel", channel), ("data", Some(data)), ("user_id", user_id)];
+    for (name, value) in all {
+        if let Some(value) = value {
+            quote(value, fields.begin(name));
+        }
+    }
+    fields.end();
+    text
+}
+
+pub(super) const PONG: &str = r#"{"event":"pusher:pong","data":"{}"}"#;
+/// The codes of `pusher:error`.
+pub(super) const UNAUTHORIZED: u16 = 4009;
+pub(super) const RATE_LIMITED: u16 = 4301;
+pub(super) const WATCHLIST_TOO_LONG: u16 = 4302;
+/// How long a client waits in silence before it sends `pusher:ping`.
+const ACTIVITY_TIMEOUT_S: u32 = 30;
+/// The longest invalid channel name that an error repeats.
+const ECHOED_BYTES: usize = 1024;

@@ -1,0 +1,190 @@
+//! One Pusher connection: its state, and the queue that keeps its frames in order.
+//!
+//! A task executes the queue while it has commands, so an idle socket has neither. Events bypass the queue.
+
+mod worker;
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use rollcall_replica::history::Kept as _;
+use rollcall_replica::{Change, Event};
+use rollcall_shared::close::CloseCode;
+use rollcall_shared::id::{Device, RequestId, SubscriptionId, Username};
+use rollcall_shared::limits::WINDOW;
+use rollcall_shared::message::Error;
+
+use super::apps::App;
+use super::frames::{self, Frame, Member};
+use super::names::{Channel, socket_id};
+use super::{close, replies};
+use crate::access::Access;
+use crate::backend::Announcement;
+use crate::protocol::Protocol;
+use crate::service::adapter::{Adapter, Requests};
+use crate::service::limits::charge;
+use crate::service::link::{Closing, Link, Sink};
+use crate::service::output::Response;
+use crate::service::shard::Shard;
+use worker::Worker;
+
+pub(crate) struct Socket {
+    this: Weak<Self>,
+    id: Device,
+    app: RefCell<Arc<App>>,
+    requests: Requests,
+    /// Present while a worker runs.
+    queue: RefCell<Option<VecDeque<Command>>>,
+    is_established: Cell<bool>,
+    is_closed: Cell<bool>,
+    /// Sorted by channel.
+    channels: RefCell<Vec<Joined>>,
+    user: RefCell<Option<Box<Member>>>,
+}
+
+struct Joined {
+    channel: Channel,
+    subscription: SubscriptionId,
+    /// The socket's registration, if the channel is tracked.
+    name: Option<Username>,
+}
+
+enum Command {
+    Establish,
+    Execute(Frame),
+    Reject(String),
+    Release { is_deliberate: bool },
+}
+
+impl Socket {
+    /// Fails if the system has no randomness for the socket id.
+    pub(crate) fn new(app: Arc<App>) -> Option<Rc<Self>> {
+        let mut random = [0; 16];
+        getrandom::fill(&mut random)
+            .map_err(|error| tracing::error!(%error, "cannot get random bytes"))
+            .ok()?;
+        Some(Rc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            id: socket_id(random),
+            app: RefCell::new(app),
+            requests: Requests::default(),
+            queue: RefCell::default(),
+            is_established: Cell::new(false),
+            is_closed: Cell::new(false),
+            channels: RefCell::default(),
+            user: RefCell::default(),
+        }))
+    }
+
+    pub(crate) fn start(&self, shard: &Shard, link: &Rc<Link>) {
+        // The configuration may have changed since the upgrade.
+        self.reload(link, &shard.context().access());
+        self.enqueue(shard, link, Command::Establish);
+    }
+
+    fn enqueue(&self, shard: &Shard, link: &Rc<Link>, command: Command) {
+        let mut queue = self.queue.borrow_mut();
+        if let Some(queue) = &mut *queue {
+            queue.push_back(command);
+            link.state().is_backlogged = queue.len() >= QUEUED_COMMANDS;
+            return;
+        }
+        *queue = Some([command].into());
+        let socket = self.this.upgrade().expect("the socket is borrowed from its Rc");
+        shard.spawn(link, async move |shard, link| {
+            let adapter = Adapter { shard, link, requests: &socket.requests };
+            Worker { socket: &socket, adapter }.run().await;
+        });
+    }
+
+    /// Takes the next command. After `None`, the worker must stop.
+    fn dequeue(&self, link: &Link) -> Option<Command> {
+        let mut state = link.state();
+        if std::mem::take(&mut state.is_backlogged) {
+            state.wake();
+        }
+        let mut queue = self.queue.borrow_mut();
+        queue.take_if(|queue| queue.is_empty());
+        queue.as_mut()?.pop_front()
+    }
+
+    fn position(&self, channel: &Channel) -> Result<usize, usize> {
+        self.channels.borrow().binary_search_by(|joined| joined.channel.cmp(channel))
+    }
+}
+
+impl Protocol for Socket {
+    fn receive(&self, shard: &Shard, link: &Rc<Link>, text: &str, cost: u64) {
+        // Above the rate limit reading pauses, which bounds the frames that are still executed.
+        let charged = charge(&shard.service, link, cost, Instant::now());
+        let command = match (frames::decode(&self.app.borrow(), self.id.as_str(), text), charged) {
+            (Ok(Frame::Ping), _) if self.queue.borrow().is_none() => {
+                return link.send(replies::PONG);
+            }
+            (Ok(Frame::Subscribe(..) | Frame::SignIn(_)), Err(_)) => {
+                return link.close(Closing::AfterQueue(CloseCode::TryLater));
+            }
+            (Ok(Frame::ClientEvent(_)), Err(error)) => {
+                Command::Reject(replies::error(Some(replies::RATE_LIMITED), &error.message))
+            }
+            (Ok(frame), _) => Command::Execute(frame),
+            (Err(reply), _) => Command::Reject(reply),
+        };
+        self.enqueue(shard, link, command);
+    }
+
+    fn handshake_pending(&self, _: &Shard, _: &Link) -> Option<CloseCode> {
+        None
+    }
+
+    fn close_frame(&self, code: CloseCode) -> (u16, &'static str) {
+        match code {
+            // An immediate reconnect could reach this server again.
+            CloseCode::Shutdown if !self.is_established.get() => close::UNAVAILABLE,
+            _ => close::translate(code),
+        }
+    }
+
+    fn release(&self, shard: &Shard, link: &Rc<Link>, is_deliberate: bool) {
+        self.is_closed.set(true);
+        shard.hub.drop_subscriptions(link);
+        link.state().clear();
+        self.enqueue(shard, link, Command::Release { is_deliberate });
+    }
+}
+
+impl Sink for Socket {
+    fn respond(&self, link: &Link, id: RequestId, result: Result<Response, Error>) {
+        self.requests.respond(link, id, result);
+    }
+
+    fn encode_event(&self, event: &Announcement, _: SubscriptionId) -> Option<Bytes> {
+        replies::event(event.change()).map(Bytes::from)
+    }
+
+    fn is_adapter(&self) -> bool {
+        true
+    }
+
+    fn skips(&self, change: &Change) -> bool {
+        match &change.event {
+            Event::Said(said) => said.except.as_ref() == Some(&self.id),
+            _ => change.device == self.id,
+        }
+    }
+
+    fn reload(&self, link: &Link, access: &Access) {
+        let mut app = self.app.borrow_mut();
+        match access.pusher.successor(&app) {
+            Some(successor) => *app = Arc::clone(successor),
+            None => link.close(Closing::Now(CloseCode::Unauthenticated)),
+        }
+    }
+}
+
+/// Reading pauses at this many queued commands. They may all be client events, which are written together.
+const QUEUED_COMMANDS: usize = WINDOW / 2;

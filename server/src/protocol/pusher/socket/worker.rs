@@ -1,0 +1,354 @@
+//! Executes the commands of one socket in order.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rollcall_replica::Users;
+use rollcall_shared::close::CloseCode;
+use rollcall_shared::id::{RoomName, SubscriptionId, Username};
+use rollcall_shared::limits::{META_BYTES, RESERVED_NAME_BYTES};
+use rollcall_shared::message::Error;
+use rollcall_shared::message::api::{Filter, SendMessage, Subscribe};
+use rollcall_shared::meta::{InvalidMeta, Meta};
+
+use super::{Command, Joined, Socket};
+use crate::protocol::pusher::apps::App;
+use crate::protocol::pusher::data;
+use crate::protocol::pusher::frames::{ClientEvent, Frame, Member, SignIn, WATCHLIST_IDS};
+use crate::protocol::pusher::names::{Channel, Kind};
+use crate::protocol::pusher::replies::{self, Refusal};
+use crate::runtime::clock;
+use crate::service::adapter::Adapter;
+use crate::service::hub::Position;
+use crate::service::link::{Closing, Link};
+
+pub(super) struct Worker<'a> {
+    pub(super) socket: &'a Socket,
+    pub(super) adapter: Adapter<'a>,
+}
+
+enum Failure {
+    Refused(Refusal),
+    /// SDKs repeat a request only on a new connection, so the socket closes.
+    Temporary,
+}
+
+impl Worker<'_> {
+    pub(super) async fn run(&self) {
+        let Adapter { shard, link, .. } = self.adapter;
+        while let Some(command) = self.socket.dequeue(link) {
+            let result = match command {
+                Command::Release { is_deliberate } => {
+                    if is_deliberate {
+                        self.adapter.close_session().await;
+                    }
+                    return shard.unlink(link);
+                }
+                _ if self.adapter.is_cancelled() => continue,
+                Command::Establish => self.establish().await,
+                Command::Execute(frame) => self.execute(frame).await,
+                Command::Reject(reply) => {
+                    link.send(reply);
+                    continue;
+                }
+            };
+            if result.is_err() {
+                link.close(Closing::AfterQueue(CloseCode::TryLater));
+            }
+        }
+    }
+
+    async fn establish(&self) -> Result<(), Failure> {
+        self.adapter.ready(LEADER_WAIT).await?;
+        if self.is_open() {
+            self.socket.is_established.set(true);
+            self.adapter.link.send(replies::established(self.socket.id.as_str()));
+        }
+        Ok(())
+    }
+
+    /// Responds to a refused frame, and fails if the socket must close.
+    async fn execute(&self, frame: Frame) -> Result<(), Failure> {
+        let reply = match frame {
+            Frame::ClientEvent(event) => return self.send_events(event).await,
+            Frame::Unsubscribe(channel) => return self.unsubscribe(&channel).await,
+            Frame::Ignored => return Ok(()),
+            _ if !self.is_open() => return Ok(()),
+            Frame::Ping => replies::PONG.to_owned(),
+            Frame::Subscribe(channel, member) => match self.subscribe(&channel, member).await {
+                Err(Failure::Refused(refusal)) => refusal.of_subscription(channel.as_str()),
+                result => return result,
+            },
+            Frame::SignIn(sign_in) => match self.sign_in(sign_in).await {
+                Err(Failure::Refused(refusal)) => refusal.of_sign_in(),
+                result => return result,
+            },
+        };
+        self.adapter.link.send(reply);
+        Ok(())
+    }
+
+    async fn subscribe(&self, channel: &Channel, member: Option<Member>) -> Result<(), Failure> {
+        let Adapter { shard, link, .. } = self.adapter;
+        let (app, id) = (self.app(), &self.socket.id);
+        let (name, meta) = self.registration(&app, channel, member)?;
+        let target = Target {
+            channel: channel.clone(),
+            room: channel.room(&app.id),
+            name: name.clone(),
+            max_members: app.max_members,
+            max_bytes: shard.context().config.tuning.link_queue_bytes / 2,
+        };
+        let Err(index) = self.socket.position(channel) else {
+            let revision = self.adapter.read_point().await?;
+            return Ok(self
+                .adapter
+                .at(revision, move |at, link| target.confirm(at.users, link))
+                .await??);
+        };
+        shard.hub.admit(link, &target.subscription()).map_err(over_limit)?;
+        // A stale state may still have members that left.
+        let check = || target.check_space(&shard.service.backend.state().users, meta.as_ref());
+        if check().is_err() {
+            link.owe(REFUSED_JOIN_COST, Instant::now());
+            self.adapter.read_point().await?;
+            check()?;
+        }
+        let revision = match &name {
+            Some(name) => self.adapter.register(name.clone(), id.clone(), meta).await?,
+            None => self.adapter.read_point().await?,
+        };
+        let started = self.adapter.at(revision, move |at, link| target.start(&at, link)).await?;
+        if let (Err(_), Some(name)) = (&started, &name) {
+            self.adapter.unregister(name.clone(), id.clone()).await?;
+        }
+        let joined = Joined { channel: channel.clone(), subscription: started?, name };
+        let mut channels = self.socket.channels.borrow_mut();
+        channels.reserve_exact(1);
+        channels.insert(index, joined);
+        Ok(())
+    }
+
+    /// The name and metadata under which the socket joins a channel, if it may.
+    fn registration(
+        &self,
+        app: &App,
+        channel: &Channel,
+        member: Option<Member>,
+    ) -> Result<(Option<Username>, Option<Meta>), Refusal> {
+        let user = self.socket.user.borrow();
+        if let Some(owner) = channel.user()
+            && user.as_ref().is_none_or(|user| user.id.encoded() != owner.encoded())
+        {
+            return Err(Refusal::Unauthorized(format!(
+                "{channel} requires signing in as that user"
+            )));
+        }
+        if channel.kind() != Kind::Presence {
+            let name = || channel.member(&app.id, self.socket.id.as_str());
+            return Ok((app.tracks(channel).then(name), None));
+        }
+        let Member { id, meta } = member.or_else(|| user.as_deref().cloned()).ok_or_else(|| {
+            Refusal::Invalid("channel_data is missing; send it, or sign in first".to_owned())
+        })?;
+        let meta = meta.map_err(|why| match why {
+            InvalidMeta::TooLarge(_) | InvalidMeta::TooDeep => {
+                Refusal::OverLimit(format!("user_info {why}"))
+            }
+            _ => Refusal::Invalid("user_info is not interoperable JSON".to_owned()),
+        })?;
+        Ok((Some(channel.member(&app.id, id.encoded())), meta))
+    }
+
+    async fn unsubscribe(&self, channel: &Channel) -> Result<(), Failure> {
+        let Ok(index) = self.socket.position(channel) else { return Ok(()) };
+        let Joined { subscription, name, .. } = self.socket.channels.borrow_mut().remove(index);
+        self.adapter.unsubscribe(subscription);
+        let Some(name) = name else { return Ok(()) };
+        Ok(self.adapter.unregister(name, self.socket.id.clone()).await?)
+    }
+
+    async fn sign_in(&self, sign_in: SignIn) -> Result<(), Failure> {
+        let SignIn { user, user_data, watchlist, is_truncated } = sign_in;
+        let (Adapter { shard, link, .. }, app) = (&self.adapter, self.app());
+        let success = replies::signed_in(&user_data);
+        if let Some(current) = &*self.socket.user.borrow() {
+            if current.id.encoded() != user.id.encoded() {
+                let message = "this socket is signed in as another user; open a new connection";
+                return Err(Refusal::Unauthorized(message.to_owned()).into());
+            }
+            link.send(success);
+            return Ok(());
+        }
+        let mut names: Vec<_> = watchlist.iter().map(|id| id.sign_in_name(&app.id)).collect();
+        names.sort_unstable();
+        names.dedup();
+        let subscribe = Subscribe::from(Filter::Usernames(names.clone()));
+        if !names.is_empty() {
+            shard.hub.admit(link, &subscribe).map_err(over_limit)?;
+        }
+        let name = user.id.sign_in_name(&app.id);
+        let revision = self.adapter.register(name, self.socket.id.clone(), None).await?;
+        self.socket.user.replace(Some(Box::new(user)));
+        let confirmed = self.adapter.at(revision, move |at, link| {
+            link.send(success);
+            if is_truncated {
+                let message =
+                    format!("watchlist too long; only its first {WATCHLIST_IDS} ids are watched");
+                link.send(replies::error(Some(replies::WATCHLIST_TOO_LONG), &message));
+            }
+            if !names.is_empty() {
+                link.send(replies::watchlist(&names, |name| at.users.get(name).is_some()));
+                at.subscribe(link, subscribe);
+            }
+        });
+        Ok(confirmed.await?)
+    }
+
+    /// Sends this client event together with those queued directly behind it.
+    async fn send_events(&self, first: ClientEvent) -> Result<(), Failure> {
+        let is_event = |it: &mut Command| matches!(it, Command::Execute(Frame::ClientEvent(_)));
+        let next = || match self.socket.queue.borrow_mut().as_mut()?.pop_front_if(is_event)? {
+            Command::Execute(Frame::ClientEvent(event)) => Some(event),
+            _ => None,
+        };
+        let events = std::iter::once(first).chain(std::iter::from_fn(next));
+        let reject = |reply| self.adapter.link.send(reply);
+        let messages = events.filter_map(|event| self.admit(event).map_err(reject).ok()).collect();
+        Ok(self.adapter.send(messages).await?)
+    }
+
+    /// The error is the frame to respond with.
+    fn admit(
+        &self,
+        ClientEvent { channel, event, data }: ClientEvent,
+    ) -> Result<SendMessage, String> {
+        let index = self.socket.position(&channel).ok();
+        let name = index.and_then(|index| self.socket.channels.borrow()[index].name.clone());
+        let username = name.ok_or_else(|| {
+            replies::error(
+                None,
+                &format!("not subscribed to {channel}; subscribe before sending client events"),
+            )
+        })?;
+        let (device, event) = (self.socket.id.clone(), Some(event));
+        let message = SendMessage { username, device, data, to: None, event, store: Some(false) };
+        match self.adapter.admit(&message) {
+            Ok(()) => Ok(message),
+            Err(error) => Err(replies::error(Some(replies::RATE_LIMITED), &error.message)),
+        }
+    }
+
+    fn app(&self) -> Arc<App> {
+        Arc::clone(&self.socket.app.borrow())
+    }
+
+    fn is_open(&self) -> bool {
+        !self.socket.is_closed.get() && self.adapter.link.state().closing.is_none()
+    }
+}
+
+/// A channel that a socket subscribes to, and the limits of its member list.
+struct Target {
+    channel: Channel,
+    room: RoomName,
+    name: Option<Username>,
+    max_members: usize,
+    max_bytes: usize,
+}
+
+impl Target {
+    fn subscription(&self) -> Subscribe {
+        let presence = Some(self.member().is_some());
+        Subscribe { presence, messages: Some(0), ..Filter::Room(self.room.clone()).into() }
+    }
+
+    fn member(&self) -> Option<&Username> {
+        self.name.as_ref().filter(|_| self.channel.kind() == Kind::Presence)
+    }
+
+    /// Refuses a member before its registration becomes visible to the others.
+    fn check_space(&self, users: &Users, meta: Option<&Meta>) -> Result<(), Refusal> {
+        let Some(name) = self.member().filter(|name| users.get(name).is_none()) else {
+            return Ok(());
+        };
+        let size = users.room_size(&self.room) + 1;
+        self.check_members(size)?;
+        if size * MEMBER_BYTES <= self.max_bytes {
+            return Ok(());
+        }
+        self.check_bytes(&replies::subscribed(&self.channel, &self.room, users, Some((name, meta))))
+    }
+
+    fn start(&self, at: &Position<'_>, link: &Rc<Link>) -> Result<SubscriptionId, Refusal> {
+        let users = at.users;
+        // Of the users that passed `check_space` concurrently, the first in the log stay.
+        if users.room_size(&self.room) > self.max_members
+            && let Some(user) = self.member().and_then(|name| users.get(name))
+        {
+            let joined = replies::oldest(user).revision;
+            let members = users.members(&self.room, None);
+            self.check_members(
+                members.filter(|(_, it)| replies::oldest(it).revision <= joined).count(),
+            )?;
+        }
+        self.confirm(users, link)?;
+        if self.channel.is_cache() {
+            link.send(replies::cached(
+                &self.channel,
+                data::cached(users, &self.room, clock::unix_millis()),
+            ));
+        }
+        Ok(at.subscribe(link, self.subscription()))
+    }
+
+    fn confirm(&self, users: &Users, link: &Link) -> Result<(), Refusal> {
+        let frame = replies::subscribed(&self.channel, &self.room, users, None);
+        link.owe(frame.len() as u64 / 1024, Instant::now());
+        self.check_bytes(&frame).map(|()| link.send(frame))
+    }
+
+    fn check_members(&self, count: usize) -> Result<(), Refusal> {
+        let most = self.max_members;
+        if count > most {
+            return Err(Refusal::OverLimit(format!(
+                "limit of {most} members reached (`max_members`)"
+            )));
+        }
+        Ok(())
+    }
+
+    fn check_bytes(&self, frame: &str) -> Result<(), Refusal> {
+        let most = self.max_bytes;
+        if frame.len() > most {
+            return Err(Refusal::OverLimit(format!(
+                "the member list is larger than {most} bytes; shorten user_info or raise `link_queue_bytes`"
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        if error.retry { Self::Temporary } else { over_limit(error).into() }
+    }
+}
+
+fn over_limit(error: Error) -> Refusal {
+    Refusal::OverLimit(error.message)
+}
+
+/// How long a new socket waits for a leader.
+const LEADER_WAIT: Duration = Duration::from_secs(1);
+/// About the most that one member adds to an encoded list.
+const MEMBER_BYTES: usize = 2 * (META_BYTES + RESERVED_NAME_BYTES);
+/// Measuring a full channel's member list costs about as much as this many small requests.
+const REFUSED_JOIN_COST: u64 = 100;

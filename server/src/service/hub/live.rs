@@ -1,0 +1,71 @@
+//! Subscriptions that are live from their first moment, so that they miss no transient message.
+
+use std::rc::Rc;
+
+use rollcall_replica::Users;
+use rollcall_shared::id::{Revision, SubscriptionId};
+use rollcall_shared::message::Error;
+use rollcall_shared::message::api::Subscribe;
+
+use super::{Hub, account, memory_of};
+use crate::service::link::{Feed, Link, Subscription};
+use crate::service::topic::Topic;
+
+/// A point between two announcements. Subscribers have received exactly the events that led to `users`.
+pub(crate) struct Position<'a> {
+    hub: &'a Hub,
+    pub(crate) users: &'a Users,
+}
+
+/// A step that waits until the shard has applied `revision`.
+pub(super) struct Deferred {
+    revision: Revision,
+    step: Box<dyn FnOnce(Position<'_>)>,
+}
+
+impl Hub {
+    /// Runs `step` at the first position that includes both `revision` and the backend's current state.
+    pub(crate) fn at(&self, revision: Revision, step: impl FnOnce(Position<'_>) + 'static) {
+        self.follow();
+        // In the middle of a delivery, the applied state is behind both the announcements and this revision.
+        let revision = revision.max(self.service.backend.state().users.revision());
+        if self.applied.borrow().users.revision() < revision {
+            return self.deferred.borrow_mut().push(Deferred { revision, step: Box::new(step) });
+        }
+        step(Position { hub: self, users: &self.applied.borrow().users });
+        self.follow_less();
+    }
+
+    pub(super) fn run_deferred(&self) {
+        let revision = self.applied.borrow().users.revision();
+        let ready: Vec<_> =
+            self.deferred.borrow_mut().extract_if(.., |it| it.revision <= revision).collect();
+        if ready.is_empty() {
+            return;
+        }
+        for Deferred { step, .. } in ready {
+            step(Position { hub: self, users: &self.applied.borrow().users });
+        }
+        self.follow_less();
+    }
+
+    /// Checks that the link's limits allow another subscription.
+    pub(crate) fn admit(&self, link: &Link, subscribe: &Subscribe) -> Result<(), Error> {
+        self.check_limits(link, subscribe, memory_of(subscribe))
+    }
+}
+
+impl Position<'_> {
+    /// Starts an admitted subscription with the next event.
+    pub(crate) fn subscribe(&self, link: &Rc<Link>, subscribe: Subscribe) -> SubscriptionId {
+        let bytes = memory_of(&subscribe);
+        let (presence, messages) = (subscribe.wants_presence(), subscribe.messages.is_some());
+        let topic =
+            Topic { filter: subscribe.filter, presence, messages, deletions: false, inbox: None };
+        let number = account(link, &topic, bytes);
+        self.hub.subscriptions.borrow_mut().insert(&topic, number, link);
+        link.state().subscriptions.insert(number, Subscription { topic, feed: Feed::Live, bytes });
+        self.hub.count_subscriptions(1, 0);
+        number
+    }
+}

@@ -1,0 +1,237 @@
+//! Isolates the names below the reserved prefix, which belong to a protocol adapter.
+//!
+//! These checks come in addition to those of [`super::authorize`], and apply without authentication too.
+//! Only a permission that starts with the prefix literally passes them.
+
+use std::slice::from_ref;
+use std::time::Duration;
+
+use rollcall_replica::command::{Call, Called};
+use rollcall_replica::{Refused, Users};
+use rollcall_shared::id::{Prefix, RoomName, Username};
+use rollcall_shared::limits::{RESERVED_PREFIX, USERNAME_BYTES};
+use rollcall_shared::message::api::{Filter, Request};
+use rollcall_shared::message::{Error, ErrorCode};
+use tokio::time::sleep;
+
+use super::authorize::{narrow, watches};
+use super::topic::Topic;
+use super::{Service, error_texts};
+use crate::auth::{Grant, may_watch, names};
+
+impl Service {
+    /// Reserves the prefix in the log, unless it is reserved already. An adapter serves nothing before that.
+    /// Servers that lack these checks also lack the log format for it.
+    pub(crate) async fn reserve(&self) -> Result<(), Error> {
+        if is_reserved_in(&self.backend.state().users) {
+            return Ok(());
+        }
+        let prefix = Prefix::new(RESERVED_PREFIX).expect("the prefix is valid");
+        match self.backend.calls().call(Call::Reserve(prefix)).await {
+            Ok(Called::Done) => Ok(()),
+            Ok(_) => Err(error_texts::unexpected()),
+            Err(why) => {
+                if why == Refused::Unsupported {
+                    let text = "Pusher apps are not served until every server is upgraded and has been online";
+                    self.context.throttled_log.warn("reserve", text);
+                }
+                let (code, message) = error_texts::not_done(why);
+                Err(Error::new(code, message))
+            }
+        }
+    }
+
+    /// Reserves the prefix as soon as an app is configured.
+    pub(crate) async fn reserve_for_apps(&self) {
+        let mut access = self.context.access_changes();
+        while access.wait_for(|access| !access.pusher.is_empty()).await.is_ok()
+            && self.reserve().await.is_err()
+        {
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Whether filters that are wider than the reserved prefix omit this name.
+    pub(super) fn hides(&self, name: &str) -> bool {
+        name.starts_with(RESERVED_PREFIX) && is_reserved_in(&self.backend.state().users)
+    }
+
+    pub(super) const fn isolation<'a>(&'a self, grant: Option<&'a Grant>) -> Isolation<'a> {
+        Isolation { service: self, grant }
+    }
+}
+
+pub(super) fn is_reserved_in(users: &Users) -> bool {
+    users.reserved_prefix(RESERVED_PREFIX).is_some()
+}
+
+/// The checks for one caller.
+#[derive(Clone, Copy)]
+pub(super) struct Isolation<'a> {
+    service: &'a Service,
+    grant: Option<&'a Grant>,
+}
+
+impl Isolation<'_> {
+    pub(super) fn check(self, request: &Request) -> Result<(), Error> {
+        match request {
+            Request::ConnectUser(connect) => self.register("username", &connect.username),
+            Request::EndSession(end) => self.register("username", &end.username),
+            // A client may remove what it holds; `hide_holder` covers the other outcomes.
+            Request::DisconnectUser(leave) => {
+                self.is_reserved("username", leave.username.as_str()).map(drop)
+            }
+            Request::GetUserAddress(lookup) => self.look_up("usernames", &lookup.usernames),
+            Request::Subscribe(subscribe) => {
+                subscribe.inbox.iter().try_for_each(|inbox| self.register("inbox", inbox))?;
+                let narrowed = self.grant.and_then(|grant| narrow(grant, &subscribe.filter));
+                let filter = narrowed.as_ref().unwrap_or(&subscribe.filter);
+                self.follow(filter, subscribe.messages.is_some(), subscribe.wants_presence())
+            }
+            Request::SendMessage(message) => {
+                self.register("username", &message.username)?;
+                self.look_up("to", message.to.as_slice())
+            }
+            Request::Publish(publish) => match &publish.room {
+                Some(room) if may_be_reserved(room) => {
+                    self.publish(room, publish.sender()?.as_str())
+                }
+                _ => Ok(()),
+            },
+            Request::DeleteMessage(delete) => {
+                self.publish(&delete.room, delete.room.prefix().as_str())
+            }
+            Request::GetMessages(page) => self.read_room(&page.room, false),
+            Request::GetRooms(page) => self.list_rooms(page.prefix.as_ref()),
+            Request::GetSequenceNumber(_)
+            | Request::Hello(_)
+            | Request::Unsubscribe(_)
+            | Request::GetStatus
+            | Request::Ping => Ok(()),
+        }
+    }
+
+    pub(super) fn covers(self, topic: &Topic) -> bool {
+        self.follow(&topic.filter, topic.messages, topic.presence).is_ok()
+            && topic.inbox.iter().all(|inbox| self.register("inbox", inbox).is_ok())
+    }
+
+    pub(super) fn follow(
+        self,
+        filter: &Filter,
+        messages: bool,
+        presence: bool,
+    ) -> Result<(), Error> {
+        match filter {
+            Filter::Usernames(all) if messages => {
+                all.iter().map(Username::as_str).try_for_each(|name| {
+                    self.require("usernames", name, "watch", |it| {
+                        reaches(it, &it.rights.watch, name)
+                    })
+                })
+            }
+            Filter::Usernames(all) => self.look_up("usernames", all),
+            Filter::Prefix(prefix) => {
+                self.require("prefix", prefix.as_str(), "watch", |it| watches_all(it, prefix))
+            }
+            Filter::Room(room) => self.read_room(room, presence),
+            Filter::All | Filter::User(_) => Ok(()),
+        }
+    }
+
+    pub(super) fn register(self, field: &str, name: &Username) -> Result<(), Error> {
+        let name = name.as_str();
+        self.require(field, name, "register", |grant| {
+            is_in_rooms(grant, name) && name.rsplit('/').next() == Some(grant.name())
+                || explicit(&grant.rights.register).any(|it| names(it, grant.name(), name))
+        })
+    }
+
+    pub(super) fn look_up(self, field: &str, all: &[Username]) -> Result<(), Error> {
+        all.iter().map(Username::as_str).try_for_each(|name| {
+            self.require(field, name, "look_up", |it| reaches(it, &it.rights.look_up, name))
+        })
+    }
+
+    pub(super) fn read_room(self, room: &RoomName, presence: bool) -> Result<(), Error> {
+        let prefix = room.prefix();
+        self.require("room", prefix.as_str(), "watch", |grant| {
+            let access = self.service.context.access();
+            let mut public = access.auth.iter().flat_map(|auth| explicit(auth.public_rooms()));
+            is_in_rooms(grant, prefix.as_str())
+                || watches_all(grant, &prefix)
+                || !presence && public.any(|it| names(it, "", room.as_str()))
+        })
+    }
+
+    pub(super) fn list_rooms(self, prefix: Option<&Prefix>) -> Result<(), Error> {
+        let Some(prefix) = prefix else { return Ok(()) };
+        // Without any `watch` for the prefix, the list has only the token's own `rooms`.
+        self.require("prefix", prefix.as_str(), "watch", |grant| {
+            watches_all(grant, prefix) || !watches(grant, prefix.as_str())
+        })
+    }
+
+    fn publish(self, room: &RoomName, sender: &str) -> Result<(), Error> {
+        self.require("room", sender, "publish", |grant| {
+            explicit(&grant.rights.publish).any(|it| names(it, grant.name(), room.as_str()))
+        })
+    }
+
+    fn require(
+        self,
+        field: &str,
+        name: &str,
+        right: &str,
+        allows: impl FnOnce(&Grant) -> bool,
+    ) -> Result<(), Error> {
+        if !self.is_reserved(field, name)? || self.grant.is_some_and(allows) {
+            return Ok(());
+        }
+        let message = format!(
+            "permission denied for the reserved name {name:?}; use a token that grants `{right}` \
+             with a pattern that starts with {RESERVED_PREFIX:?}"
+        );
+        Err(Error { code: ErrorCode::Forbidden, ..Error::in_field(field, message) })
+    }
+
+    /// Fails for a name that has the length of a reserved one although the prefix is not reserved.
+    fn is_reserved(self, field: &str, name: &str) -> Result<bool, Error> {
+        if !name.starts_with(RESERVED_PREFIX) {
+            return Ok(false);
+        }
+        // This server's state may be behind the reservation.
+        let has_apps = !self.service.context.access().pusher.is_empty();
+        let is_reserved = has_apps || self.service.hides(name);
+        if !is_reserved && name.len() > USERNAME_BYTES {
+            let message = format!("{field} is longer than {USERNAME_BYTES} bytes");
+            return Err(Error::in_field(field, message));
+        }
+        Ok(is_reserved)
+    }
+}
+
+/// Each pattern that starts with the reserved prefix, as a list of one.
+fn explicit(patterns: &[String]) -> impl Iterator<Item = &[String]> {
+    patterns.iter().filter(|pattern| pattern.starts_with(RESERVED_PREFIX)).map(from_ref)
+}
+
+fn reaches(grant: &Grant, patterns: &[String], name: &str) -> bool {
+    is_in_rooms(grant, name) || explicit(patterns).any(|it| names(it, grant.name(), name))
+}
+
+fn watches_all(grant: &Grant, prefix: &Prefix) -> bool {
+    explicit(&grant.rights.watch).any(|it| may_watch(it, grant.name(), prefix.as_str()))
+}
+
+fn is_in_rooms(grant: &Grant, name: &str) -> bool {
+    let room = name.rsplit_once('/').and_then(|(room, _)| grant.rights.room(room));
+    room.is_some_and(|room| room.as_str().starts_with(RESERVED_PREFIX))
+}
+
+fn may_be_reserved(room: &RoomName) -> bool {
+    room.as_str().starts_with(RESERVED_PREFIX.trim_end_matches('/'))
+}
+
+/// The pause between attempts to reserve the prefix.
+const RETRY_DELAY: Duration = Duration::from_millis(500);

@@ -1,0 +1,97 @@
+//! `GET /app/{key}`: the WebSocket handshake of a Pusher client.
+//!
+//! SDKs decide by the close code whether and when to reconnect, so a refusal completes the upgrade first.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use hyper::Request;
+use hyper::header::{HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, sink};
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+use tokio_tungstenite::tungstenite::protocol::CloseFrame;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+
+use super::exchange::Exchange;
+use super::query::{Query, decoded};
+use super::{files, upgrade};
+use crate::context::Context;
+use crate::net::reply::Reply;
+use crate::net::stream::Stream;
+use crate::net::upgrade::{handshake_key, switching, upgraded, values};
+use crate::protocol::pusher::apps::App;
+use crate::protocol::pusher::close::{self, Close};
+use crate::service::url_choice::UrlChoice;
+use crate::transport::placement::{Purpose, Upgraded};
+
+pub(super) async fn open(exchange: Exchange, request: Request<Body>) -> Reply {
+    if exchange.service().context.access().pusher.is_empty() {
+        return files::serve(exchange, request).await;
+    }
+    let mut reply = match handshake_key(&request) {
+        Ok(key) => switching(key),
+        Err(reply) => return *reply,
+    };
+    if values(request.headers(), &SEC_WEBSOCKET_PROTOCOL).any(|it| it == SUBPROTOCOL) {
+        reply.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(SUBPROTOCOL));
+    }
+    let Exchange { remote, host } = exchange;
+    let service = &host.shard.service;
+    let admitted = find_app(&request, &service.context).and_then(|app| {
+        let admission = upgrade::admit(request.headers(), &remote, service).map_err(|error| {
+            if error.retry { close::UNAVAILABLE } else { close::BAD_PROXY_HEADER }
+        })?;
+        let way = UrlChoice::new(remote.local, &service.context, request.headers());
+        Ok((Purpose::Pusher(way, app), admission))
+    });
+    spawn_local(async move {
+        let Some((stream, ahead)) = upgraded(request, remote.peer).await else { return };
+        match admitted {
+            Ok((purpose, admission)) => {
+                drop(remote);
+                let link = Upgraded::new(stream, ahead, purpose, admission);
+                link.place(&host.shard, host.first.as_ref()).await;
+            }
+            // `remote` holds the slot of an HTTP connection, which caps these handshakes.
+            Err(close) => drop(timeout(LINGER, refuse(stream, close)).await),
+        }
+    });
+    reply
+}
+
+fn find_app(request: &Request<Body>, context: &Context) -> Result<Arc<App>, Close> {
+    let access = context.access();
+    let key = request.uri().path().strip_prefix("/app/").and_then(decoded);
+    let app = key.and_then(|key| access.pusher.by_key(&key)).ok_or(close::UNKNOWN_KEY)?;
+    match Query(request.uri()).text("protocol") {
+        Ok(Some(version)) if matches!(version.as_str(), "5" | "6" | "7") => {}
+        Ok(None) => return Err(close::NO_VERSION),
+        _ => return Err(close::UNSUPPORTED_VERSION),
+    }
+    let is_refused = |origin: &&HeaderValue| !origin.to_str().is_ok_and(|it| app.allows_origin(it));
+    if let Some(origin) = request.headers().get_all(ORIGIN).iter().find(is_refused) {
+        let (origin, id) = (origin.as_bytes().escape_ascii(), &app.id);
+        let text = format!("refused origin {origin}; add it to `origins` of Pusher app {id}");
+        context.throttled_log.warn("origin", &text);
+        return Err(close::ORIGIN_REFUSED);
+    }
+    Ok(Arc::clone(app))
+}
+
+async fn refuse(mut stream: Stream, (code, reason): Close) -> std::io::Result<()> {
+    let frame = Frame::close(Some(CloseFrame { code: code.into(), reason: reason.into() }));
+    let mut bytes = Vec::new();
+    frame.format(&mut bytes).expect("writing to a Vec does not fail");
+    stream.write_all(&bytes).await?;
+    stream.shutdown().await?;
+    // Closing with unread input resets the connection, which could destroy the close frame.
+    copy(&mut stream.take(LINGER_BYTES), &mut sink()).await.map(drop)
+}
+
+/// The subprotocol that the Swift SDK offers.
+const SUBPROTOCOL: &str = "pusher-channels-protocol-7";
+/// How long, and how much, input is discarded after a refusal.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES: u64 = 64 * 1024;
