@@ -23,6 +23,7 @@ pub mod postgres;
 pub mod process;
 pub mod prometheus;
 pub mod proxy;
+pub mod pusher;
 pub mod raw;
 pub mod roaming;
 pub mod schema;

@@ -14,6 +14,7 @@ mod members;
 mod messages;
 mod partitions;
 mod pauses;
+mod pusher_sockets;
 mod recovery;
 mod secret;
 mod sessions;

@@ -27,6 +27,7 @@ mod metrics;
 mod operators;
 mod ownership;
 mod publishing;
+mod pusher;
 mod pushes;
 mod quotas;
 mod reload;

@@ -1,0 +1,141 @@
+//! A Pusher client on raw frames. App `N` has the key `key-N` and a secret derived from its id.
+
+use ring::hmac;
+use serde_json::{Value, json};
+
+use crate::{
+    raw::{CLOSE, FINAL, RawLink, upgrade_request},
+    server::Server,
+    wire::eventually,
+};
+
+/// An established connection.
+#[derive(Debug)]
+pub struct Socket {
+    pub link: RawLink,
+    pub id: String,
+    /// The app whose secret signs its requests.
+    pub app: u32,
+}
+
+impl Socket {
+    /// Connects to app 1.
+    pub async fn open(server: &Server) -> Self {
+        Self::open_with(server, 1, "").await
+    }
+
+    /// Connects with further header lines, and retries while the server has no leader.
+    pub async fn open_with(server: &Server, app: u32, headers: &str) -> Self {
+        eventually("a Pusher connection", async || {
+            let (mut link, _) = upgrade(server, &format!("key-{app}?protocol=7"), headers).await;
+            let first = parse(&link.text().await.ok_or("it was refused")?);
+            assert_eq!(first["event"], "pusher:connection_established");
+            assert_eq!(first["data"]["activity_timeout"], 30);
+            let id = first["data"]["socket_id"].as_str().expect("a socket id").to_owned();
+            Ok(Self { link, id, app })
+        })
+        .await
+    }
+
+    pub async fn send(&mut self, event: &str, data: Value) {
+        self.link.send_text(&json!({ "event": event, "data": data }).to_string()).await;
+    }
+
+    /// Sends the client event `client-note`.
+    pub async fn whisper(&mut self, channel: &str, data: Value) {
+        let frame = json!({ "event": "client-note", "channel": channel, "data": data });
+        self.link.send_text(&frame.to_string()).await;
+    }
+
+    /// The next frame, with `data` decoded if it holds JSON.
+    pub async fn frame(&mut self) -> Value {
+        parse(&self.link.text().await.expect("the socket is open"))
+    }
+
+    /// The `data` of the next frame, which must have this event name.
+    pub async fn expect(&mut self, event: &str) -> Value {
+        let mut frame = self.frame().await;
+        assert_eq!(frame["event"], event, "{frame}");
+        frame["data"].take()
+    }
+
+    /// Checks that no frame is due for the writes that completed earlier, nor for this socket's frames.
+    pub async fn expect_nothing(&mut self) {
+        self.join("barrier", None).await;
+    }
+
+    /// The `auth` value for the socket id followed by `rest`.
+    pub fn sign(&self, rest: &str) -> String {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, secret(self.app).as_bytes());
+        let tag = hmac::sign(&key, format!("{}:{rest}", self.id).as_bytes());
+        let hex: String = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        format!("key-{}:{hex}", self.app)
+    }
+
+    /// The signed `data` of `pusher:subscribe`.
+    pub fn subscription(&self, channel: &str, member: Option<Value>) -> Value {
+        let member = member.map(|member| format!("{member:#}"));
+        let signed =
+            member.as_ref().map_or_else(|| channel.to_owned(), |it| format!("{channel}:{it}"));
+        json!({ "channel": channel, "auth": self.sign(&signed), "channel_data": member })
+    }
+
+    pub async fn subscribe(&mut self, channel: &str, member: Option<Value>) {
+        self.send("pusher:subscribe", self.subscription(channel, member)).await;
+    }
+
+    /// Subscribes and returns the confirmation's `data`.
+    pub async fn join(&mut self, channel: &str, member: Option<Value>) -> Value {
+        self.subscribe(channel, member).await;
+        self.expect("pusher_internal:subscription_succeeded").await
+    }
+
+    pub async fn sign_in(&mut self, user: Value) {
+        let auth = self.sign(&format!(":user::{user}"));
+        self.send("pusher:signin", json!({ "auth": auth, "user_data": user.to_string() })).await;
+    }
+
+    /// Closes with a close frame.
+    pub async fn leave(mut self) {
+        self.link.send_frame(FINAL | CLOSE, &1000_u16.to_be_bytes()).await;
+        assert_eq!(self.link.close_code().await, Some(1000));
+    }
+}
+
+/// A `[[pusher.apps]]` table with further settings.
+pub fn app(id: u32, settings: &str) -> String {
+    format!(
+        "[[pusher.apps]]\nid = '{id}'\nkey = 'key-{id}'\nsecret = '{}'\n{settings}\n",
+        secret(id)
+    )
+}
+
+/// Upgrades at `/app/<target>` and returns the head of the response too.
+pub async fn upgrade(server: &Server, target: &str, headers: &str) -> (RawLink, String) {
+    let mut link = RawLink::connect(server).await;
+    link.send(upgrade_request(headers).replacen("/ws", &format!("/app/{target}"), 1).as_bytes())
+        .await;
+    let head = link.head().await;
+    assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
+    (link, head)
+}
+
+/// The close code of a connection that must be closed before its first message.
+pub async fn refusal(server: &Server, target: &str, headers: &str) -> u16 {
+    let frame = upgrade(server, target, headers).await.0.frame().await.expect("a close frame");
+    assert_eq!(frame.opcode, CLOSE, "{}", frame.payload.escape_ascii());
+    u16::from_be_bytes([frame.payload[0], frame.payload[1]])
+}
+
+fn secret(app: u32) -> String {
+    format!("the-signing-secret-of-test-app-{app}")
+}
+
+fn parse(text: &str) -> Value {
+    let mut frame: Value = serde_json::from_str(text).expect("a frame is JSON");
+    assert_eq!(frame["data"].is_string(), frame["event"] != "pusher:error", "{text}");
+    if let Some(Ok(data)) = frame["data"].as_str().map(serde_json::from_str) {
+        frame["data"] = data;
+    }
+    frame
+}

@@ -1,0 +1,64 @@
+//! Pusher sockets on raw frames, and their isolation from native clients.
+
+mod channels;
+mod closing;
+mod isolation;
+mod refusals;
+
+use rollcall_tests::{
+    pusher::{Socket, app},
+    server::Server,
+    tokens::sha256,
+    wire::Client,
+};
+use serde_json::{Value, json};
+
+const ADDED: &str = "pusher_internal:member_added";
+const REMOVED: &str = "pusher_internal:member_removed";
+const SUCCEEDED: &str = "pusher_internal:subscription_succeeded";
+const PATIENT: [&str; 2] = ["--heartbeat-ms", "120000"];
+
+/// `backend` may do everything in app 1, and `root` everything that wildcards allow.
+fn tokens() -> String {
+    let all =
+        |it| format!("register = {it}, look_up = {it}, watch = {it}, publish = {it}, admin = true");
+    let wildcards = all("['*', '$*', '$pusher*', '*pusher/*', '$pusher/2/*']");
+    let member = "rooms = ['$pusher/1/presence-a']".to_owned();
+    let line = |(name, rights)| {
+        format!("'{}' = {{ sub = '{name}', rights = {{ {rights} }} }}\n", sha256(name))
+    };
+    let lines =
+        [("backend", all("['$pusher/1/*']")), ("root", wildcards), ("member", member)].map(line);
+    format!("[auth]\npublic_rooms = ['*', '$pusher/1/news']\n[auth.tokens]\n{}", lines.concat())
+}
+
+/// App 1 has client events and these settings, and app 2 has the defaults.
+fn config(settings: &str) -> String {
+    tokens() + &app(1, &format!("client_events = true\n{settings}")) + &app(2, "")
+}
+
+/// A server, a socket of app 1 and the native client `backend`.
+async fn start(settings: &str, flags: &[&str]) -> (Server, Socket, Client) {
+    let server = Server::with_auth(&config(settings), &[], &[&PATIENT, flags].concat());
+    let (socket, backend) = (Socket::open(&server).await, log_in(&server, "backend").await);
+    (server, socket, backend)
+}
+
+async fn log_in(server: &Server, token: &str) -> Client {
+    let mut client = Client::new(server).await;
+    client.call("Hello", json!({ "token": token })).await;
+    client
+}
+
+/// Publishes the event `message` to a channel of app 1.
+async fn publish(backend: &mut Client, channel: &str, data: Value) {
+    backend.call("Publish", json!({ "room": format!("$pusher/1/{channel}"), "data": data })).await;
+}
+
+async fn revision(backend: &mut Client) -> Value {
+    backend.lookup(&["$pusher/1/a"]).await["revision"].take()
+}
+
+fn user(id: &str) -> Option<Value> {
+    Some(json!({ "user_id": id }))
+}

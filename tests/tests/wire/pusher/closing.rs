@@ -1,0 +1,152 @@
+//! Close codes, the grace period and reloads.
+
+use rollcall_tests::{
+    http::{Metrics, request},
+    pusher::{Socket, app, refusal, upgrade},
+    raw::{CLOSE, TEXT},
+    server::{CONFIG, Server},
+    wire::eventually,
+};
+use serde_json::{Value, json};
+
+use super::{ADDED, PATIENT, REMOVED, start, user};
+
+const PROXY: [&str; 2] = ["--trust-proxy", "127.0.0.0/8"];
+const REMOTE: &str = "X-Forwarded-For: 203.0.113.7\r\n";
+
+async fn metric_reaches(server: &Server, sample: &str, expected: f64) {
+    eventually(sample, async || {
+        let value = Metrics::of(server).await.value(sample);
+        if value == expected { Ok(()) } else { Err(value.to_string()) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_refused_connection_is_upgraded_and_closed() {
+    let (server, _socket, _backend) =
+        start("origins = ['https://a.example']", &["--max-connections", "4"]).await;
+    for (target, headers, code) in [
+        ("key-3?protocol=7", "", 4001),
+        ("key-1?protocol=4", "", 4007),
+        ("key-1?protocol=x", "", 4007),
+        ("key-1?client=js", "", 4008),
+        ("key-1?protocol=7", "Origin: https://b.example\r\n", 4009),
+    ] {
+        assert_eq!(refusal(&server, target, headers).await, code, "{target}");
+    }
+    let swift = "sec-websocket-protocol: pusher-channels-protocol-7\r\n";
+    let mut open = Vec::new();
+    for (version, headers) in [(5, "Origin: https://a.example\r\n"), (6, swift)] {
+        let (mut link, head) =
+            upgrade(&server, &format!("key-1?protocol={version}"), headers).await;
+        assert_eq!(head.contains(swift), headers == swift);
+        assert!(link.text().await.unwrap().contains("pusher:connection_established"));
+        open.push(link);
+    }
+    assert_eq!(refusal(&server, "key-1?protocol=7", "").await, 4100);
+}
+
+#[tokio::test]
+async fn a_draining_server_refuses_new_sockets_and_sends_the_others_away() {
+    let (server, mut socket, _) = start("", &[]).await;
+    let drain =
+        request(&server, "POST", "/drain?over_ms=600000", "Authorization: Bearer root\r\n").await;
+    assert!(drain.status < 300, "{drain:?}");
+    assert_eq!(refusal(&server, "key-1?protocol=7", "").await, 4100);
+    server.terminate();
+    assert_eq!(socket.link.close_code().await, Some(4200));
+}
+
+#[tokio::test]
+async fn a_silent_socket_stays_until_it_misses_heartbeats() {
+    let server = Server::with_auth(
+        &app(1, ""),
+        &[],
+        &["--heartbeat-ms", "600", "--first-message-ms", "500"],
+    );
+    let mut socket = Socket::open(&server).await;
+    assert_eq!(socket.link.frame().await.unwrap().opcode, rollcall_tests::raw::PING);
+    assert_eq!(socket.link.close_code().await, Some(4201));
+}
+
+#[tokio::test]
+async fn a_lost_socket_stays_a_member_for_the_grace_period() {
+    for (grace_ms, expires) in [("600000", false), ("100", true)] {
+        let (server, mut ann, _) = start("", &["--session-grace-ms", grace_ms]).await;
+        ann.join("presence-a", user("ann")).await;
+        Socket::open(&server).await.join("presence-a", user("bob")).await;
+        ann.expect(ADDED).await;
+        metric_reaches(&server, "rollcall_connections", 1.0).await;
+        if expires {
+            ann.expect(REMOVED).await;
+        } else {
+            Socket::open(&server).await.join("presence-a", user("bob")).await;
+        }
+        ann.expect_nothing().await;
+        ann.leave().await;
+        metric_reaches(&server, "rollcall_connections", 0.0).await;
+        metric_reaches(&server, "rollcall_subscriptions", 0.0).await;
+    }
+}
+
+#[tokio::test]
+async fn a_slow_reader_is_closed_instead_of_skipping_events() {
+    let (server, _, mut backend) = start("", &PROXY).await;
+    let mut slow = Socket::open_with(&server, 1, REMOTE).await;
+    slow.join("a", None).await;
+    let (mut sent, data) = (0, ["\"".repeat(8000)]);
+    eventually("the socket is closed", async || {
+        for _ in 0..10 {
+            let event = json!({ "room": "$pusher/1/a", "event": sent.to_string(), "data": data, "store": false });
+            backend.call("Publish", event).await;
+            sent += 1;
+        }
+        let subscriptions = Metrics::of(&server).await.value("rollcall_subscriptions");
+        if subscriptions == 0.0 { Ok(()) } else { Err("it is open".into()) }
+    })
+    .await;
+    for expected in 0.. {
+        let frame = slow.link.frame().await.unwrap();
+        if frame.opcode != TEXT {
+            return assert_eq!(
+                (frame.opcode, &frame.payload[..2]),
+                (CLOSE, &4100_u16.to_be_bytes()[..])
+            );
+        }
+        assert_eq!(
+            serde_json::from_slice::<Value>(&frame.payload).unwrap()["event"],
+            format!("{expected}")
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_limits_of_an_address_and_a_connection_apply() {
+    let flags = [PROXY, ["--link-requests-s", "1"], ["--address-connections", "1"]];
+    let (server, ..) = start("", &flags.concat()).await;
+    let mut socket = Socket::open_with(&server, 1, REMOTE).await;
+    assert_eq!(refusal(&server, "key-1?protocol=7", REMOTE).await, 4100);
+    for _ in 0..30 {
+        socket.send("pusher:subscribe", json!({ "channel": "a", "auth": "" })).await;
+    }
+    assert_eq!(socket.link.close_code().await, Some(4100));
+}
+
+#[tokio::test]
+async fn a_reload_closes_only_the_sockets_whose_credentials_are_gone() {
+    let server = Server::with_auth(&[1, 2, 3].map(|id| app(id, "")).concat(), &[], &PATIENT);
+    let mut kept = Socket::open(&server).await;
+    let closed = [Socket::open_with(&server, 2, "").await, Socket::open_with(&server, 3, "").await];
+    server.rewrite(
+        CONFIG,
+        &(app(1, "client_events = true") + &app(2, "").replace("signing", "rotated")),
+    );
+    server.reload().await;
+    for mut socket in closed {
+        assert_eq!(socket.link.close_code().await, Some(4100));
+    }
+    kept.join("private-a", None).await;
+    kept.whisper("private-a", json!(1)).await;
+    kept.expect_nothing().await;
+}
