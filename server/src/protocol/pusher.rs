@@ -6,6 +6,7 @@ pub(crate) mod data;
 mod frames;
 pub(crate) mod names;
 mod replies;
+pub(crate) mod rest;
 pub(crate) mod signature;
 pub(crate) mod socket;
 pub(crate) mod webhook;

@@ -1,9 +1,11 @@
 //! Applies rate limits and quotas to requests.
 
+use std::net::IpAddr;
+
 use std::time::Instant;
 
 use rollcall_replica::User;
-use rollcall_shared::id::{Device, Username};
+use rollcall_shared::id::{Device, Subject, Username};
 use rollcall_shared::message::api::{
     Filter, GetMessages, GetRooms, Publish, Request, SendMessage, page_size,
 };
@@ -47,10 +49,22 @@ fn check_visible(field: &str, name: &str) -> Result<(), Error> {
 pub(super) fn charge_publish(service: &Service, link: &Link, count: usize) -> Result<(), Error> {
     let state = link.state();
     let subject = state.grant.as_ref().and_then(|grant| grant.subject.as_ref());
-    service.quotas.publish(subject, link.peer.ip(), count as u64).map_err(|wait| {
-        service.context.metrics.limited("publish");
-        error_texts::rate_limited("publish_messages_s", wait)
-    })
+    service.charge_publish(subject, link.peer.ip(), count)
+}
+
+impl Service {
+    /// Charges published messages to the subject, or else to the address.
+    pub(crate) fn charge_publish(
+        &self,
+        subject: Option<&Subject>,
+        from: IpAddr,
+        count: usize,
+    ) -> Result<(), Error> {
+        self.quotas.publish(subject, from, count as u64).map_err(|wait| {
+            self.context.metrics.limited("publish");
+            error_texts::rate_limited("publish_messages_s", wait)
+        })
+    }
 }
 
 /// A subject has so many registrations, with those that are on their way a few more. And whoever has many client ids

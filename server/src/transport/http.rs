@@ -16,6 +16,7 @@ mod members;
 mod messages;
 mod monitoring;
 mod operators;
+mod pusher;
 mod pusher_socket;
 mod query;
 mod revocations;

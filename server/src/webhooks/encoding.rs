@@ -33,7 +33,21 @@ impl Encoding {
     pub(super) fn sign(&self, payload: &Payload, now_ms: u64) -> (HeaderMap, Bytes) {
         match self {
             Self::Standard(secrets) => payload.sign(secrets, now_ms),
-            Self::Pusher(app) => pusher::sign(app, &payload.events, now_ms),
+            Self::Pusher(app) => sign_for_app(app, &payload.events, now_ms),
         }
     }
+}
+
+/// Each attempt has the current time, because SDKs reject an old `time_ms`.
+fn sign_for_app(app: &App, events: &[String], now_ms: u64) -> (HeaderMap, Bytes) {
+    let body = format!(r#"{{"time_ms":{now_ms},"events":[{}]}}"#, events.join(","));
+    let mut headers = HeaderMap::new();
+    for (name, value) in [
+        ("content-type", "application/json"),
+        ("x-pusher-key", &app.key),
+        ("x-pusher-signature", &app.secret.sign(&body)),
+    ] {
+        headers.insert(name, value.parse().expect("the value is printable ASCII"));
+    }
+    (headers, body.into())
 }

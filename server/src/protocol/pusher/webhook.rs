@@ -1,7 +1,5 @@
-//! Encodes and signs Pusher webhooks. Queuing, ordering and retries are those of native webhooks.
+//! Encodes the events of Pusher webhooks. Queuing, ordering and retries are those of native webhooks.
 
-use bytes::Bytes;
-use hyper::HeaderMap;
 use rollcall_replica::webhooks::{EventType, QueuedEvent};
 use serde_json::json;
 
@@ -26,20 +24,6 @@ pub(crate) fn encode(app: &App, event: QueuedEvent<'_>) -> Option<String> {
         object["user_id"] = user.filter(|_| event.edges.name)?.into();
     }
     Some(object.to_string())
-}
-
-/// The request for one attempt. Each has the current time, because SDKs reject an old `time_ms`.
-pub(crate) fn sign(app: &App, events: &[String], now_ms: u64) -> (HeaderMap, Bytes) {
-    let body = format!(r#"{{"time_ms":{now_ms},"events":[{}]}}"#, events.join(","));
-    let mut headers = HeaderMap::new();
-    for (name, value) in [
-        ("content-type", "application/json"),
-        ("x-pusher-key", &app.key),
-        ("x-pusher-signature", &app.secret.sign(&body)),
-    ] {
-        headers.insert(name, value.parse().expect("the value is printable ASCII"));
-    }
-    (headers, body.into())
 }
 
 /// Pusher's events, each with the type that it is derived from.

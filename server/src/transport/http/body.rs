@@ -1,5 +1,6 @@
 //! Reads a JSON request body within bounds of size, memory and time.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -13,26 +14,42 @@ use tokio::time::timeout;
 
 use super::error::ApiError;
 use super::exchange::Api;
+use crate::service::Service;
 
 /// Refuses a wrong type or an oversized `Content-Length` without reading the body.
 pub(super) async fn read(api: &Api, headers: &HeaderMap, body: Body) -> Result<Vec<u8>, ApiError> {
-    check_size(body.size_hint().lower())?;
+    check_size(body.size_hint().lower(), MESSAGE_BYTES)?;
     check_type(headers)?;
-    let bytes = timeout(DEADLINE, collect(api, body)).await.map_err(|_| {
+    read_up_to(MESSAGE_BYTES, api.exchange.service(), api.caller.address.ip(), body).await
+}
+
+/// Reads a body of any type.
+pub(super) async fn read_up_to(
+    max_bytes: usize,
+    service: &Service,
+    from: IpAddr,
+    body: Body,
+) -> Result<Vec<u8>, ApiError> {
+    check_size(body.size_hint().lower(), max_bytes)?;
+    let bytes = timeout(DEADLINE, collect(max_bytes, service, from, body)).await.map_err(|_| {
         let message = format!("the body is incomplete after {DEADLINE:?}; check Content-Length");
         ApiError::invalid(StatusCode::REQUEST_TIMEOUT, "body", message)
     })?;
     Ok(bytes?)
 }
 
-async fn collect(api: &Api, mut body: Body) -> Result<Vec<u8>, Error> {
-    let service = api.exchange.service();
-    let (mut bytes, mut share) = (Vec::new(), service.quotas.share(api.caller.address.ip()));
+async fn collect(
+    max_bytes: usize,
+    service: &Service,
+    from: IpAddr,
+    mut body: Body,
+) -> Result<Vec<u8>, Error> {
+    let (mut bytes, mut share) = (Vec::new(), service.quotas.share(from));
     while let Some(frame) = body.frame().await {
         let frame =
             frame.map_err(|why| Error::in_field("body", format!("cannot read the body: {why}")))?;
         let Some(data) = frame.data_ref() else { continue };
-        check_size((bytes.len() + data.len()) as u64)?;
+        check_size((bytes.len() + data.len()) as u64, max_bytes)?;
         bytes.extend_from_slice(data);
         if !share.set(bytes.len()) {
             service.context.metrics.limited("buffer_bytes");
@@ -43,11 +60,11 @@ async fn collect(api: &Api, mut body: Body) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-fn check_size(bytes: u64) -> Result<(), Error> {
-    if bytes <= MESSAGE_BYTES as u64 {
+fn check_size(bytes: u64, max_bytes: usize) -> Result<(), Error> {
+    if bytes <= max_bytes as u64 {
         return Ok(());
     }
-    let message = format!("the body has at least {bytes} bytes; send at most {MESSAGE_BYTES}");
+    let message = format!("the body has at least {bytes} bytes; send at most {max_bytes}");
     Err(Error { code: ErrorCode::TooLarge, ..Error::in_field("body", message) })
 }
 

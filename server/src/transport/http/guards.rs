@@ -108,7 +108,7 @@ fn charge(exchange: &Exchange, request: &Request) -> Result<(), Error> {
     charged.map_err(|wait| limited(service, wait))
 }
 
-fn limited(service: &Service, wait: Duration) -> Error {
+pub(super) fn limited(service: &Service, wait: Duration) -> Error {
     service.context.metrics.limited("requests");
     error_texts::rate_limited("address_requests_s", wait)
 }

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use axum::Router;
 use axum::body::Body;
 use axum::middleware::{from_fn, from_fn_with_state};
-use axum::routing::{MethodRouter, delete, get, post};
+use axum::routing::{MethodRouter, any, delete, get, post};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::UPGRADE;
@@ -16,7 +16,7 @@ use tower_service::Service as _;
 use super::exchange::Exchange;
 use super::{
     backup, cors, drain, entrance, error, events, files, guards, members, messages, monitoring,
-    pusher_socket, revocations, rooms, sequence, upgrade, users,
+    pusher, pusher_socket, revocations, rooms, sequence, upgrade, users,
 };
 use crate::net::remote::Channel;
 use crate::net::reply::Reply;
@@ -43,8 +43,10 @@ fn routes() -> Routes {
         .public(guards::HEALTH, get(monitoring::health))
         .handshake("/", get(upgrade::client_or_console))
         .handshake("/ws", get(upgrade::client))
-        .handshake("/app/{key}", axum::routing::any(pusher_socket::open))
+        .handshake("/app/{key}", any(pusher_socket::open))
         .handshake(PEER, get(upgrade::peer))
+        .handshake("/apps/{*route}", any(pusher::serve))
+        .handshake("/users/{*route}", any(pusher::serve))
 }
 
 /// Serves a request on the current thread.

@@ -1,0 +1,176 @@
+//! Channel queries. Each is validated first and then answered from one state.
+
+use std::iter::{from_fn, once};
+use std::sync::Arc;
+
+use rollcall_replica::Users;
+use rollcall_shared::id::RoomName;
+use rollcall_shared::message::Error;
+use serde_json::{Value, json};
+
+use super::invalid;
+use crate::protocol::pusher::apps::App;
+use crate::protocol::pusher::data;
+use crate::protocol::pusher::names::{Channel, Kind, PREFIX, quote, user_id};
+
+/// `GET channels`.
+pub(crate) struct ChannelList {
+    app: Arc<App>,
+    /// A prefix of room names.
+    prefix: String,
+    info: Info,
+}
+
+/// `GET channels/<channel>`, or without `info` its `users`.
+pub(crate) struct ChannelQuery {
+    channel: Channel,
+    info: Option<Info>,
+}
+
+/// The attributes that `info` selects.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Info {
+    user_count: bool,
+    subscription_count: bool,
+    cache: bool,
+}
+
+impl ChannelList {
+    pub(crate) fn new(
+        app: Arc<App>,
+        prefix: Option<&str>,
+        info: Option<&str>,
+    ) -> Result<Self, Error> {
+        let (prefix, info) = (prefix.unwrap_or_default(), Info::parse(info, Info::COUNTS)?);
+        if !prefix.is_empty() {
+            Channel::new(prefix).map_err(|error| invalid(format!("filter_by_prefix: {error}")))?;
+        }
+        if info.user_count && !prefix.starts_with("presence-") {
+            return Err(invalid(
+                "only presence channels have a user_count; add filter_by_prefix=presence-",
+            ));
+        }
+        Ok(Self { prefix: [PREFIX, &app.id, "/", prefix].concat(), app, info })
+    }
+
+    /// The response in parts, because the API has no pagination.
+    pub(crate) fn answer(self, users: Users) -> impl Iterator<Item = String> + Send {
+        let Self { app, prefix, info } = self;
+        let (mut after, mut separator) = (None::<RoomName>, "");
+        let parts = from_fn(move || {
+            let (mut part, mut last) = (String::new(), None);
+            for (room, _) in users.rooms(&prefix, after.as_ref()).take(ROOMS_PER_PART) {
+                last = Some(room);
+                if let Some(channel) = Channel::of_room(room.as_str()).filter(|it| app.tracks(it)) {
+                    // The name of a tracked channel needs no escaping.
+                    part += &format!(
+                        r#"{separator}"{channel}":{}"#,
+                        info.counts(&app, &channel, &users)
+                    );
+                    separator = ",";
+                }
+            }
+            after = Some(last?.clone());
+            Some(part)
+        });
+        once(r#"{"channels":{"#.to_owned()).chain(parts).chain(once("}}".to_owned()))
+    }
+}
+
+impl ChannelQuery {
+    pub(crate) fn attributes(app: &App, name: &str, info: Option<&str>) -> Result<Self, Error> {
+        let (channel, info) = (Channel::new(name).map_err(invalid)?, Info::parse(info, Info::ALL)?);
+        check_tracked(app, &channel)?;
+        if info.user_count && channel.kind() != Kind::Presence {
+            return Err(invalid(format!(
+                "{channel} is not a presence channel; use subscription_count instead of user_count"
+            )));
+        }
+        if info.cache && !channel.is_cache() {
+            return Err(invalid(format!(
+                "{channel} is not a cache channel; remove cache from info"
+            )));
+        }
+        Ok(Self { channel, info: Some(info) })
+    }
+
+    pub(crate) fn users(name: &str) -> Result<Self, Error> {
+        let channel = Channel::new(name).map_err(invalid)?;
+        if channel.kind() != Kind::Presence {
+            return Err(invalid(format!("{channel} has no user list; use a presence channel")));
+        }
+        Ok(Self { channel, info: None })
+    }
+
+    pub(crate) fn answer(&self, app: &App, users: &Users, now_ms: u64) -> Value {
+        let room = self.channel.room(&app.id);
+        let Some(info) = self.info else {
+            let members =
+                users.members(&room, None).map(|(name, _)| json!({ "id": user_id(name) }));
+            return json!({ "users": members.collect::<Value>() });
+        };
+        let mut answer = info.counts(app, &self.channel, users);
+        answer["occupied"] = (users.room_size(&room) > 0).into();
+        if info.cache {
+            let cache = data::cached(users, &room, now_ms).map(|message| {
+                let ttl_ms = data::CACHE_MS - now_ms.saturating_sub(message.sent_at_ms);
+                json!({ "data": data::to_string(&message.data), "ttl": ttl_ms / 1000 })
+            });
+            answer["cache"] = cache.into();
+        }
+        answer
+    }
+}
+
+impl Info {
+    pub(super) const COUNTS: &[&str] = &["user_count", "subscription_count"];
+    const ALL: &[&str] = &["user_count", "subscription_count", "cache"];
+
+    pub(super) fn parse(list: Option<&str>, valid: &[&str]) -> Result<Self, Error> {
+        let names =
+            || list.unwrap_or_default().split(',').map(str::trim).filter(|it| !it.is_empty());
+        if let Some(unknown) = names().find(|name| !valid.contains(name)) {
+            let (unknown, valid) = (quote(unknown), valid.join(", "));
+            return Err(invalid(format!(
+                "info has the unknown attribute {unknown}; valid here: {valid}"
+            )));
+        }
+        let has = |wanted| names().any(|name| name == wanted);
+        Ok(Self {
+            user_count: has("user_count"),
+            subscription_count: has("subscription_count"),
+            cache: has("cache"),
+        })
+    }
+
+    pub(super) fn check_countable(self, app: &App, channel: &Channel) -> Result<(), Error> {
+        if self.subscription_count { check_tracked(app, channel) } else { Ok(()) }
+    }
+
+    /// An object with those of the selected counts that the channel has.
+    pub(super) fn counts(self, app: &App, channel: &Channel, users: &Users) -> Value {
+        let (room, is_presence) = (channel.room(&app.id), channel.kind() == Kind::Presence);
+        let mut counts = json!({});
+        if self.user_count && is_presence {
+            counts["user_count"] = users.room_size(&room).into();
+        }
+        if self.subscription_count {
+            // In other channels, each socket has a name of its own.
+            let devices = || users.members(&room, None).map(|(_, user)| user.devices().len()).sum();
+            let sockets = if is_presence { devices() } else { users.room_size(&room) };
+            counts["subscription_count"] = sockets.into();
+        }
+        counts
+    }
+}
+
+fn check_tracked(app: &App, channel: &Channel) -> Result<(), Error> {
+    let fix = match channel.kind() {
+        _ if app.tracks(channel) => return Ok(()),
+        Kind::User => "use a private channel",
+        _ => "set track_public = true for this app",
+    };
+    Err(invalid(format!("the subscribers of {channel} are not counted; {fix}")))
+}
+
+const ROOMS_PER_PART: usize = 256;

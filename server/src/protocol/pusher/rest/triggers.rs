@@ -1,0 +1,133 @@
+//! `POST events` and `batch_events`: validates a whole body and turns it into publications.
+
+use rollcall_replica::Users;
+use rollcall_replica::command::{MessageOptions, Publication};
+use rollcall_shared::limits::BATCH_MESSAGES;
+use rollcall_shared::message::{Error, ErrorCode};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::channels::Info;
+use super::invalid;
+use crate::protocol::pusher::apps::App;
+use crate::protocol::pusher::data;
+use crate::protocol::pusher::names::{Channel, Kind, event_name, parse_socket_id};
+
+/// A valid request.
+#[derive(Default)]
+pub(crate) struct Trigger {
+    pub(crate) messages: Vec<Publication>,
+    /// The attributes to report for each message.
+    reports: Vec<(Channel, Info)>,
+    is_batch: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(expecting = "an object with name, channel and data")]
+struct Event<'a> {
+    name: String,
+    #[serde(borrow)]
+    data: &'a RawValue,
+    channel: Option<String>,
+    channels: Option<Vec<String>>,
+    socket_id: Option<String>,
+    info: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(expecting = "an object with batch")]
+struct Batch<'a> {
+    #[serde(borrow)]
+    batch: Vec<Event<'a>>,
+}
+
+pub(crate) fn trigger(app: &App, body: &[u8]) -> Result<Trigger, Error> {
+    let mut trigger = Trigger::default();
+    trigger.add(app, parse(body)?).map(|()| trigger)
+}
+
+pub(crate) fn batch(app: &App, body: &[u8]) -> Result<Trigger, Error> {
+    let Batch { batch } = parse(body)?;
+    if batch.len() > BATCH_MESSAGES {
+        return Err(invalid(format!(
+            "batch has {} events; send at most {BATCH_MESSAGES}",
+            batch.len()
+        )));
+    }
+    let mut trigger = Trigger { is_batch: true, ..Trigger::default() };
+    for (index, event) in batch.into_iter().enumerate() {
+        let locate =
+            |error: Error| Error { message: format!("batch[{index}]: {}", error.message), ..error };
+        trigger.add(app, event).map_err(locate)?;
+    }
+    Ok(trigger)
+}
+
+impl Trigger {
+    /// The response, from a state that includes the messages.
+    pub(crate) fn response(&self, app: &App, users: &Users) -> Value {
+        let reports = self
+            .reports
+            .iter()
+            .map(|(channel, info)| (channel.as_str(), info.counts(app, channel, users)));
+        if self.reports.iter().all(|(_, info)| *info == Info::default()) {
+            json!({})
+        } else if self.is_batch {
+            json!({ "batch": reports.map(|(_, counts)| counts).collect::<Value>() })
+        } else {
+            json!({ "channels": reports.collect::<Value>() })
+        }
+    }
+
+    fn add(&mut self, app: &App, event: Event<'_>) -> Result<(), Error> {
+        let names = event.channels.into_iter().flatten().chain(event.channel).collect();
+        let channels =
+            channels(names, if self.is_batch { 1 } else { BATCH_MESSAGES }).map_err(invalid)?;
+        let name = event_name(&event.name).map_err(invalid)?;
+        let except = event.socket_id.as_deref().filter(|id| !id.is_empty()).map(parse_socket_id);
+        let except = except.transpose().map_err(invalid)?;
+        let data = data::from_json(event.data.get())
+            .map_err(|error| Error::new(ErrorCode::TooLarge, error))?;
+        let info = Info::parse(event.info.as_deref(), Info::COUNTS)?;
+        for channel in channels {
+            info.check_countable(app, &channel)?;
+            let transient = !app.history && !channel.is_cache();
+            let options =
+                MessageOptions { event: Some(name.clone()), transient, except: except.clone() };
+            let username = channel.member(&app.id, "server");
+            self.messages.push(Publication { username, user: None, data: data.clone(), options });
+            self.reports.push((channel, info));
+        }
+        Ok(())
+    }
+}
+
+/// The distinct channels of one event, in their order.
+fn channels(names: Vec<String>, max: usize) -> Result<Vec<Channel>, String> {
+    if names.is_empty() {
+        return Err("the event has no channel; set channel or channels".to_owned());
+    } else if names.len() > max {
+        return Err(format!("the event has {} channels; send at most {max}", names.len()));
+    }
+    let mut channels = Vec::with_capacity(names.len());
+    for name in names {
+        let channel = Channel::new(&name)?;
+        if !channels.contains(&channel) {
+            channels.push(channel);
+        }
+    }
+    match channels.iter().find(|channel| channel.kind() == Kind::Encrypted) {
+        Some(channel) if channels.len() > 1 => {
+            Err(format!("{channel} is encrypted with its own key; trigger it separately"))
+        }
+        _ => Ok(channels),
+    }
+}
+
+fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    // The parser's message can quote a value of any length.
+    serde_json::from_slice(body)
+        .map_err(|error| invalid(format!("invalid JSON body: {:.200}", error.to_string())))
+}

@@ -1,0 +1,175 @@
+//! Serves Pusher's HTTP API. A valid signature authorizes everything within its app, and nothing outside it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::IntoResponse as _;
+use hyper::StatusCode;
+use hyper::header::{ALLOW, CONTENT_TYPE, WWW_AUTHENTICATE};
+use hyper::http::request::Parts;
+use percent_encoding::percent_decode_str;
+use rollcall_replica::command::{Call, Publication};
+use rollcall_replica::{Refused, Users};
+use rollcall_shared::id::Subject;
+use rollcall_shared::limits::MESSAGE_BYTES;
+use rollcall_shared::message::{Error, ErrorCode};
+use send_wrapper::SendWrapper;
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use super::error::{ApiError, wrong_method};
+use super::exchange::Exchange;
+use super::{body, files, guards, operators};
+use crate::net::reply::{Reply, in_parts, text};
+use crate::protocol::pusher::apps::App;
+use crate::protocol::pusher::names::{PREFIX, UserId};
+use crate::protocol::pusher::rest::{self, ChannelList, ChannelQuery, Route, Signed, Trigger};
+use crate::runtime::clock;
+use crate::service::error_texts;
+use crate::service::url_choice::UrlChoice;
+
+pub(super) async fn serve(exchange: Exchange, request: Request) -> Reply {
+    let started = Instant::now();
+    let path = percent_decode_str(request.uri().path()).decode_utf8_lossy().into_owned();
+    let has_apps = !exchange.service().context.access().pusher.is_empty();
+    let Some((app_id, route)) = Route::parse(&path).filter(|_| has_apps) else {
+        return files::serve(exchange, request).await;
+    };
+    let (head, body) = request.into_parts();
+    if head.method != route.method() {
+        return ([(ALLOW, route.method())], wrong_method(head.method).await).into_response();
+    }
+    let result = match AppRequest::authenticate(&exchange, &head, app_id) {
+        Ok(request) => request.execute(route, body).await,
+        Err(error) => Err(error.into()),
+    };
+    let error = result.as_ref().err().map(|it| it.error.code);
+    exchange.service().context.metrics.answered(Some(route.kind()), error, started.elapsed());
+    let mut reply = result.into_response();
+    // A bearer token would not help here.
+    reply.headers_mut().remove(WWW_AUTHENTICATE);
+    reply
+}
+
+/// A request with a valid signature.
+struct AppRequest<'a> {
+    exchange: &'a Exchange,
+    head: &'a Parts,
+    from: SocketAddr,
+    app: Arc<App>,
+    query: Signed,
+}
+
+impl<'a> AppRequest<'a> {
+    /// Only a refused request counts against the rate limit of its address.
+    fn authenticate(
+        exchange: &'a Exchange,
+        head: &'a Parts,
+        app_id: Option<&str>,
+    ) -> Result<Self, Error> {
+        let (remote, service) = (&exchange.remote, exchange.service());
+        let ip = operators::address(&head.headers, remote, service);
+        let verified = Signed::parse(head.uri.query().unwrap_or_default()).and_then(|query| {
+            let app = query.app(&service.context.access().pusher, app_id)?;
+            query.verify(
+                &app,
+                head.method.as_str(),
+                head.uri.path(),
+                clock::unix_millis() / 1000,
+            )?;
+            Ok(Self { exchange, head, from: SocketAddr::new(ip, remote.peer.port()), app, query })
+        });
+        if let Err(error) = &verified {
+            service.quotas.ask(ip).map_err(|wait| guards::limited(service, wait))?;
+            let line =
+                format!("refused a Pusher API request: address={ip} error={}", error.message);
+            service.context.throttled_log.warn("pusher_signature", &line);
+        }
+        verified
+    }
+
+    async fn execute(&self, route: Route<'_>, body: Body) -> Result<Reply, ApiError> {
+        let (service, app, info) = (self.exchange.service(), &self.app, self.query.get("info"));
+        let body = body::read_up_to(rest::BODY_BYTES, service, self.from.ip(), body).await?;
+        self.query.verify_body(&body)?;
+        service.reserve().await?;
+        let answer = match route {
+            Route::Events => self.trigger(rest::trigger(app, &body)?).await?,
+            Route::BatchEvents => self.trigger(rest::batch(app, &body)?).await?,
+            Route::Terminate(user) => self.terminate(user).await?,
+            Route::Channel(name) => self.query(ChannelQuery::attributes(app, name, info)?).await?,
+            Route::Users(name) => self.query(ChannelQuery::users(name)?).await?,
+            Route::Channels => {
+                let list =
+                    ChannelList::new(Arc::clone(app), self.query.get("filter_by_prefix"), info)?;
+                return Ok(in_parts(JSON, list.answer(self.read().await?)));
+            }
+        };
+        Ok(([(CONTENT_TYPE, JSON)], text(StatusCode::OK, answer.to_string())).into_response())
+    }
+
+    async fn trigger(&self, mut trigger: Trigger) -> Result<Value, Error> {
+        let service = self.exchange.service();
+        let subject = Subject::new(&[PREFIX, &self.app.id].concat()).ok();
+        service.charge_publish(subject.as_ref(), self.from.ip(), trigger.messages.len())?;
+        let mut is_started = false;
+        while !trigger.messages.is_empty() {
+            let call = Call::Publish { messages: take_entry(&mut trigger.messages), key: None };
+            service.backend.calls().call(call).await.map_err(|why| {
+                if is_started || why == Refused::OutcomeUnknown {
+                    return Error::new(ErrorCode::OutcomeUnknown, PARTLY_DELIVERED);
+                }
+                let (code, message) = error_texts::not_done(why);
+                Error::new(code, message)
+            })?;
+            is_started = true;
+        }
+        Ok(trigger.response(&self.app, &service.backend.state().users))
+    }
+
+    async fn terminate(&self, user: &str) -> Result<Value, Error> {
+        let Self { exchange, head, from, app, .. } = self;
+        let name = UserId::new(user).map_err(rest::invalid)?.sign_in_name(&app.id);
+        let way = UrlChoice::new(exchange.remote.local, &exchange.service().context, &head.headers);
+        let ended = SendWrapper::new(exchange.host.shard.end_sessions(*from, way, &name));
+        ended.await.map(|()| json!({}))
+    }
+
+    async fn query(&self, query: ChannelQuery) -> Result<Value, Error> {
+        Ok(query.answer(&self.app, &self.read().await?, clock::unix_millis()))
+    }
+
+    /// A state with every write that was acknowledged before the request. Waits out an election.
+    async fn read(&self) -> Result<Users, Error> {
+        let readable = async {
+            while !self.exchange.is_readable().await {
+                sleep(READ_RETRY).await;
+            }
+        };
+        let no_quorum = |_| Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE);
+        timeout(READ_DEADLINE, readable).await.map_err(no_quorum)?;
+        Ok(self.exchange.service().backend.state().users.clone())
+    }
+}
+
+/// Removes the messages for one log entry, which is no larger than that of a native batch.
+fn take_entry(messages: &mut Vec<Publication>) -> Vec<Publication> {
+    let mut bytes = 0;
+    let fits = |message: &&Publication| {
+        bytes += message.data.as_str().len() + ENVELOPE_BYTES;
+        bytes <= MESSAGE_BYTES
+    };
+    let count = messages.iter().take_while(fits).count();
+    messages.drain(..count).collect()
+}
+
+const JSON: &str = "application/json";
+const PARTLY_DELIVERED: &str = "the cluster stopped confirming writes, so some events may have been \
+    delivered; a retry would deliver those again";
+/// An upper bound for the names and options of a message.
+const ENVELOPE_BYTES: usize = 1024;
+const READ_DEADLINE: Duration = Duration::from_secs(3);
+const READ_RETRY: Duration = Duration::from_millis(50);
