@@ -4,6 +4,7 @@
 //! ends when its standard input does, so that none outlives this process, however that ends.
 
 mod addresses;
+mod pusher;
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -27,6 +28,7 @@ use super::flags::{CommonArgs, GlobalArgs, Storage};
 use super::signals::Signals;
 use super::{client, output, settings, values};
 use addresses::Addresses;
+use pusher::DevApp;
 
 /// Run a local development cluster
 ///
@@ -56,6 +58,10 @@ pub(crate) struct Dev {
     /// Serve TLS (https, wss) with a generated self-signed certificate, and print its path
     #[arg(long)]
     tls: bool,
+    /// Serve a Pusher app with client events and channel counts enabled, and print its credentials. The secret is
+    /// fixed on loopback and random otherwise
+    #[arg(long)]
+    pusher: bool,
     #[command(flatten)]
     storage: Storage,
     #[command(flatten)]
@@ -80,6 +86,7 @@ impl Dev {
         }
         let certificate = self.tls.then(|| Certificate::make(addresses.names())).transpose()?;
         passed.extend(certificate.iter().flat_map(Certificate::flags));
+        let app = self.pusher.then(|| DevApp::create(self.listen, &mut passed)).transpose()?;
         let place = Place::choose(&self.storage)?;
         let mut signals = Signals::listen()?;
         let mut cluster = Vec::new();
@@ -99,6 +106,9 @@ impl Dev {
                 end(cluster, &mut signals).await?;
                 return Err(failure);
             }
+        }
+        if let (Some(app), Some(server)) = (&app, cluster.first()) {
+            output::line(app.credentials(server.address, self.tls))?;
         }
         // They have read it.
         drop(secret);
@@ -397,6 +407,9 @@ EXAMPLES
 
   Run a single server:
     rollcall dev --size 1
+
+  Develop with Pusher SDKs or Laravel Echo:
+    rollcall dev --pusher
 
   Keep the state between runs:
     rollcall dev --data-dir rollcall-data

@@ -29,6 +29,7 @@ const PAGES: &[&[&str]] = &[
     &["docs/guides/webrtc-signaling.md"],
     &["docs/guides/game-lobby.md"],
     &["docs/guides/backend-integration.md"],
+    &["docs/guides/pusher.md"],
     &["docs/deployment/install.md"],
     &[
         "docs/deployment/single-server.md",
