@@ -38,7 +38,8 @@ struct CargoTool {
 
 /// What is installed beside our own Python: what the Python client needs, what checks its types, and what knows the files
 /// for containers.
-const PYTHON_PACKAGES: [&str; 8] = [
+const PYTHON_PACKAGES: [&str; 9] = [
+    "pusher==3.3.4",
     "cryptography==51.0.1",
     "pyjwt==2.15.1",
     "ruff==0.17.8",

@@ -14,6 +14,7 @@ mod files;
 mod no_quorum;
 mod packaging;
 mod publish;
+mod pusher;
 mod rooms;
 mod settings;
 mod token;

@@ -12,7 +12,7 @@ use rollcall_tests::{
 
 const JOINS: &[&str] = &["user.connected"];
 
-async fn check_config(text: &str) -> Finished {
+pub(crate) async fn check_config(text: &str) -> Finished {
     let directory = new_directory();
     fs::write(directory.path().join(CONFIG), text).unwrap();
     run_with(&["check-config", CONFIG], &[], directory.path()).await

@@ -186,6 +186,9 @@ fn integration(name: &str) -> Step {
         "browser_apps" => (Browser, &["chromium", "javascript", "team-app"]),
         "end_to_end" => (Browser, &["chromium", "packaged", "nginx"]),
         "http_clients" => (Browser, &["chromium", "nginx", "schemathesis"]),
+        "pusher" => {
+            (Browser, &["chromium", "javascript", "virtualenv", "nginx", "etcd", "postgresql"])
+        }
         "samples" => (Browser, &["chromium", "curl", "python", "nginx"]),
         "clients" | "short" => (Clients, &[]),
         "identity" => (Clients, &["virtualenv", "javascript"]),

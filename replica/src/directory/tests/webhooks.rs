@@ -113,3 +113,35 @@ fn a_missing_endpoint_collects_events_for_an_hour() {
     assert_eq!(app.users().webhooks().get("gone"), None);
     assert_eq!(summary(&app, "back"), "message@1");
 }
+
+#[test]
+fn an_adapter_receives_unstored_messages_and_passes_gaps() {
+    let mut app = App::new();
+    let events = [EventType::MessageSent].into_iter().collect();
+    let adapter = |name, bytes| Endpoint { events, ..endpoint(name, "", bytes) };
+    app.join("default", "a/ann");
+    app.call(Call::SetWebhooks(vec![
+        adapter("large", 9999),
+        adapter("full", 1),
+        endpoint("native", "", 9999),
+    ]));
+    for store in [false, true] {
+        let options = MessageOptions::new(format!("{store}").parse().ok(), Some(store));
+        let Publication { username, data, .. } = message("a/ann");
+        app.publish(Publication { options: options.clone(), ..message("a/x") });
+        let device = Default::default();
+        app.write(
+            "default",
+            Write::Say { username, device, data, to: None, sent_at_ms: 0, after: None, options },
+        );
+    }
+    app.restore();
+    let batch = |name| {
+        let backlog = app.users().webhooks().get(name).unwrap();
+        let batch = backlog.batch_with(Revision(0), 9999, |it| Some(it.message?.0?.to_string()));
+        batch.map(|batch| (batch.events.join(" "), batch.through)).unwrap()
+    };
+    assert_eq!(batch("large"), ("false true".to_owned(), Revision(5)));
+    assert_eq!(batch("full"), (String::new(), Revision(5)));
+    assert_eq!(summary(&app, "native"), "message@4 message@5");
+}
