@@ -382,6 +382,7 @@ impl Gateway {
         let ended = ended.into_iter().map(|link| ClientOutput::SessionEnded { link });
         self.outputs.extend(ended.map(Output::Client));
         self.keeper.turn(false, self.told);
+        self.check_standby(None);
         self.look_whether_gone();
         self.answer_reads();
         true
@@ -457,6 +458,7 @@ impl Gateway {
             }
             Ok(None) if is_gone => {
                 self.keeper.search();
+                self.check_standby(None);
                 self.look_whether_gone();
             }
             Ok(None) => {}
@@ -511,6 +513,7 @@ impl Gateway {
                 self.state.expire(client, generation, attached_at, &mut self.effects);
                 self.tell_effects();
             }
+            Step::Suspect(who) => self.check_standby(Some(&who)),
             Step::Sum(after, sum) => self.compare(after, sum),
             Step::Command(command) => {
                 let outcome = self.state.apply(command, &mut self.effects);

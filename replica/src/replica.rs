@@ -9,6 +9,7 @@ mod apply;
 mod calls;
 mod clients;
 mod leading;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -365,6 +366,7 @@ impl Replica {
             ClientInput::Open { link, request } => self.handle_open(link, request),
             ClientInput::Write { link, request, write } => self.handle_write(link, request, write),
             ClientInput::Read { read } => self.handle_read(read),
+            ClientInput::Suspect { link } => self.handle_suspect(link),
             ClientInput::Unlinked { link } => self.handle_unlinked(link),
         }
     }
@@ -464,6 +466,7 @@ impl Replica {
         match body {
             SessionBody::Attached { .. }
             | SessionBody::Overloaded { .. }
+            | SessionBody::CheckStandby(_)
             | SessionBody::CallOverloaded(_) => {
                 let of_leader = |following: &Following| {
                     (following.leader, following.link, following.epoch) == (peer, link, epoch)
@@ -475,6 +478,7 @@ impl Replica {
             SessionBody::Attach(_)
             | SessionBody::Detach { .. }
             | SessionBody::Write { .. }
+            | SessionBody::Suspect(_)
             | SessionBody::Call(_) => {
                 if self.leading.as_ref().is_some_and(|leading| leading.epoch() == epoch) {
                     self.handle_from_follower(peer, link, body);

@@ -44,6 +44,11 @@ pub enum ClientInput {
         /// The read.
         read: ReadId,
     },
+    /// A client's active connection is silent or closing, so its standby connections must be checked (R31a).
+    Suspect {
+        /// The active connection.
+        link: LinkId,
+    },
     /// A client's link has ended.
     Unlinked {
         /// The link.
@@ -116,6 +121,11 @@ pub enum ClientOutput {
     /// session or a subscription are to be closed (R34). Any link of a known client may have got a
     /// session without asking (R29).
     CutOff,
+    /// The client may have lost its active connection: a standby connection must respond or close (R31a).
+    CheckStandby {
+        /// The connection, or `None` for all of them.
+        link: Option<LinkId>,
+    },
     /// Tokens were revoked: connections that use them must close before they receive later changes (R47).
     Revoked {
         /// The subject, or `None` after a snapshot, which may contain any revocation.

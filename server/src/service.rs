@@ -7,6 +7,7 @@ pub(crate) mod adapter;
 pub(crate) mod authorize;
 pub(crate) mod call;
 pub(crate) mod error_texts;
+pub(crate) mod heartbeat;
 pub(crate) mod hub;
 pub(crate) mod limits;
 pub(crate) mod link;

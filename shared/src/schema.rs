@@ -135,6 +135,9 @@ impl Known {
                 "type": "integer", "minimum": limits::MIN_PART_BYTES, "maximum": limits::MESSAGE_BYTES,
                 "description": "Split large responses on this connection into parts of about this many bytes.",
             });
+        } else if name == "Ping" {
+            let about = "Switch this connection to the standby heartbeat interval, or back.";
+            properties["standby"] = described(json!({ "type": "boolean" }), about);
         } else if matches!(name, "SendMessage" | "Publish") {
             let about = "Apply the message only if this earlier write of the session has a result.";
             properties["after"] = described(properties["id"].clone(), about);

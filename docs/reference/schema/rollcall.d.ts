@@ -166,6 +166,8 @@ export type ClientMessage = {
   origin?: string;
   payload?: {
   };
+  /** Switch this connection to the standby heartbeat interval, or back. */
+  standby?: boolean;
 } | {
   type: "Publish";
   /** Apply the message only if this earlier write of the session has a result. */
@@ -402,6 +404,8 @@ export type ServerMessage = {
     session: SessionNumber;
     /** How long a session outlives its last connection, in milliseconds. */
     session_grace_ms: number;
+    /** The heartbeat interval of a standby connection, in milliseconds; older servers omit it. */
+    standby_heartbeat_ms?: number;
     /** The subject of the client's token, if it has one. */
     subject?: Subject;
     /** Time until the token expires, in milliseconds; absent if it never expires. */

@@ -370,6 +370,11 @@ impl Consensus {
         others.map(|id| Some(known(id)?.format)).try_fold(Format::NEWEST, |a, b| Some(a.min(b?)))
     }
 
+    /// The connection to `node`, if it can carry messages of this format.
+    pub(crate) fn link_with_format(&self, node: NodeId, format: Format) -> Option<PeerLink> {
+        self.peers.get(&node).filter(|peer| peer.format >= format).map(|peer| peer.link)
+    }
+
     /// How long `node` has been silent, if it is linked.
     #[must_use]
     pub fn silence(&self, now: Instant, node: NodeId) -> Option<Duration> {

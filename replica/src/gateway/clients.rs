@@ -9,7 +9,7 @@ use crate::command::{Command, Principal, Write};
 use crate::sessions::Identity;
 use crate::sessions::links::{LinkSession, Request};
 use crate::sessions::writes::PendingWrite;
-use crate::{ClientInput, ClientOutput, LinkId, Refused};
+use crate::{ClientInput, ClientOutput, Format, LinkId, Refused};
 
 impl Gateway {
     pub(super) fn handle_client(&mut self, input: ClientInput) {
@@ -26,6 +26,7 @@ impl Gateway {
             }
             ClientInput::Write { link, request, write } => self.write(link, request, write),
             ClientInput::Read { read } => self.reads.push(read, self.now + self.config.patience),
+            ClientInput::Suspect { link } => self.suspect(link),
             ClientInput::Unlinked { link } => self.unlinked(link),
         }
     }
@@ -69,6 +70,19 @@ impl Gateway {
         if self.me.is_some() {
             self.queue.push(Step::Attach { client, principal }, Waiter::Session(link));
         }
+    }
+
+    /// A departed gateway reports nothing, since its departure makes the others check all connections.
+    fn suspect(&mut self, link: LinkId) {
+        let Some(known) = self.links.get(link) else { return };
+        if self.me.is_some() && self.state.directory.format() >= Format(4) && !self.queue.is_full()
+        {
+            self.queue.push(Step::Suspect(known.who.clone()), Waiter::Nobody);
+        }
+    }
+
+    pub(super) fn check_standby(&mut self, who: Option<&Identity>) {
+        self.outputs.extend(self.links.check_standby(who).into_iter().map(Output::Client));
     }
 
     fn unlinked(&mut self, link: LinkId) {

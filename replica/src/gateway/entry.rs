@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::Format;
 use crate::command::{Command, Generation, Principal};
 use crate::consensus::ids::{Index, Position};
+use crate::format::OnlySince;
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +92,8 @@ pub enum Step {
     },
     /// After so many commands the state of the gateway that joined first had this sum.
     Sum(Index, u64),
+    /// This client's active connection is silent or closing. The state does not change (G7).
+    Suspect(#[serde(with = "OnlySince::<4>")] (ClientId, Principal)),
 }
 
 impl Batch {

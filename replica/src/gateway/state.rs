@@ -123,7 +123,7 @@ impl State {
                 Step::Expire { client, generation, attached_at } => {
                     self.expire(client, generation, attached_at, effects);
                 }
-                Step::Sum(..) => {}
+                Step::Sum(..) | Step::Suspect(_) => {}
             }
         }
         self.finish(at);

@@ -1,6 +1,7 @@
 //! A few gateways on a log that takes and gives everything at once; what can go wrong with logs is the simulator's.
 
 mod calls;
+mod standby;
 
 use rollcall_shared::id::{ClientId, NodeId, Username};
 use rollcall_shared::message::Presence;

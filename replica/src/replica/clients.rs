@@ -91,7 +91,7 @@ impl Replica {
 
     /// Sends a message to the leader this server follows, on the link on which it reported its own.
     /// The leader's epoch, if that was possible.
-    fn tell_leader(&mut self, body: SessionBody) -> Option<Epoch> {
+    pub(super) fn tell_leader(&mut self, body: SessionBody) -> Option<Epoch> {
         let Following { leader, link, epoch, .. } = self.following?;
         let counted = match body {
             SessionBody::Write { .. } => Some(&mut self.relayed.writes),
@@ -203,6 +203,7 @@ impl Replica {
         };
         let messages = report.chunks(MAX_ATTACHES).map(attach).collect();
         self.consensus.report(leader, link, messages);
+        self.check_standby(None);
         self.pass_on_again();
     }
 
@@ -213,6 +214,7 @@ impl Replica {
                 self.heard = self.heard.max(following.since);
                 self.handle_attached(link, session);
             }
+            SessionBody::CheckStandby(who) => self.check_standby(who.as_ref()),
             SessionBody::CallOverloaded(id) => self.caller.handle_overloaded(id),
             SessionBody::Overloaded { client, request } => {
                 let copies = self.writes.copies(&client, request);
@@ -224,6 +226,7 @@ impl Replica {
             SessionBody::Attach(_)
             | SessionBody::Detach { .. }
             | SessionBody::Write { .. }
+            | SessionBody::Suspect(_)
             | SessionBody::Call(_) => {}
         }
     }

@@ -29,6 +29,7 @@ impl Replica {
         for Attach { link, client, principal } in self.links.report() {
             self.attach(self.consensus.me(), None, link, (client, principal));
         }
+        self.check_standby(None);
         self.pass_on_again();
     }
 
@@ -120,6 +121,7 @@ impl Replica {
     /// The link to another server has ended: what it kept alive is alone now (R31).
     pub(super) fn server_lost(&mut self, node: NodeId, link: PeerLink) {
         self.following = self.following.filter(|it| (it.leader, it.link) != (node, link));
+        self.suspect_clients_of(node);
         let Some(mut leading) = self.leading.take() else { return };
         for who in leading.server_lost(self.now, node) {
             if self.live_generation(&who).is_some() {
@@ -145,6 +147,7 @@ impl Replica {
                     self.attach(node, Some(on), link, (client, principal));
                 }
             }
+            SessionBody::Suspect(who) => self.suspect_client(&who),
             SessionBody::Detach { client, principal } => {
                 self.detach(node, &(client, principal));
             }
@@ -170,6 +173,7 @@ impl Replica {
             }
             SessionBody::Attached { .. }
             | SessionBody::Overloaded { .. }
+            | SessionBody::CheckStandby(_)
             | SessionBody::CallOverloaded(_) => {}
         }
     }

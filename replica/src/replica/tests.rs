@@ -13,6 +13,7 @@ mod members;
 mod order;
 mod restored;
 mod shown;
+mod standby;
 mod steps;
 
 use std::net::SocketAddr;

@@ -133,6 +133,16 @@ impl Attached {
         }
     }
 
+    pub(crate) fn servers_of(&self, who: &Identity) -> BTreeSet<NodeId> {
+        self.servers.get(who).cloned().unwrap_or_default()
+    }
+
+    /// The other servers that have a client in common with `node`.
+    pub(crate) fn servers_sharing_clients(&self, node: NodeId) -> BTreeSet<NodeId> {
+        let shared = self.servers.values().filter(|servers| servers.contains(&node));
+        shared.flatten().copied().filter(|other| *other != node).collect()
+    }
+
     pub(crate) fn is_attached(&self, who: &Identity) -> bool {
         self.servers.contains_key(who)
     }

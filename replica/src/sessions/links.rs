@@ -227,6 +227,16 @@ impl Links {
         self.of(who).filter(has).collect()
     }
 
+    /// The outputs that check the standby connections of one client, or of all clients (R31a).
+    pub(crate) fn check_standby(&self, who: Option<&Identity>) -> Vec<ClientOutput> {
+        let check = |link| ClientOutput::CheckStandby { link };
+        match who {
+            Some(who) => self.of(who).map(Some).map(check).collect(),
+            None if self.links.is_empty() => Vec::new(),
+            None => vec![check(None)],
+        }
+    }
+
     /// The links of `who`.
     pub(crate) fn of(&self, who: &Identity) -> impl Iterator<Item = LinkId> {
         self.by_identity.get(who).into_iter().flatten().copied()

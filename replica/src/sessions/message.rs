@@ -62,6 +62,10 @@ pub enum SessionBody {
     Call(#[serde(with = "OnlySince::<4>")] Box<Submitted>),
     /// From the leader: an attempt was not appended because too many entries are uncommitted.
     CallOverloaded(#[serde(with = "OnlySince::<4>")] CallId),
+    /// To the leader: this client's active connection is silent or closing (R31a).
+    Suspect(#[serde(with = "OnlySince::<4>")] (ClientId, Principal)),
+    /// From the leader: check the standby connections of this client, or of all clients (R31a).
+    CheckStandby(#[serde(with = "OnlySince::<4>")] Option<(ClientId, Principal)>),
 }
 
 /// The most links in one [`SessionBody::Attach`]: some hundred KiB where all ids are as long as they

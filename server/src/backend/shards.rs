@@ -77,11 +77,14 @@ impl Due {
             | ClientOutput::Refused { link, .. }
             | ClientOutput::SessionEnded { link }
             | ClientOutput::Ended { link }
+            | ClientOutput::CheckStandby { link: Some(link) }
             | ClientOutput::Replaced { link, .. } => shard_of(*link),
             ClientOutput::Readable { read } | ClientOutput::Unreadable { read } => {
                 shard_of_read(*read)
             }
-            ClientOutput::CutOff | ClientOutput::Revoked { .. } => {
+            ClientOutput::CutOff
+            | ClientOutput::Revoked { .. }
+            | ClientOutput::CheckStandby { link: None } => {
                 self.cut_off |= matches!(output, ClientOutput::CutOff);
                 self.to_shards.iter_mut().for_each(|outputs| outputs.push(output.clone()));
                 return;

@@ -69,6 +69,9 @@ impl Protocol for Native {
             .and_then(|()| incoming.request());
         if kind == RequestKind::Hello && request.is_ok() {
             self.part_bytes.set(part_bytes);
+        } else if kind == RequestKind::Ping {
+            // A rate limit must not leave the client's new primary connection on standby.
+            shard.sessions().note_ping(link, started, incoming.standby);
         }
         let is_admitted = request
             .map_err(|error| service.respond(link, ticket, Err(error)))

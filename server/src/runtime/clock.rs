@@ -1,7 +1,10 @@
 //! The clocks of the state machines. Leases need [`now`] to be monotonic, never slewed, and to count
 //! the time the machine was suspended (R20 of docs/internals/replication.md).
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::LazyLock;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use rollcall_shared::time::Instant as Micros;
 
 pub(crate) use crate::platform::now;
 
@@ -10,6 +13,18 @@ pub(crate) fn unix_millis() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
+
+/// Converts a reading of the timers' clock for a state machine. The result is not comparable with [`now`].
+pub(crate) fn from_timer(at: Instant) -> Micros {
+    Micros::default() + at.saturating_duration_since(*TIMER_ORIGIN)
+}
+
+/// The inverse of [`from_timer`].
+pub(crate) fn to_timer(at: Micros) -> Instant {
+    *TIMER_ORIGIN + at.since(Micros::default())
+}
+
+static TIMER_ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 #[cfg(test)]
 mod tests {

@@ -27,6 +27,7 @@ use crate::auth::Grant;
 use crate::config::Tuning;
 use crate::limits::quotas::{Account, REQUESTS_AT_ONCE, Rate};
 use crate::runtime::clock;
+use crate::service::heartbeat::Heartbeat;
 use crate::service::topic::Topic;
 use crate::service::url_choice::UrlChoice;
 #[cfg(test)]
@@ -70,6 +71,7 @@ pub(crate) struct State {
     asked: Account,
     /// Bytes of what it has said lately.
     said: Account,
+    pub(crate) heartbeat: Heartbeat,
     /// Recent ping and pong frames.
     control_frames: Account,
     /// It has asked for too much, and is not read before then.
@@ -166,17 +168,9 @@ impl Link {
         let rate = (!is_here).then(|| Rate::new(tuning.link_requests_s, REQUESTS_AT_ONCE));
         let (opened, queue_bytes) = (Instant::now(), tuning.link_queue_bytes);
         let is_adapted = sink.is_adapter();
-        Self {
-            id,
-            peer,
-            opened,
-            rate,
-            way,
-            sink,
-            is_adapted,
-            queue_bytes,
-            state: RefCell::default(),
-        }
+        let heartbeat = Heartbeat::new(tuning.heartbeat, clock::from_timer(opened));
+        let state = RefCell::new(State { heartbeat, ..State::default() });
+        Self { id, peer, opened, rate, way, sink, is_adapted, queue_bytes, state }
     }
 
     /// Takes what a request costs, or says when there is that much.

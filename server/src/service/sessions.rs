@@ -1,13 +1,17 @@
 //! Ties a link to a client, a principal and a session: `Hello`, `Welcome` and token renewal.
 
-use rollcall_replica::ClientInput;
+use std::rc::Rc;
+use std::time::Instant;
+
 use rollcall_replica::command::Principal;
+use rollcall_replica::{ClientInput, LinkId};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{ClientId, RequestId, SessionNumber};
 use rollcall_shared::message::api::{RequestKind, WelcomeExtras, With, feature};
 use rollcall_shared::message::{Endpoint, Error, ErrorCode, Hello, Limits, VERSION, Welcome};
 
 use super::authorize::covers;
+use super::heartbeat::standby_interval;
 use super::hub::Hub;
 use super::link::{Closing, Link, Pending, Ticket};
 use super::links::Links;
@@ -16,6 +20,7 @@ use super::output::Response;
 use super::status::members;
 use super::{Service, error_texts};
 use crate::auth::{Grant, Permissions};
+use crate::runtime::clock;
 
 /// The parts of a shard that session handling needs.
 pub(crate) struct Sessions<'a> {
@@ -109,6 +114,36 @@ impl Sessions<'_> {
         self.outbox.submit(ClientInput::Linked { link: link.id(), client, principal });
     }
 
+    /// Records a client's heartbeat. Standby is granted only once all servers can send standby checks.
+    pub(crate) fn note_ping(&self, link: &Link, now: Instant, standby: Option<bool>) {
+        let is_supported = || self.service.backend.state().users.supports_app_api();
+        let standby = standby.map(|wanted| wanted && is_supported());
+        link.state().heartbeat.handle_ping(clock::from_timer(now), standby);
+    }
+
+    /// Has all servers check the standby connections that depend on this one.
+    pub(crate) fn suspect(&self, link: &Link) {
+        let state = link.state();
+        if state.linked && state.heartbeat.is_active() {
+            self.outbox.submit(ClientInput::Suspect { link: link.id() });
+        }
+    }
+
+    /// Checks one connection, or all of them.
+    pub(super) fn check_standby(&self, link: Option<LinkId>) {
+        let now = clock::from_timer(Instant::now());
+        let check = |link: &Rc<Link>| {
+            let mut state = link.state();
+            if state.heartbeat.handle_check(now) {
+                state.wake();
+            }
+        };
+        match link {
+            Some(link) => self.links.with(link, check),
+            None => self.links.all().iter().for_each(check),
+        }
+    }
+
     /// Gives the link the grant of a successful login, unless it belongs to another principal.
     pub(super) fn accept(
         &self,
@@ -199,7 +234,10 @@ impl Sessions<'_> {
             rights: None,
             token_expires_in_ms: left.map(|left| u64::try_from(left.as_millis()).unwrap_or(0)),
         };
-        let welcome = With(welcome, WelcomeExtras { features, subject, rights: Some(rights) });
+        let standby_heartbeat_ms = standby_interval(tuning.heartbeat).as_millis().try_into().ok();
+        let extras =
+            WelcomeExtras { features, subject, rights: Some(rights), standby_heartbeat_ms };
+        let welcome = With(welcome, extras);
         self.service.respond(link, pending.ticket, Ok(Response::Welcome(Box::new(welcome))));
     }
 }

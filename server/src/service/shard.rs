@@ -151,6 +151,7 @@ impl Shard {
 
     /// Releases everything that a closed link holds.
     pub(crate) fn unlink(&self, link: &Link) {
+        self.sessions().suspect(link);
         self.links.remove(link);
         self.hub.drop_subscriptions(link);
         let mut state = link.state();
@@ -225,6 +226,7 @@ impl Shard {
             }),
             ClientOutput::Readable { read } => reads.resolve(read, Some(state), links, hub),
             ClientOutput::Unreadable { read } => reads.resolve(read, None, links, hub),
+            ClientOutput::CheckStandby { link } => self.sessions().check_standby(link),
             // `take` has handled it.
             ClientOutput::Revoked { .. } => {}
             ClientOutput::CutOff => links.close_where(CloseCode::CutOff, |link| {

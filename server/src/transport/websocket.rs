@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::{SinkExt as _, StreamExt as _};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::limits;
+use rollcall_shared::time::Instant as Micros;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tokio_tungstenite::WebSocketStream;
@@ -27,6 +28,8 @@ use super::writer;
 use crate::limits::quotas::Share;
 use crate::net::metered_stream::Metered;
 use crate::protocol::Protocol;
+use crate::runtime::clock;
+use crate::service::heartbeat::Action;
 use crate::service::limits::charge;
 use crate::service::link::{Closing, Link};
 use crate::service::shard::Shard;
@@ -62,9 +65,6 @@ struct Driver {
     protocol: Rc<dyn Protocol>,
     timer: Pin<Box<Sleep>>,
     opened: Instant,
-    /// When a byte last came from the peer, or went to it while nothing was to be read.
-    alive: Instant,
-    pinged: Instant,
     received: u64,
     sent: u64,
     writes: u64,
@@ -89,15 +89,12 @@ pub(crate) async fn serve(
     let socket = Box::pin(socket).await;
     let now = Instant::now();
     let timer = Box::pin(sleep_until(now));
-    let (opened, alive, pinged) = (now, now, now);
     let mut driver = Driver {
         socket,
         link: Rc::clone(&link),
         shard: Rc::clone(&shard),
         timer,
-        opened,
-        alive,
-        pinged,
+        opened: now,
         received: 0,
         sent: 0,
         writes: 0,
@@ -245,14 +242,10 @@ impl Driver {
     fn poll_timers(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         loop {
             let now = Instant::now();
-            self.note_life(now);
-            let config = &self.shard.context().config;
-            let mut next = self.pinged + config.tuning.heartbeat;
-            let silence = self.alive + 3 * config.tuning.heartbeat;
-            if now >= silence {
+            let Some(mut next) = self.drive_heartbeat(cx, now) else {
                 return Poll::Ready(End::Close(self.end_of_silence()));
-            }
-            next = next.min(silence);
+            };
+            let config = &self.shard.context().config;
             if let Some(left) = self.link.time_left() {
                 if left.is_zero() {
                     return Poll::Ready(End::Close(CloseCode::Unauthenticated));
@@ -278,16 +271,6 @@ impl Driver {
                 }
                 next = next.min(deadline);
             }
-            if now >= self.pinged + config.tuning.heartbeat {
-                self.pinged = now;
-                let ready = self.unsent() == 0
-                    && matches!(self.socket.poll_ready_unpin(cx), Poll::Ready(Ok(())));
-                // A socket that is blocked needs no ping: its peer owes us reading.
-                if ready && self.socket.start_send_unpin(Message::Ping(Bytes::new())).is_ok() {
-                    let _ = self.socket.poll_flush_unpin(cx);
-                }
-                continue;
-            }
             if self.timer.deadline() != next {
                 self.timer.as_mut().reset(next);
             }
@@ -295,8 +278,32 @@ impl Driver {
         }
     }
 
+    /// Returns the next heartbeat deadline, or `None` if the connection has timed out.
+    fn drive_heartbeat(&mut self, cx: &mut Context<'_>, now: Instant) -> Option<Instant> {
+        let now = clock::from_timer(now.into_std());
+        loop {
+            self.note_life(now);
+            let action = self.link.state().heartbeat.poll(now);
+            match action {
+                Action::Wait(until) => return Some(clock::to_timer(until).into()),
+                Action::Ping => self.ping(cx),
+                Action::Report => self.shard.sessions().suspect(&self.link),
+                Action::Close => return None,
+            }
+        }
+    }
+
+    /// Skips the ping if the socket is blocked: the client must read first.
+    fn ping(&mut self, cx: &mut Context<'_>) {
+        let ready =
+            self.unsent() == 0 && matches!(self.socket.poll_ready_unpin(cx), Poll::Ready(Ok(())));
+        if ready && self.socket.start_send_unpin(Message::Ping(Bytes::new())).is_ok() {
+            let _ = self.socket.poll_flush_unpin(cx);
+        }
+    }
+
     /// Takes note of bytes that passed since the last look.
-    fn note_life(&mut self, now: Instant) {
+    fn note_life(&mut self, now: Micros) {
         let stream = self.socket.get_ref();
         let (received, sent, writes) = (stream.received, stream.sent, stream.writes);
         if writes > self.writes {
@@ -304,9 +311,12 @@ impl Driver {
         }
         // While this side does not read, it cannot see the peer's bytes; what the peer takes shows
         // that it lives.
-        let paused = !self.link.state().may_read();
-        if received > self.received || paused && sent > self.sent {
-            self.alive = now;
+        let mut state = self.link.state();
+        if received > self.received || sent > self.sent && !state.may_read() {
+            state.heartbeat.handle_received(now);
+        }
+        if sent > self.sent {
+            state.heartbeat.handle_sent(now);
         }
         (self.received, self.sent, self.writes) = (received, sent, writes);
     }

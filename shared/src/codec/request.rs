@@ -27,6 +27,8 @@ pub struct Incoming<'a, K = message::RequestKind> {
     pub after: Option<RequestId>,
     /// For `Hello`: the preferred size of the parts of large responses, in bytes.
     pub part_bytes: Option<usize>,
+    /// For `Ping`: whether the connection becomes a standby or an active one.
+    pub standby: Option<bool>,
     payload: &'a str,
 }
 
@@ -120,8 +122,10 @@ impl<'a, K: Copy + Into<RequestKind>> Incoming<'a, K> {
         .map(RequestId);
         let sizes = limits::MIN_PART_BYTES as u64..=limits::MESSAGE_BYTES as u64;
         let part_bytes = option(&[RequestKind::Hello], "part_bytes", sizes)?.map(|it| it as usize);
+        let standby = if kind.into() == RequestKind::Ping { message.text("standby") } else { None };
+        let standby = standby.map(|text| boolean("standby", text).map_err(reject)).transpose()?;
         let payload = message.text("payload").unwrap_or("{}");
-        Ok(Self { kind, id, origin, after, part_bytes, payload })
+        Ok(Self { kind, id, origin, after, part_bytes, standby, payload })
     }
 }
 
@@ -176,6 +180,12 @@ fn integer(field: &str, text: &str, range: &RangeInclusive<u64>) -> Result<u64, 
             field,
             format!("{field} must be an integer from {min} to {max}, got {text}"),
         )
+    })
+}
+
+fn boolean(field: &str, text: &str) -> Result<bool, Error> {
+    bool::read(text).map_err(|_| {
+        Error::in_field(field, format!("{field} must be true or false, got {}", shortened(text)))
     })
 }
 

@@ -16,6 +16,7 @@ mod envelope;
 mod event_streams;
 mod expiry;
 mod first_release;
+mod heartbeats;
 mod history;
 mod http;
 mod http_api;

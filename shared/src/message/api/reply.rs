@@ -13,6 +13,8 @@ objects! {
         pub subject: Option<Subject>,
         /// The client's permissions; older servers omit them.
         pub rights: Option<Rights>,
+        /// The heartbeat interval of a standby connection, in milliseconds; older servers omit it.
+        pub standby_heartbeat_ms: Option<u64>,
     }
 
     /// A client's permissions, as username patterns: `*` matches any characters and `{sub}` matches the token's

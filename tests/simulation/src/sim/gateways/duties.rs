@@ -62,6 +62,7 @@ impl Duties {
                 self.links.insert(*link, new);
                 return;
             }
+            ClientInput::Suspect { .. } => return,
             ClientInput::Unlinked { link } => {
                 if let Some(link) = self.links.remove(link)
                     && let Some(place) = place
@@ -135,7 +136,10 @@ impl Sim<Gateways> {
                 }
                 return Ok(());
             }
-            ClientOutput::Replaced { .. } | ClientOutput::Revoked { .. } | ClientOutput::CutOff => {
+            ClientOutput::Replaced { .. }
+            | ClientOutput::Revoked { .. }
+            | ClientOutput::CheckStandby { .. }
+            | ClientOutput::CutOff => {
                 return Ok(());
             }
         };

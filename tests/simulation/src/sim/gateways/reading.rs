@@ -121,7 +121,7 @@ impl Sim<Gateways> {
                     self.check_ended()?;
                 }
             }
-            Step::Sum(..) => {}
+            Step::Sum(..) | Step::Suspect(_) => {}
             Step::Command(command) => {
                 let write = match &command {
                     Command::Write { client, request, .. } => Some((client.clone(), *request)),

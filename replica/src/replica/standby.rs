@@ -1,0 +1,55 @@
+//! Routes standby checks through the leader to the servers that hold a client's other connections (R31a).
+
+use std::collections::BTreeSet;
+
+use rollcall_shared::id::NodeId;
+
+use super::{LinkId, Output, Replica};
+use crate::Format;
+use crate::sessions::Identity;
+use crate::sessions::message::{SessionBody, SessionMessage};
+
+impl Replica {
+    /// Without a leader the report is dropped, since every server checks all connections under the next one.
+    pub(super) fn handle_suspect(&mut self, link: LinkId) {
+        let Some(who) = self.links.get(link).map(|it| it.who.clone()) else { return };
+        if self.leading.is_some() {
+            self.suspect_client(&who);
+        } else if let Some(following) = self.following
+            && self.consensus.link_with_format(following.leader, SINCE).is_some()
+        {
+            self.tell_leader(SessionBody::Suspect(who));
+        }
+    }
+
+    pub(super) fn suspect_client(&mut self, who: &Identity) {
+        let Some(leading) = &self.leading else { return };
+        self.send_checks(leading.servers_of(who), Some(who));
+    }
+
+    /// A lost server cannot report on its connections.
+    pub(super) fn suspect_clients_of(&mut self, node: NodeId) {
+        let Some(leading) = &self.leading else { return };
+        self.send_checks(leading.servers_sharing_clients(node), None);
+    }
+
+    fn send_checks(&mut self, servers: BTreeSet<NodeId>, who: Option<&Identity>) {
+        let Some(leading) = &self.leading else { return };
+        let epoch = leading.epoch();
+        for node in servers {
+            if node == self.consensus.me() {
+                self.check_standby(who);
+            } else if let Some(link) = self.consensus.link_with_format(node, SINCE) {
+                let body = SessionBody::CheckStandby(who.cloned());
+                self.consensus.send_session(self.now, node, link, SessionMessage { epoch, body });
+            }
+        }
+    }
+
+    pub(super) fn check_standby(&mut self, who: Option<&Identity>) {
+        self.outputs.extend(self.links.check_standby(who).into_iter().map(Output::Client));
+    }
+}
+
+/// The first format with these messages.
+const SINCE: Format = Format(4);

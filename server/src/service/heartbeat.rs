@@ -1,0 +1,142 @@
+//! Decides when a WebSocket is pinged, reported as silent, and closed. Pure.
+//!
+//! A standby connection may stay silent for longer, because the client's active connection is watched in its
+//! place. When that one fails, a check returns the standby connection to the normal interval (R31a).
+
+use std::time::Duration;
+
+use rollcall_shared::time::Instant;
+
+/// The heartbeat state of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Heartbeat {
+    interval: Duration,
+    role: Role,
+    received_at: Instant,
+    sent_at: Instant,
+    /// Whether the latest heartbeat came from the client, which is then expected to send the next one too.
+    client_pings: bool,
+    no_ping_before: Instant,
+    no_close_before: Instant,
+    no_standby_before: Instant,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Role {
+    /// No other connection depends on this one.
+    #[default]
+    Independent,
+    /// Standby connections depend on this one.
+    Active {
+        is_reported: bool,
+    },
+    Standby,
+}
+
+/// The driver's next step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Wait(Instant),
+    Ping,
+    /// Have the client's standby connections checked.
+    Report,
+    Close,
+}
+
+/// The heartbeat interval of standby connections.
+pub(crate) fn standby_interval(interval: Duration) -> Duration {
+    (5 * interval).min(LONGEST_STANDBY).max(interval)
+}
+
+impl Heartbeat {
+    pub(crate) fn new(interval: Duration, now: Instant) -> Self {
+        Self { interval, received_at: now, sent_at: now, ..Self::default() }
+    }
+
+    pub(crate) const fn is_active(&self) -> bool {
+        matches!(self.role, Role::Active { .. })
+    }
+
+    pub(crate) const fn handle_received(&mut self, now: Instant) {
+        self.received_at = now;
+        if let Role::Active { is_reported } = &mut self.role {
+            *is_reported = false;
+        }
+    }
+
+    pub(crate) const fn handle_sent(&mut self, now: Instant) {
+        self.sent_at = now;
+    }
+
+    /// The client sent a heartbeat, which may change the connection's role.
+    pub(crate) fn handle_ping(&mut self, now: Instant, standby: Option<bool>) {
+        self.client_pings = true;
+        self.role = match standby {
+            None => self.role,
+            Some(false) => Role::Active { is_reported: false },
+            Some(true) if now < self.no_standby_before => Role::Independent,
+            Some(true) => Role::Standby,
+        };
+    }
+
+    /// Gives a standby connection one interval to respond. Returns whether the deadlines changed.
+    pub(crate) fn handle_check(&mut self, now: Instant) -> bool {
+        // The client may take this long to notice that its active connection has failed.
+        self.no_standby_before = now + 3 * self.interval;
+        if self.role != Role::Standby {
+            return false;
+        }
+        self.no_close_before = self.closes_at().min(now + self.interval);
+        // A client that is closing or failing over needs no ping, and a failover needs the CPU.
+        self.no_ping_before = now + self.interval / 10;
+        self.role = Role::Independent;
+        true
+    }
+
+    /// Call this until it returns `Wait` or `Close`.
+    pub(crate) fn poll(&mut self, now: Instant) -> Action {
+        let mut next = self.closes_at();
+        if now >= next {
+            return Action::Close;
+        }
+        if let Role::Active { is_reported: is_reported @ false } = &mut self.role {
+            next = self.received_at + 2 * self.interval;
+            if now >= next {
+                *is_reported = true;
+                return Action::Report;
+            }
+        }
+        let pings_at = self.pings_at();
+        if now < pings_at {
+            return Action::Wait(next.min(pings_at));
+        }
+        (self.no_ping_before, self.client_pings) = (now + self.interval, false);
+        Action::Ping
+    }
+
+    fn period(&self) -> Duration {
+        if self.role == Role::Standby { standby_interval(self.interval) } else { self.interval }
+    }
+
+    fn closes_at(&self) -> Instant {
+        (self.received_at + (self.period() + 2 * self.interval)).max(self.no_close_before)
+    }
+
+    fn pings_at(&self) -> Instant {
+        let margin = if self.client_pings { MARGIN.min(self.interval / 2) } else { Duration::ZERO };
+        let due = self.received_at.min(self.sent_at) + (self.period() + margin);
+        let due = due.max(self.no_ping_before).as_micros();
+        let slot = (self.interval.as_micros() as u64 / SLOTS).max(1);
+        Instant::from_micros(due - due % slot)
+    }
+}
+
+/// Stays below the idle timeouts of common proxies, which start at 30 s.
+const LONGEST_STANDBY: Duration = Duration::from_secs(25);
+/// How late a client's heartbeat may be: a hidden tab runs its timers once a second.
+const MARGIN: Duration = Duration::from_secs(2);
+/// Ping deadlines are rounded down to this many instants per interval, so that connections share wake-ups.
+const SLOTS: u64 = 20;
+
+#[cfg(test)]
+mod tests;

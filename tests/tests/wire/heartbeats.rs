@@ -1,0 +1,77 @@
+//! Counts heartbeat frames on real sockets. One connection's pings serve as the clock for another.
+
+use rollcall_tests::{
+    cluster::Cluster,
+    raw::{FINAL, PING, PONG, RawLink, TEXT},
+    server::Server,
+};
+use serde_json::{Value, json};
+
+async fn request(link: &mut RawLink, message: Value) -> Value {
+    link.send_text(&message.to_string()).await;
+    serde_json::from_str(&link.text().await.expect("a response")).expect("JSON")
+}
+
+/// Connects with a role, once the cluster supports standby.
+async fn connect(server: &Server, client: &str, standby: bool) -> RawLink {
+    let mut link = RawLink::upgrade(server).await;
+    let hello = json!({ "type": "Hello", "id": 1, "origin": format!("client/{client}") });
+    rollcall_tests::wire::eventually("the newest format is in use", async || {
+        let welcome = request(&mut link, hello.clone()).await;
+        let is_ready = welcome["payload"]["features"][0].is_string()
+            && welcome["payload"]["standby_heartbeat_ms"] == 2500;
+        if is_ready { Ok(()) } else { Err(welcome.to_string()) }
+    })
+    .await;
+    let pong = request(&mut link, json!({ "type": "Ping", "id": 2, "standby": standby })).await;
+    assert_eq!(pong["type"], "Pong");
+    link
+}
+
+/// Sends a request, and asserts that no ping arrived since the previous response.
+async fn assert_not_pinged(link: &mut RawLink) {
+    link.send_text(r#"{"type":"GetStatus","id":3}"#).await;
+    assert_eq!(link.frame().await.expect("a response").opcode, TEXT);
+}
+
+#[tokio::test]
+async fn busy_and_standby_connections_get_no_ping_while_an_idle_one_gets_two() {
+    let server = Server::with(&["--heartbeat-ms", "500"]);
+    let mut idle = connect(&server, "idle", false).await;
+    let mut standby = connect(&server, "standby", true).await;
+    let mut busy = connect(&server, "busy", false).await;
+    let clock = tokio::spawn(async move {
+        for _ in 0..2 {
+            assert_eq!(idle.frame().await.expect("a ping").opcode, PING);
+            idle.send_frame(FINAL | PONG, b"").await;
+        }
+        idle
+    });
+    while !clock.is_finished() {
+        assert_not_pinged(&mut busy).await;
+    }
+    assert_not_pinged(&mut standby).await;
+    clock.await.expect("two pings arrived");
+
+    let error = request(&mut busy, json!({ "type": "Ping", "id": 4, "standby": "yes" })).await;
+    assert_eq!(error["payload"]["message"], r#"standby must be true or false, got "yes""#);
+}
+
+#[tokio::test]
+async fn standby_connections_close_early_when_the_active_one_is_silent_or_closed() {
+    let cluster = Cluster::strict(3, &["--heartbeat-ms", "500"]).await;
+    let _silent = connect(cluster.server(1), "silent", false).await;
+    let closed = connect(cluster.server(2), "closed", false).await;
+    // It is older than the others, so without a check it would time out first.
+    let mut unchecked = connect(cluster.server(3), "unchecked", true).await;
+    let mut standbys = Vec::new();
+    for (id, client) in [(2, "silent"), (3, "silent"), (1, "closed"), (3, "closed")] {
+        standbys.push(connect(cluster.server(id), client, true).await);
+    }
+    drop(closed);
+    for mut standby in standbys {
+        assert_eq!(standby.frame().await.expect("a ping").opcode, PING);
+        assert_eq!(standby.close_code().await, Some(4003));
+    }
+    assert_eq!(request(&mut unchecked, json!({ "type": "Ping", "id": 3 })).await["type"], "Pong");
+}
