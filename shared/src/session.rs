@@ -26,6 +26,7 @@ mod renewal;
 mod requests;
 mod round_trips;
 mod servers;
+mod standby;
 mod table;
 mod tokens;
 mod transient;
@@ -377,8 +378,12 @@ impl Session {
     /// Something else came that shows that the other side lives, such as a WebSocket ping.
     pub fn handle_alive(&mut self, now: Instant, link: LinkId) {
         self.now = now;
-        if let Some(link) = self.links.get_mut(&link) {
-            link.handle_heard(now);
+        // Other connections keep sending `Ping`, which is how they request standby.
+        let is_primary = self.primary == Some(link);
+        if let Some(ready) = self.ready_mut(link)
+            && (is_primary || ready.standby_heartbeat.is_none())
+        {
+            ready.liveness.handle_heard(now);
         }
         self.reconcile();
     }

@@ -12,7 +12,7 @@ from ._links import Link, Links
 from ._outputs import Close, Done, Output, Send
 from ._requests import Request, Requests
 from ._types import ErrorOccurred, RollcallError, State, StateChanged
-from ._wire import hello, read_error
+from ._wire import encode, hello, read_error, without_none
 
 REFRESH_S = 1.0
 """How long a refresh waits for the remaining servers if one has accepted the token."""
@@ -36,6 +36,7 @@ class Connections:
         self._now = now
         self._last_id = last_id
         self._links = links
+        self._home: Link | None = None
         self._requests = Requests()
         self._feeds = Feeds()
         self._session: int | None = None
@@ -112,8 +113,27 @@ class Connections:
 
     def _ping(self, link: Link) -> None:
         number = self._next_id()
-        link.ping, link.pinged_at = link.ping or (number, self._now), self._now
-        self.outputs.append(Send(link.id, f'{{"type":"Ping","id":{number}}}'))
+        link.ping, link.sent_at = link.ping or (number, self._now), self._now
+        message = without_none({"type": "Ping", "id": number, "standby": self._choose_role(link)})
+        self.outputs.append(Send(link.id, encode(message)))
+
+    def _choose_role(self, link: Link) -> bool | None:
+        """Returns the `standby` field of the next `Ping`. Without it, the server keeps the connection's role."""
+        if link.standby_s is None:
+            return None
+        is_unused = link is not self._home and not self._feeds.uses(link.id)
+        is_covered = self._home is not None and self._home.covers_standbys(self._now)
+        if is_unused and is_covered and link.activating is None and not link.is_late:
+            link.is_standby = True
+            return True
+        return None if link.is_standby else False
+
+    def _activate_standbys(self) -> None:
+        """Tests all standby connections, because the primary has changed or is about to fail."""
+        for link in self._links.ready():
+            if link.is_standby:
+                link.activate(self._now, self._last_id + 1)
+                self._ping(link)
 
     def _doubt(self, links: Iterable[Link]) -> None:
         for link in links:

@@ -36,6 +36,10 @@ class Feeds:
         """The feed that is subscribed there."""
         return self._places.get(place)
 
+    def uses(self, link: int) -> bool:
+        """Whether a subscription is on this connection, or is requested there."""
+        return any(it[0] == link for it in self._places) or any(it.asked_on == link for it in self._all.values())
+
     def move(self, feed: Feed, place: Place | None) -> Place | None:
         """A feed is subscribed there now, or nowhere. Returns where it was before."""
         before, feed.place = feed.place, place

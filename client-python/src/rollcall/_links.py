@@ -60,6 +60,13 @@ class Link:
     node: int | None = None
     since: float = 0.0
     heartbeat_s: float = 5.0
+    standby_s: float | None = None
+    """The standby heartbeat interval, if the server offers one."""
+    is_standby: bool = False
+    activating: int | None = 0
+    """The response to this `Ping`, or to a later one, confirms that the connection is active."""
+    overdue_at: float = inf
+    """When an unanswered heartbeat has one interval left."""
     heard_at: float = 0.0
     is_late: bool = False
     """An answer is late, and nothing has come since."""
@@ -68,8 +75,8 @@ class Link:
     distance_s: float = inf
     """The shortest time that a `Ping` took to be answered."""
     renew_at: float = inf
-    pinged_at: float = 0.0
-    """When the last `Ping`, or the first `Hello`, was sent."""
+    sent_at: float = 0.0
+    """When the last request or `Ping`, or the first `Hello`, was sent."""
     handshake_s: float = 0.0
     active_at: float = -inf
     """When data last arrived that a response may be queued behind."""
@@ -106,12 +113,12 @@ class Link:
     def greeted(self, now: float) -> None:
         """The WebSocket is open, and its server is to welcome the client."""
         if not self.is_ready:
-            self.give_up_at, self.pinged_at = now + OPEN_S, now
+            self.give_up_at, self.sent_at = now + OPEN_S, now
 
     def heard(self, now: float) -> None:
         """Anything came."""
         if self.is_ready:
-            self.heard_at, self.give_up_at, self.is_late = now, None, False
+            self.heard_at, self.give_up_at, self.is_late, self.overdue_at = now, None, False, inf
 
     def take_part(self, now: float, kind: str, more: bool, timeout_s: float) -> None:
         """Notes the arrival of a response that can come in parts."""
@@ -122,10 +129,11 @@ class Link:
     def serves_well(self, now: float) -> bool:
         return self.is_ready and not self.is_late and self.refusing_until <= now
 
-    def welcomed(self, now: float, node: int, heartbeat_ms: int) -> None:
+    def welcomed(self, now: float, node: int, heartbeat_ms: int, standby_ms: int | None) -> None:
         self.node = node
-        self.is_ready, self.since, self.handshake_s = True, now, now - self.pinged_at
+        self.is_ready, self.since, self.handshake_s = True, now, now - self.sent_at
         self.heartbeat_s = min(max(heartbeat_ms / 1000, 0.05), 300.0)
+        self.standby_s = None if standby_ms is None else min(max(standby_ms / 1000, self.heartbeat_s), 300.0)
         self.heard(now)
 
     def token_lasts(self, now: float, left_ms: int | None) -> None:
@@ -133,10 +141,32 @@ class Link:
         left_s = inf if left_ms is None else left_ms / 1000
         self.renew_at = inf if left_ms is None else now + left_s - min(left_s / 4, 60.0)
 
+    @property
+    def ping_at(self) -> float:
+        """A client that only receives pings too, because the server's pings may be queued behind a download."""
+        period_s = self.standby_s if self.is_standby and self.standby_s else self.heartbeat_s
+        return min(self.heard_at, self.sent_at) + period_s
+
+    def covers_standbys(self, now: float) -> bool:
+        """Whether the server is known to watch this connection at the normal interval."""
+        return self.activating is None and now < self.heard_at + 2 * self.heartbeat_s
+
+    def activate(self, now: float, ping: int) -> None:
+        self.is_standby, self.activating = False, ping
+        limit = max(now, self.heard_at + MISSED_HEARTBEATS * self.heartbeat_s) + self.heartbeat_s
+        self.give_up_at = limit if self.give_up_at is None else min(limit, self.give_up_at)
+
+    def take_pong(self, now: float, number: int) -> None:
+        if self.activating is not None and self.activating <= number:
+            self.activating = None
+        if self.ping is not None and self.ping[0] == number:
+            self.distance_s = min(self.distance_s, now - self.ping[1])
+            self.ping = None
+
     def deadline(self) -> float:
         if self.give_up_at is not None:
-            return min(self.give_up_at, self.renew_at)
-        return min(self.heard_at + self.heartbeat_s, self.renew_at)
+            return min(self.give_up_at, self.overdue_at, self.renew_at)
+        return min(self.ping_at, self.renew_at)
 
 
 class Links:
@@ -258,10 +288,17 @@ class Links:
     def to_ask(self, now: float) -> list[Link]:
         """The links that were silent for a heartbeat: they are to be asked for a sign of life."""
         quiet = [it for it in self.ready() if it.give_up_at is None]
-        quiet = [it for it in quiet if it.heard_at + it.heartbeat_s <= now]
+        quiet = [it for it in quiet if it.ping_at <= now]
         for link in quiet:
             link.give_up_at = now + MISSED_HEARTBEATS * link.heartbeat_s
+            link.overdue_at = now + link.heartbeat_s
         return quiet
+
+    def take_overdue(self, now: float) -> list[Link]:
+        overdue = [it for it in self.ready() if it.overdue_at <= now]
+        for link in overdue:
+            link.overdue_at = inf
+        return overdue
 
     def to_renew(self, now: float) -> list[Link]:
         """The links whose token runs out."""

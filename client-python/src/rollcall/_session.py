@@ -61,7 +61,6 @@ class Session(Connections):
         self._rate_limited_until = now
         self._last_call = 0
         self._holds = Holds()
-        self._home: Link | None = None
         self._calls = Calls(timeout_s)
         self._cluster = ""
         self._settle()
@@ -220,6 +219,8 @@ class Session(Connections):
                 self._ping(link)
         for link in self._links.silent(now):
             self._drop(link)
+        if self._home in self._links.take_overdue(now):
+            self._activate_standbys()
         for link in self._links.to_ask(now):
             self._ping(link)
         for link in self._links.to_renew(now):
@@ -259,6 +260,8 @@ class Session(Connections):
         self._set_state("connected" if home else "connecting" if len(self._links) else "disconnected")
         if home is not None:
             before, self._home = self._home, home
+            if before is not home:
+                self._activate_standbys()
             if before and before.node != home.node and (reason := before.trouble(self._now)):
                 self.outputs.append(Failover(before.server.url, home.server.url, reason))
             self._take_up(home)
@@ -310,7 +313,7 @@ class Session(Connections):
             if request.refusal is not None:
                 request.refusal, request.refused_on = None, ()
             request.awaited_on += (link.id,)
-            request.sent_at = self._now
+            request.sent_at = link.sent_at = self._now
             self.outputs.append(Send(link.id, request.text()))
         elif not request.awaited_on:
             return self._requests.send(request)  # It waits for a link.
@@ -320,8 +323,6 @@ class Session(Connections):
 
     def _receive(self, link: Link, message: dict[str, Any]) -> None:
         kind, number, payload = message["type"], message.get("id"), message.get("payload", {})
-        if link.is_ready and kind != "Pong" and link.pinged_at + link.heartbeat_s <= self._now:
-            self._ping(link)  # The server's own pings may be queued behind a download, and so go unanswered.
         if number is None:
             if link.is_ready:
                 self._take_push(link, kind, payload)
@@ -334,9 +335,7 @@ class Session(Connections):
             else:
                 self._take_refused_renewal(link, payload)
         elif kind == "Pong":
-            if link.ping is not None and link.ping[0] == number:
-                link.distance_s = min(link.distance_s, self._now - link.ping[1])
-                link.ping = None
+            link.take_pong(self._now, number)
         else:
             if kind in ("Subscribed", "UserAddress", "Users"):
                 link.take_part(self._now, kind, bool(payload.get("more")), self.timeout_s)
@@ -351,7 +350,7 @@ class Session(Connections):
                 # Either the others are dead and nobody has noticed yet, or these are two clusters.
                 self._drop(link)
                 return self._doubt(self._links.ready())
-            link.welcomed(self._now, welcome["node"], welcome["heartbeat_ms"])
+            link.welcomed(self._now, welcome["node"], welcome["heartbeat_ms"], welcome.get("standby_heartbeat_ms"))
             self.refusal = None
             self._take_session(welcome)
             if not self._links.welcomed(link, welcome["node"], read_members(welcome)):

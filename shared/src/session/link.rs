@@ -7,6 +7,7 @@ use super::flow::Flow;
 use super::health::Health;
 use super::liveness::{GRACE, Liveness, Verdict};
 use super::round_trips::RoundTrips;
+use super::standby::Role;
 use crate::id::{NodeId, RequestId};
 use crate::json::{Field as _, Object};
 use crate::time::Instant;
@@ -39,6 +40,9 @@ pub(super) struct Ready {
     pub(super) node: NodeId,
     pub(super) flow: Flow,
     pub(super) liveness: Liveness,
+    pub(super) role: Role,
+    /// Absent if the server does not support standby.
+    pub(super) standby_heartbeat: Option<Duration>,
     /// The payload of its `Welcome`.
     pub(super) welcome: Arc<str>,
     pub(super) features: Option<Vec<String>>,
@@ -60,6 +64,8 @@ impl Ready {
             node,
             flow: Flow::new(now, heartbeat),
             liveness: Liveness::new(heartbeat, now),
+            role: Role::Activating(RequestId(0)),
+            standby_heartbeat: standby_ms_in(welcome).map(Duration::from_millis),
             welcome: Arc::from(welcome),
             features: features_in(welcome),
             round_trips: RoundTrips::default(),
@@ -83,6 +89,10 @@ impl Ready {
 /// `Welcome.features`, which older servers omit.
 pub(super) fn features_in(welcome: &str) -> Option<Vec<String>> {
     Option::find(&Object::read(welcome).ok()?, "features").ok()?
+}
+
+fn standby_ms_in(welcome: &str) -> Option<u64> {
+    Option::find(&Object::read(welcome).ok()?, "standby_heartbeat_ms").ok()?
 }
 
 /// Whether a connection's server has its current token.

@@ -11,6 +11,7 @@ use super::flow::PART_BYTES;
 use super::link::{Limit, Link, Phase, Ready, Renewal, Step, features_in};
 use super::liveness::{GRACE, Verdict};
 use super::requests::LONGEST_WAIT;
+use super::standby::Role;
 use super::tokens::{TIMED_OUT, UNAUTHENTICATED};
 use super::{
     ClusterSession, Code, Error, Lifecycle, LinkId, NORMAL, Output, Session, Token, answers,
@@ -326,13 +327,14 @@ impl Session {
             match self.links.get_mut(&id).map(|link| check(link, self.now)) {
                 Some(Verdict::Ask) => self.ping(id),
                 Some(Verdict::Stalled) => self.handle_late(id),
+                Some(Verdict::Overdue) if self.primary == Some(id) => self.activate_standbys(),
                 Some(Verdict::Renew) => self.output(Output::Token { link: id }),
                 Some(Verdict::Dead) if self.links.get(&id).is_some_and(Link::awaits_token) => {
                     self.output(Output::Close { link: id, code: NORMAL });
                     self.handle_token_failure(id, TIMED_OUT);
                 }
                 Some(Verdict::Dead) => self.drop_link(id, "no response"),
-                Some(Verdict::Wait) | None => {}
+                Some(Verdict::Wait | Verdict::Overdue) | None => {}
             }
         }
     }
@@ -345,16 +347,21 @@ impl Session {
         if let Some(ready) = self.ready_mut(link) {
             ready.ping.get_or_insert((id, now));
         }
-        let text = Request::Ping.encode(None, id);
+        let mut text = Request::Ping.encode(None, id);
+        if let Some(standby) = self.choose_role(link) {
+            add_field(&mut text, "standby", &standby);
+        }
         self.output(Output::Send { link, text });
     }
 
     /// A `Pong` came, which any server says by itself.
     pub(super) fn handle_pong(&mut self, link: LinkId, id: RequestId) {
         let now = self.now;
-        if let Some(ready) = self.ready_mut(link)
-            && let Some((_, sent)) = ready.ping.take_if(|(ping, _)| *ping <= id)
-        {
+        let Some(ready) = self.ready_mut(link) else { return };
+        if matches!(ready.role, Role::Activating(ping) if ping <= id) {
+            ready.role = Role::Active;
+        }
+        if let Some((_, sent)) = ready.ping.take_if(|(ping, _)| *ping <= id) {
             if ready.health.handle_pong() {
                 // It was stopped, which does not make it far away. It may become the primary link again.
                 ready.had_chance = false;

@@ -11,7 +11,11 @@ use crate::time::Instant;
 #[derive(Debug)]
 pub(super) struct Liveness {
     heartbeat: Duration,
+    /// The silence after which a `Ping` is due; longer than `heartbeat` on a standby connection.
+    period: Duration,
     heard: Instant,
+    /// Whether [`Verdict::Overdue`] was returned for the current silence.
+    is_overdue: bool,
     /// When a sign of life was asked for, since something arrived.
     asked: Option<Instant>,
     /// After a wake-up: until when an answer may take.
@@ -29,7 +33,9 @@ pub(super) enum Verdict {
     Wait,
     /// Ask whether anyone is there.
     Ask,
-    /// Nobody is.
+    /// One heartbeat is left before the connection is closed.
+    Overdue,
+    /// The connection has timed out.
     Dead,
     /// Nothing has arrived since a response was late.
     Stalled,
@@ -39,8 +45,11 @@ pub(super) enum Verdict {
 
 impl Liveness {
     pub(super) fn new(heartbeat: Duration, now: Instant) -> Self {
+        let heartbeat = heartbeat.clamp(SHORTEST, LONGEST);
         Self {
-            heartbeat: heartbeat.clamp(SHORTEST, LONGEST),
+            heartbeat,
+            period: heartbeat,
+            is_overdue: false,
             heard: now,
             asked: None,
             grace: None,
@@ -49,10 +58,30 @@ impl Liveness {
         }
     }
 
+    /// Switches to a standby interval, or back to the normal one.
+    pub(super) fn set_period(&mut self, standby: Option<Duration>) {
+        self.period = standby.unwrap_or_default().max(self.heartbeat).min(LONGEST);
+    }
+
+    /// Whether something arrived within the last two heartbeats.
+    pub(super) fn is_punctual(&self, now: Instant) -> bool {
+        now < self.overdue_at()
+    }
+
+    fn overdue_at(&self) -> Instant {
+        self.heard + self.period + self.heartbeat
+    }
+
+    /// A `Ping` was sent ahead of schedule.
+    pub(super) fn handle_asked(&mut self, now: Instant) {
+        (self.asked, self.is_overdue) = (Some(now), true);
+    }
+
     /// Something arrived.
     pub(super) fn handle_heard(&mut self, now: Instant) {
         self.heard = now;
         self.asked = None;
+        self.is_overdue = false;
         self.grace = None;
         self.wakes = 0;
         self.stalled_at = None;
@@ -72,10 +101,9 @@ impl Liveness {
         match (self.grace, self.asked) {
             (Some(grace), _) => grace,
             // A timer that fired somewhat late leaves time for the answer.
-            (None, Some(asked)) => {
-                (self.heard + self.heartbeat * MISSED).max(asked + self.heartbeat)
-            }
-            (None, None) => self.heard + self.heartbeat,
+            (None, Some(asked)) if self.is_overdue => self.overdue_at().max(asked) + self.heartbeat,
+            (None, Some(_)) => self.overdue_at(),
+            (None, None) => self.heard + self.period,
         }
     }
 
@@ -84,11 +112,12 @@ impl Liveness {
         if now < self.heartbeat_deadline() {
             return if is_stalled { Verdict::Stalled } else { Verdict::Wait };
         }
-        if self.asked.is_some() {
-            return Verdict::Dead;
+        if self.asked.is_none() {
+            (self.asked, self.is_overdue) = (Some(now), !self.is_punctual(now));
+            return Verdict::Ask;
         }
-        self.asked = Some(now);
-        Verdict::Ask
+        self.is_overdue = true;
+        if now < self.heartbeat_deadline() { Verdict::Overdue } else { Verdict::Dead }
     }
 
     /// The driver slept, or the application says that the network may have changed: ask now, and
@@ -118,8 +147,6 @@ impl Liveness {
 
 /// How long a connection may stay silent after a late response.
 const STALL: Duration = Duration::from_secs(2);
-/// How many heartbeats of silence end a link.
-const MISSED: u32 = 3;
 /// How long the answer to a wake-up may take.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 /// How many wake-ups in a row may go unanswered.
@@ -145,10 +172,12 @@ mod tests {
         let mut link = liveness();
         assert_eq!(link.handle_timeout(at(4999)), Verdict::Wait);
         assert_eq!(link.handle_timeout(at(5000)), Verdict::Ask);
-        assert_eq!(link.deadline(), at(15_000));
+        assert_eq!(link.deadline(), at(10_000));
         link.handle_heard(at(5010));
         assert_eq!(link.handle_timeout(at(10_009)), Verdict::Wait);
         assert_eq!(link.handle_timeout(at(10_010)), Verdict::Ask);
+        assert_eq!(link.handle_timeout(at(15_010)), Verdict::Overdue);
+        assert_eq!(link.deadline(), at(20_010));
         assert_eq!(link.handle_timeout(at(20_010)), Verdict::Dead);
     }
 

@@ -34,7 +34,12 @@ impl Session {
             }
             Some(_) => (self.one_of(&equals), String::new()),
         };
-        if self.primary == Some(chosen) { None } else { self.set_primary(chosen, failure) }
+        if self.primary == Some(chosen) {
+            return None;
+        }
+        let failover = self.set_primary(chosen, failure);
+        self.activate_standbys();
+        failover
     }
 
     /// The links of this rank that are about as near as the nearest of them.

@@ -14,6 +14,7 @@ mod model;
 mod registrations;
 mod resume;
 mod servers;
+mod standby;
 mod tokens;
 mod watches;
 mod worst;

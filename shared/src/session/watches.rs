@@ -207,6 +207,12 @@ impl Watch {
 }
 
 impl Watches {
+    /// Whether a subscription is on this connection, or is requested there.
+    pub(super) fn uses(&self, link: LinkId) -> bool {
+        let is_on = |it: &Watch| it.asked == Some(link) || it.number.is_some_and(|it| it.0 == link);
+        self.watches.iter().any(|(_, watch)| is_on(watch))
+    }
+
     pub(super) fn insert(
         &mut self,
         mut wanted: Subscribe,

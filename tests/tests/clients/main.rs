@@ -6,6 +6,7 @@
 
 mod drain;
 mod failover;
+mod heartbeats;
 mod herd;
 mod names;
 mod outages;

@@ -1,0 +1,56 @@
+//! Switches unused connections to the slower standby heartbeat, and back.
+//!
+//! Servers detect a vanished client on its active connection. The client therefore requests standby only while
+//! the primary connection is responsive, and its server has confirmed that it is active.
+
+use super::link::Link;
+use super::{LinkId, Session};
+use crate::id::RequestId;
+
+/// The heartbeat role that the client last requested for a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The response to this `Ping`, or to a later one, confirms the active role.
+    Activating(RequestId),
+    Active,
+    Standby,
+}
+
+impl Session {
+    /// Chooses the role for the next `Ping`, and returns its `standby` field.
+    pub(super) fn choose_role(&mut self, link: LinkId) -> Option<bool> {
+        let primary = self.primary.and_then(|id| self.links.get(&id)).and_then(Link::ready);
+        let is_covered =
+            primary.is_some_and(|it| it.role == Role::Active && it.liveness.is_punctual(self.now));
+        let is_unused = self.primary != Some(link) && !self.watches.uses(link);
+        let ready = self.ready_mut(link)?;
+        let interval = ready.standby_heartbeat?;
+        match ready.role {
+            Role::Active | Role::Standby
+                if is_covered && is_unused && !ready.health.is_silent() =>
+            {
+                ready.role = Role::Standby;
+                ready.liveness.set_period(Some(interval));
+                Some(true)
+            }
+            // After a sleep, the primary's state is unknown. The server keeps the role that it has.
+            Role::Standby => None,
+            _ => Some(false),
+        }
+    }
+
+    /// Tests all standby connections, because the primary has changed or is about to fail.
+    pub(super) fn activate_standbys(&mut self) {
+        for link in self.link_ids() {
+            let (now, id) = (self.now, RequestId(self.next_request));
+            if let Some(ready) = self.ready_mut(link).filter(|it| it.role == Role::Standby) {
+                ready.role = Role::Activating(id);
+                ready.liveness.set_period(None);
+                ready.liveness.handle_asked(now);
+                self.ping(link);
+                // It may have died unnoticed, so one late response is enough to leave it.
+                self.handle_late(link);
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Counts heartbeats in simulated time, and fails over to standby connections.
+
+use super::*;
+
+/// A session with three connections, of which the first is the primary.
+struct Idle {
+    rig: Rig,
+    /// The connections that deliver nothing.
+    dead: Vec<u64>,
+    /// The `standby` field of each `Ping`, by connection.
+    pings: [Vec<Option<bool>>; 3],
+}
+
+const OFFER: &str = r#","standby_heartbeat_ms":25000"#;
+
+impl Idle {
+    /// Returns 5 s after connecting, when each connection has just sent a heartbeat.
+    fn new(offer: &str) -> Self {
+        let connect = |seed| {
+            let (mut rig, members) = (Rig::seeded("ws://a", Token::None, seed), members(1..=3));
+            for link in 1..=3 {
+                rig.open(link);
+                rig.welcome(link, &format!(r#","node":{link},"members":[{members}]{offer}"#));
+            }
+            rig
+        };
+        let rig = (0..).map(connect).find(|rig| rig.primary() == Some(1)).unwrap();
+        let mut idle = Self { rig, dead: Vec::new(), pings: Default::default() };
+        idle.pass(5000);
+        idle.pings = Default::default();
+        idle
+    }
+
+    fn answer(&mut self) {
+        self.rig.poll();
+        for output in std::mem::take(&mut self.rig.said) {
+            let Output::Send { link: LinkId(link), text } = output else { continue };
+            let message: serde_json::Value = serde_json::from_str(&text).unwrap();
+            if message["type"] == "Ping" {
+                self.pings[link as usize - 1].push(message["standby"].as_bool());
+                if !self.dead.contains(&link) {
+                    self.rig.reply_to(link, message["id"].as_u64().unwrap(), "Pong", "{}");
+                }
+            }
+        }
+    }
+
+    fn pass(&mut self, ms: u64) {
+        self.answer();
+        for _ in 0..ms / 250 {
+            self.rig.pass(250);
+            self.answer();
+        }
+    }
+
+    fn open(&self) -> Vec<u64> {
+        self.rig.session.ready_links().map(|(link, _)| link.0).collect()
+    }
+
+    /// Closes the primary connection. Returns the new primary and the remaining connection.
+    fn fail_over(&mut self) -> (u64, u64) {
+        self.rig.lose(1, 1006);
+        let primary = self.rig.primary().unwrap();
+        (primary, 5 - primary)
+    }
+}
+
+#[test]
+fn standby_connections_send_a_fifth_of_the_heartbeats() {
+    let mut idle = Idle::new(OFFER);
+    idle.pass(100_000);
+    assert_eq!(idle.pings, [vec![Some(false); 20], vec![Some(true); 4], vec![Some(true); 4]]);
+}
+
+#[test]
+fn released_servers_get_the_normal_heartbeat() {
+    let mut idle = Idle::new("");
+    idle.pass(100_000);
+    assert_eq!(idle.pings, [[None; 20]; 3]);
+}
+
+#[test]
+fn traffic_replaces_heartbeats_but_server_pings_do_not_suppress_standby_requests() {
+    let mut idle = Idle::new(OFFER);
+    for _ in 0..25 {
+        idle.rig.push(1, "Unknown", "{}");
+        idle.rig.session.handle_alive(idle.rig.now(), LinkId(2));
+        idle.pass(4000);
+    }
+    assert_eq!(idle.pings, [vec![], vec![Some(true); 4], vec![Some(true); 4]]);
+}
+
+#[test]
+fn a_failover_activates_the_standby_connections_immediately() {
+    let mut idle = Idle::new(OFFER);
+    let (primary, other) = idle.fail_over();
+    idle.answer();
+    assert_eq!(idle.pings[1..], [[Some(false)]; 2]);
+    idle.pass(25_000);
+    assert_eq!(idle.pings[primary as usize - 1], [Some(false); 6]);
+    assert_eq!(idle.pings[other as usize - 1], [Some(false), Some(true)]);
+}
+
+#[test]
+fn a_dead_network_is_detected_on_all_connections_after_three_heartbeats() {
+    for phase in 0..5 {
+        let mut idle = Idle::new(OFFER);
+        idle.pass(phase * 5000);
+        idle.dead = vec![1, 2, 3];
+        idle.pass(14_750);
+        assert_eq!(idle.open(), [1, 2, 3]);
+        idle.pass(250);
+        assert!(idle.open().is_empty(), "in phase {phase}");
+    }
+}
+
+#[test]
+fn a_dead_standby_is_closed_two_heartbeats_after_its_ping() {
+    let mut idle = Idle::new(OFFER);
+    idle.dead = vec![2];
+    idle.pass(34_750);
+    assert_eq!(idle.open(), [1, 2, 3]);
+    idle.pass(250);
+    assert_eq!(idle.open(), [1, 3]);
+}
+
+#[test]
+fn a_dead_standby_that_becomes_primary_is_left_after_one_late_response() {
+    for (has_request, ms) in [(true, 1000), (false, 2000)] {
+        let mut idle = Idle::new(OFFER);
+        idle.pass(20_000);
+        let (primary, other) = idle.fail_over();
+        idle.dead = vec![primary];
+        if has_request {
+            idle.rig.watch("room/");
+        }
+        idle.pass(ms);
+        assert_eq!(idle.rig.primary(), Some(other));
+    }
+}
+
+#[test]
+fn standby_is_not_requested_until_the_new_primary_is_confirmed() {
+    let mut idle = Idle::new(OFFER);
+    let (primary, other) = idle.fail_over();
+    idle.dead = vec![primary];
+    idle.pass(1000);
+    idle.rig.session.handle_wake(idle.rig.now());
+    idle.answer();
+    assert_eq!(idle.pings[other as usize - 1], [Some(false); 2]);
+}
+
+#[test]
+fn a_throttled_tab_keeps_its_connections_and_their_roles() {
+    let mut idle = Idle::new(OFFER);
+    for _ in 0..10 {
+        idle.rig.sleep(60_000);
+        idle.answer();
+    }
+    assert_eq!(idle.pings, [[Some(false); 10], [None; 10], [None; 10]]);
+    assert_eq!(idle.open(), [1, 2, 3]);
+}
