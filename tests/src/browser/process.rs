@@ -92,6 +92,8 @@ impl Driver {
                 "binary": chromium(),
                 "args": arguments,
                 "excludeSwitches": without,
+                // Start on a blank page instead of rendering the new-tab page.
+                "prefs": { "session.restore_on_startup": 4, "session.startup_urls": ["about:blank"] },
             },
             "goog:loggingPrefs": { "browser": "ALL" },
         })
@@ -180,7 +182,7 @@ pub(super) const COMFORTS: [&str; 4] = [
 
 /// Headless, alone and quiet: no service of its own, no first steps, no sandbox (tests run as root
 /// in containers, and see only our own pages).
-const FLAGS: [&str; 11] = [
+const FLAGS: [&str; 13] = [
     "--headless",
     "--no-sandbox",
     "--disable-gpu",
@@ -191,5 +193,9 @@ const FLAGS: [&str; 11] = [
     "--disable-component-update",
     "--disable-sync",
     "--disable-breakpad",
+    "--disable-extensions",
+    // Renderers for Chromium's own toolbar take half of the CPU time of a start.
+    "--disable-features=InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess,\
+     WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,WebUIOmniboxPopup,WebUIReloadButton",
     "--window-size=1440,900",
 ];
