@@ -15,8 +15,8 @@ use std::time::Duration;
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 thread_local! {
-    /// Whether this thread's commands run at the lowest priority, with their output shown only on failure.
-    pub(crate) static BACKGROUND: Cell<bool> = const { Cell::new(false) };
+    /// The nice value of this thread's commands, if they run in the background and show their output only on failure.
+    pub(crate) static BACKGROUND: Cell<Option<u8>> = const { Cell::new(None) };
 }
 
 /// A command line with its environment.
@@ -59,9 +59,9 @@ impl Task {
         // The cargo that runs us, so that the toolchain stays the same.
         let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
         let program = if self.program == "cargo" { &cargo } else { &self.program };
-        let mut command = Command::new(if BACKGROUND.get() { "nice" } else { program });
-        if BACKGROUND.get() {
-            command.args(["-n", "19", program]);
+        let mut command = Command::new(BACKGROUND.get().map_or(program.as_str(), |_| "nice"));
+        if let Some(nice) = BACKGROUND.get() {
+            command.args(["-n", &nice.to_string(), program]);
         }
         command.args(&self.args).current_dir(dir);
         // `cargo run` describes xtask in these. Build scripts that watch them would rebuild their
@@ -80,7 +80,7 @@ impl Task {
     pub(crate) fn run(&self, dir: &Path) -> Result {
         eprintln!("$ {self}");
         let mut command = self.command(dir);
-        let (status, last) = if io::stderr().is_terminal() && !BACKGROUND.get() {
+        let (status, last) = if io::stderr().is_terminal() && BACKGROUND.get().is_none() {
             (command.status(), String::new())
         } else {
             watched(&mut command).map_or_else(|e| (Err(e), String::new()), |(s, l)| (Ok(s), l))
@@ -167,7 +167,7 @@ fn watched(command: &mut Command) -> io::Result<(ExitStatus, String)> {
         child.stdout.take().map(|pipe| Box::new(pipe) as _),
         child.stderr.take().map(|pipe| Box::new(pipe) as _),
     ];
-    let is_quiet = BACKGROUND.get();
+    let is_quiet = BACKGROUND.get().is_some();
     let (done, all_read) = mpsc::channel();
     for pipe in pipes.into_iter().flatten() {
         let (kept, done) = (Arc::clone(&kept), done.clone());

@@ -4,7 +4,8 @@
 //!
 //! What is searched is the packages' own business.
 
-use crate::process::Task;
+use crate::process::{Result, Task};
+use crate::workspace::Workspace;
 
 /// The packages that search. Their tests are built with the profile `search`: fast, with all
 /// assertions.
@@ -12,23 +13,31 @@ pub(crate) const PACKAGES: [&str; 2] = ["rollcall-simulation", "rollcall-checker
 
 /// Simulates clusters.
 pub(crate) fn simulation<A: Into<String>>(args: impl IntoIterator<Item = A>) -> Task {
-    cargo("run", "rollcall-simulation").args(["--quiet", "--bin", "simulate", "--"]).args(args)
+    cargo("run", &["rollcall-simulation"]).args(["--quiet", "--bin", "simulate", "--"]).args(args)
 }
 
 /// Explores the models with these names, or all.
 pub(crate) fn models<A: Into<String>>(names: impl IntoIterator<Item = A>) -> Task {
-    cargo("run", "rollcall-checker").args(["--quiet", "--bin", "check", "--"]).args(names)
+    cargo("run", &["rollcall-checker"]).args(["--quiet", "--bin", "check", "--"]).args(names)
 }
 
-/// Runs a test of one of the packages.
-pub(crate) fn test(package: &str, name: &str) -> Task {
-    cargo("test", package).args(["--test", name, "--", "--nocapture"])
+/// Runs a fixed set of seeds, each twice to check that runs are deterministic.
+pub(crate) fn check_seeds(workspace: &Workspace) -> Result {
+    // `cargo run` takes one package only, which would compile `replica` apart from the tests' build.
+    cargo("build", &PACKAGES).args(["--bin", "simulate"]).run(&workspace.root)?;
+    Task::new(workspace.target.join("search/simulate").display().to_string())
+        .args(["--seeds", "4000", "--twice"])
+        .run(&workspace.root)
+}
+
+/// Runs the test targets with this name.
+pub(crate) fn test(name: &str) -> Task {
+    cargo("test", &PACKAGES).args(["--no-fail-fast", "--test", name, "--", "--nocapture"])
 }
 
 /// Fault injection is always compiled in, so that all searches share one build. A fault is inactive
 /// until a test plants it.
-fn cargo(command: &str, package: &str) -> Task {
-    Task::words(&format!(
-        "cargo {command} --locked --profile search --features faults --package {package}"
-    ))
+fn cargo(command: &str, packages: &[&str]) -> Task {
+    Task::words(&format!("cargo {command} --locked --profile search --features faults"))
+        .args(packages.iter().flat_map(|package| ["--package", package]))
 }

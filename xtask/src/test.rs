@@ -48,7 +48,7 @@ impl Test {
             );
         }
         let run = Run { workspace, report: Mutex::default() };
-        if self.all && self.filter.is_none() {
+        if self.group.is_none() && self.filter.is_none() {
             run.with_background(&steps);
         } else {
             steps.iter().for_each(|step| run.step(step));
@@ -99,14 +99,14 @@ struct Report {
 }
 
 impl Run<'_> {
-    /// Runs the steps in order, except that each background group gets a low-priority thread.
+    /// Runs the steps in order, except that each sequence of background steps gets a thread.
     fn with_background(&self, steps: &[Step]) {
         std::thread::scope(|scope| {
-            for group in steps.chunk_by(|a, b| a.group == b.group) {
+            for group in steps.chunk_by(|a, b| a.background == b.background) {
                 let run = || group.iter().for_each(|step| self.step(step));
-                if group[0].suits_background() {
+                if group[0].background.is_some() {
                     scope.spawn(move || {
-                        BACKGROUND.set(true);
+                        BACKGROUND.set(group[0].background);
                         run();
                     });
                 } else {
@@ -140,7 +140,7 @@ impl Run<'_> {
             }
         };
         let seconds = start.elapsed().as_secs_f64();
-        let note = if BACKGROUND.get() { " (in the background)" } else { "" };
+        let note = if BACKGROUND.get().is_some() { " (in the background)" } else { "" };
         eprintln!("== {name}: {outcome} in {seconds:.1} s");
         report.table += &format!("{outcome:<8}{name:<30}{seconds:>8.1} s{note}\n");
     }
@@ -170,7 +170,7 @@ mod tests {
         for (index, step) in steps.iter().enumerate() {
             for need in &step.needs {
                 let found = steps[..index].iter().find(|earlier| earlier.name == *need);
-                assert!(found.is_some_and(|it| !it.suits_background()), "{}: {need}", step.name);
+                assert!(found.is_some_and(|it| it.background.is_none()), "{}: {need}", step.name);
             }
         }
     }
@@ -207,7 +207,8 @@ mod tests {
     fn a_failure_is_reported_and_skips_only_its_dependents() {
         let run = Run { workspace: &workspace(), report: Mutex::default() };
         run.with_background(&[
-            plan::call(Group::Search, "background", &[], |_| Err("broken".into())),
+            plan::call(Group::Search, "background", &[], |_| Err("broken".into()))
+                .in_background(19),
             plan::call(Group::Quick, "a", &[], |_| Err("broken".into())),
             plan::call(Group::Quick, "b", &["a"], |_| Ok(())),
             plan::call(Group::Quick, "c", &["b"], |_| Ok(())),

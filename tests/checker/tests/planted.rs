@@ -1,7 +1,7 @@
 //! The checker finds what it must: planted faults of the consensus are found by exploring a small model whole,
 //! by random walks through a larger one, or by a run written down.
 //!
-//! `cargo xtask test 'planted faults of checker'` prints how each was found. Faults of leases, sessions and
+//! `cargo xtask test 'planted faults'` prints how each was found. Faults of leases, sessions and
 //! snapshots are the simulator's to find.
 
 // What was found, and after how much, is for a person to read.

@@ -1,7 +1,7 @@
 //! The simulator finds what it must: every planted fault is found within a stated number of seeds, by a
 //! property that does not hold or by an assertion of the core.
 //!
-//! `cargo xtask test 'planted faults of simulation'` prints how many seeds each took.
+//! `cargo xtask test 'planted faults'` prints how many seeds each took.
 
 // What was found, and after how much, is for a person to read.
 #![allow(clippy::print_stdout)]

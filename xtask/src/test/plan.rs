@@ -40,14 +40,16 @@ pub(super) struct Step {
     pub(super) needs: Vec<&'static str>,
     /// What the step installs if it is missing, for the notice before a run.
     pub(super) installs: Option<&'static str>,
+    /// The nice value with which the step runs beside the later ones.
+    pub(super) background: Option<u8>,
     pub(super) action: Box<dyn Fn(&Workspace) -> Result + Sync>,
 }
 
 impl Step {
-    /// Whether the step only computes, in a build directory of its own, so that it can use the CPU
-    /// time that other tests spend waiting for servers.
-    pub(super) fn suits_background(&self) -> bool {
-        matches!(self.group, Some(Search | Package))
+    /// Lets a CPU-bound step use the time that other tests spend waiting for servers. It must not
+    /// compile in the `dev` profile while later steps run, because cargo locks the build directory.
+    pub(super) fn in_background(self, nice: u8) -> Self {
+        Self { background: Some(nice), ..self }
     }
 
     fn installing(self, what: &'static str) -> Self {
@@ -55,18 +57,28 @@ impl Step {
     }
 }
 
+/// Nice value of background steps that would otherwise finish last, on one core.
+const LOW: u8 = 10;
+/// Nice value of background steps that can use all cores whenever they are free.
+const LOWEST: u8 = 19;
+
 /// All steps in their order.
 pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
-    let mut steps = installations();
+    let mut steps = Vec::from(searches().map(|step| step.in_background(LOWEST)));
+    steps.extend(installations());
     steps.push(call(Quick, "web", &["wasm target"], web::run));
-    steps.extend(background());
+    steps.push(
+        call(Package, "dist", &["make", "web", "virtualenv", "systemd"], dist::check)
+            .installing("cargo-deb (in target/tools)")
+            .in_background(LOW),
+    );
     steps.extend(builds(workspace));
     let mut tests: Vec<_> = workspace.tests.iter().map(|name| integration(name)).collect();
     tests.sort_by_key(|step| step.group.map(|group| group as u8));
     steps.extend(tests);
     steps.extend(with_gateways(workspace));
     steps.push(call(Clients, "dev smoke", &["web"], smoke::run));
-    steps.extend(lints());
+    steps.extend(lints().into_iter().map(|step| step.in_background(LOWEST)));
     steps
 }
 
@@ -110,20 +122,11 @@ fn installations() -> Vec<Step> {
     ]
 }
 
-fn background() -> Vec<Step> {
-    vec![
-        // Every seed runs twice, to check that runs are deterministic.
-        task(Search, "simulation", &[], search::simulation(["--seeds", "4000", "--twice"])),
-        task(Search, "checker", &[], search::test("rollcall-checker", "exhaustive")),
-        task(
-            Search,
-            "planted faults of simulation",
-            &[],
-            search::test("rollcall-simulation", "planted"),
-        ),
-        task(Search, "planted faults of checker", &[], search::test("rollcall-checker", "planted")),
-        call(Package, "dist", &["make", "web", "virtualenv", "systemd"], dist::check)
-            .installing("cargo-deb (in target/tools)"),
+fn searches() -> [Step; 3] {
+    [
+        call(Search, "simulation", &[], search::check_seeds),
+        task(Search, "checker", &[], search::test("exhaustive")),
+        task(Search, "planted faults of simulation and checker", &[], search::test("planted")),
     ]
 }
 
@@ -137,8 +140,10 @@ fn builds(workspace: &Workspace) -> Vec<Step> {
     vec![
         task(Quick, "fmt", &[], Task::words("cargo fmt --all --check")),
         task(Quick, "build", &["make", "web"], cargo("build --lib --bins --examples --tests")),
-        task(Quick, "units", &["build"], cargo("test --no-fail-fast --lib --bins --examples")),
-        task(Quick, "short simulation", &["build"], simulate.args(["--seeds", "100"])),
+        task(Quick, "units", &["build"], cargo("test --no-fail-fast --lib --bins --examples"))
+            .in_background(LOW),
+        task(Quick, "short simulation", &["build"], simulate.args(["--seeds", "100"]))
+            .in_background(LOW),
         task(Clients, "doc tests", &["build"], cargo("test --doc")),
         call(Clients, "npm", &["wasm target"], npm::run),
         call(Clients, "types", &["javascript", "npm"], types::run),
@@ -150,18 +155,19 @@ fn builds(workspace: &Workspace) -> Vec<Step> {
 }
 
 fn lints() -> Vec<Step> {
-    let clippy = |what: &str| Task::words(&format!("cargo clippy --locked {what} -- -D warnings"));
+    // An incremental cache takes longer to write than it saves in a run that is made once.
+    let cargo = |line: &str| Task::words(&format!("cargo {line}")).env("CARGO_INCREMENTAL", "0");
+    let clippy = |what: &str| cargo(&format!("clippy --locked {what} -- -D warnings"));
     let wasm =
         "--target wasm32-unknown-unknown --package rollcall-shared --package rollcall-client-wasm";
-    let faults = "--package rollcall-simulation --package rollcall-checker --all-targets \
-        --features rollcall-simulation/faults,rollcall-checker/faults";
-    let docs = Task::words("cargo doc --locked --workspace --exclude xtask --no-deps")
-        .env("RUSTDOCFLAGS", "-D warnings");
+    // The step `macos` lints the product without fault injection.
+    let packages = "--workspace --exclude xtask --features faults";
+    let docs =
+        cargo(&format!("doc --locked {packages} --no-deps")).env("RUSTDOCFLAGS", "-D warnings");
     vec![
-        task(Lint, "clippy", &["make"], clippy("--workspace --exclude xtask --all-targets")),
+        task(Lint, "clippy", &["make"], clippy(&format!("{packages} --all-targets"))),
         task(Lint, "clippy xtask", &[], clippy("--package xtask --all-targets")),
         task(Lint, "clippy wasm", &["wasm target"], clippy(wasm)),
-        task(Lint, "clippy faults", &[], clippy(faults)),
         call(Lint, "macos", &[], macos::run)
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
         task(Lint, "docs", &["make"], docs),
@@ -248,6 +254,7 @@ pub(super) fn call(
         group: Some(group),
         needs: needs.to_vec(),
         installs: None,
+        background: None,
         action: Box::new(action),
     }
 }
