@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rollcall_replica::Directory;
-use rollcall_replica::command::{Command, Opened, Principal, Write};
+use rollcall_replica::command::{Call, CallId, Command, Opened, Principal, Submitted, Write};
 use rollcall_replica::directory::{Bounds, Effect, Outcome};
 use rollcall_shared::id::{ClientId, RequestId};
 use rollcall_shared::message::{MemberState, Presence};
@@ -54,6 +54,15 @@ impl InMemory {
         let (directory, state) = &mut *self.directory.lock().unwrap();
         Arc::make_mut(state).advance(&steps, directory.users().clone());
         Delivery { state: Arc::clone(state), steps: vec![steps], outputs: Vec::new(), over: false }
+    }
+
+    pub(crate) fn reserve(&self, prefix: &str) {
+        let (id, call) = (CallId { origin: 1, number: 1 }, Call::Reserve(prefix.parse().unwrap()));
+        self.apply(Command::Format(rollcall_replica::Format::NEWEST));
+        let since = self.directory.lock().unwrap().0.applied();
+        self.apply(Command::Call(Box::new(Submitted { id, floor: 0, since, at_ms: 0, call })));
+        let (directory, state) = &mut *self.directory.lock().unwrap();
+        Arc::make_mut(state).advance(&[], directory.users().clone());
     }
 
     /// What is delivered while nothing changes.

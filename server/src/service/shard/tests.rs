@@ -236,3 +236,39 @@ async fn a_long_resume_yields_to_other_connections() {
     let turns = (1..100).find(|_| sent(&shard, &link).contains(&is("UserConnected", false)));
     assert!(turns >= Some(3), "4,000 events were scanned in {turns:?} turns");
 }
+
+#[tokio::test]
+async fn a_live_subscription_starts_after_the_events_in_its_snapshot() {
+    use rollcall_shared::message::api::Filter;
+    let (backend, shard, link) = shard(true);
+    let other = shard.links.open(link.peer, link.way, Rc::new(Native::new(shard.context())));
+    shard.handle_text(&other, SUBSCRIBE, 1);
+    let (delivery, subscriber) = (backend.connect("ann"), Rc::clone(&link));
+    shard.hub.at(Revision(0), move |position| {
+        assert_eq!(position.users.len(), 1);
+        position.subscribe(&subscriber, Filter::All.into());
+    });
+    shard.unlink(&other);
+    let later = backend.connect("bob");
+    shard.handle_delivery(delivery);
+    shard.handle_delivery(later);
+    assert!(matches!(&link.take_sent()[..], [only] if only.contains("bob")));
+}
+
+#[tokio::test]
+async fn a_read_is_refused_if_the_prefix_is_reserved_at_its_read_point() {
+    let (backend, shard, link) = shard(false);
+    for (kind, payload) in [
+        ("GetUserAddress", r#"{"usernames":["$pusher/1/a/b"]}"#),
+        ("GetMessages", r#"{"room":"$pusher/1/a"}"#),
+        ("GetRooms", r#"{"prefix":"$pusher/"}"#),
+        ("Subscribe", r#"{"room":"$pusher/1/a"}"#),
+    ] {
+        shard.handle_text(&link, &format!(r#"{{"type":"{kind}","id":1,"payload":{payload}}}"#), 1);
+    }
+    assert_eq!(sent(&shard, &link), []);
+    backend.reserve("$pusher/");
+    let readable = vec![ClientOutput::Readable { read: take_reads(&shard)[0] }];
+    shard.handle_delivery(answers(&backend, readable));
+    assert_eq!(link.take_sent().concat().matches(r#""code":"forbidden""#).count(), 4);
+}
