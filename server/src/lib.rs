@@ -36,4 +36,6 @@ pub use error::{LogError, RunError, StartError};
 pub use limits::connections::raise_file_limit;
 pub use net::cluster_secret::SecretError;
 pub use net::tls::TlsError;
+#[doc(hidden)]
+pub use protocol::pusher::fuzzing as pusher_fuzzing;
 pub use server::{Reloader, Server};

@@ -4,6 +4,7 @@ pub(crate) mod apps;
 pub(crate) mod close;
 pub(crate) mod data;
 mod frames;
+pub mod fuzzing;
 pub(crate) mod names;
 mod replies;
 pub(crate) mod rest;

@@ -16,7 +16,7 @@ use flate2::read::GzDecoder;
 use rollcall_replica::{Format, wire};
 use rollcall_server::auth::AuthError;
 use rollcall_server::auth::issue::Judge;
-use rollcall_server::config;
+use rollcall_server::{config, pusher_fuzzing};
 use rollcall_shared::codec;
 use rollcall_shared::codec::request::Incoming;
 use rollcall_shared::id::NodeId;
@@ -38,7 +38,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 12] = [
     Target { name: "client-messages", read: client_messages },
     Target { name: "server-messages", read: server_messages },
     Target { name: "frames", read: frames },
@@ -49,6 +49,8 @@ pub const TARGETS: [Target; 10] = [
     Target { name: "keys", read: keys },
     Target { name: "auth", read: auth },
     Target { name: "settings", read: settings },
+    Target { name: "pusher-frames", read: pusher_fuzzing::frame },
+    Target { name: "pusher-requests", read: pusher_fuzzing::request },
 ];
 
 impl Target {

@@ -6,7 +6,7 @@ use rollcall_fuzz::{Mutations, TARGETS, Target, requests};
 fn tries(target: &Target) -> usize {
     match target.name {
         "journal" | "snapshot" => 500,
-        "tokens" | "keys" | "auth" | "commands" => 5_000,
+        "tokens" | "keys" | "auth" | "commands" | "pusher-frames" | "pusher-requests" => 5_000,
         _ => 20_000,
     }
 }
