@@ -10,7 +10,7 @@ use super::names::{Channel, Kind, UserId, event_name};
 use super::replies::Refusal;
 use super::{data, replies};
 
-pub(super) enum Frame {
+pub(super) enum Request {
     Ping,
     /// A frame that needs no response.
     Ignored,
@@ -43,20 +43,20 @@ pub(super) struct ClientEvent {
 }
 
 /// Decodes a frame. The error is the frame to respond with.
-pub(super) fn decode(app: &App, socket_id: &str, text: &str) -> Result<Frame, String> {
+pub(super) fn decode(app: &App, socket_id: &str, text: &str) -> Result<Request, String> {
     let bad = |message: String| replies::error(None, &message);
     let frame = object("the frame", text).map_err(bad)?;
     let event = required(&frame, "event").map_err(bad)?;
     let raw = frame.text("data").unwrap_or("null");
     if event.starts_with("client-") {
-        return client_event(app, &frame, &event, raw).map(Frame::ClientEvent).map_err(bad);
+        return client_event(app, &frame, &event, raw).map(Request::ClientEvent).map_err(bad);
     }
     // Some clients encode `data` as a string, as the server does.
     let encoded = String::read(raw).ok();
     let data = object("data", encoded.as_deref().unwrap_or(raw));
     match event.as_str() {
-        "pusher:ping" => Ok(Frame::Ping),
-        "pusher:pong" => Ok(Frame::Ignored),
+        "pusher:ping" => Ok(Request::Ping),
+        "pusher:pong" => Ok(Request::Ignored),
         "pusher:subscribe" => {
             let data = data.map_err(bad)?;
             let name = required(&data, "channel").map_err(bad)?;
@@ -64,11 +64,11 @@ pub(super) fn decode(app: &App, socket_id: &str, text: &str) -> Result<Frame, St
         }
         "pusher:unsubscribe" => {
             let name = data.and_then(|data| required(&data, "channel")).map_err(bad)?;
-            Channel::new(&name).map(Frame::Unsubscribe).map_err(bad)
+            Channel::new(&name).map(Request::Unsubscribe).map_err(bad)
         }
         "pusher:signin" => data
             .and_then(|data| sign_in(app, socket_id, &data))
-            .map(Frame::SignIn)
+            .map(Request::SignIn)
             .map_err(|message| replies::error(Some(replies::UNAUTHORIZED), &message)),
         _ => Err(bad(format!(
             "unknown event \"{event:.80}\"; client events must start with client-"
@@ -76,10 +76,15 @@ pub(super) fn decode(app: &App, socket_id: &str, text: &str) -> Result<Frame, St
     }
 }
 
-fn subscribe(app: &App, socket_id: &str, name: &str, data: &Object<'_>) -> Result<Frame, Refusal> {
+fn subscribe(
+    app: &App,
+    socket_id: &str,
+    name: &str,
+    data: &Object<'_>,
+) -> Result<Request, Refusal> {
     let channel = Channel::new(name).map_err(Refusal::Invalid)?;
     if matches!(channel.kind(), Kind::Public | Kind::User) {
-        return Ok(Frame::Subscribe(channel, None));
+        return Ok(Request::Subscribe(channel, None));
     }
     let auth = required(data, "auth").map_err(Refusal::Unauthorized)?;
     let channel_data = optional(data, "channel_data").map_err(Refusal::Invalid)?;
@@ -90,7 +95,7 @@ fn subscribe(app: &App, socket_id: &str, name: &str, data: &Object<'_>) -> Resul
     }
     let channel_data = channel_data.filter(|_| channel.kind() == Kind::Presence);
     let user = channel_data.map(|text| member(&object("channel_data", text)?, "user_id"));
-    Ok(Frame::Subscribe(channel, user.transpose().map_err(Refusal::Invalid)?))
+    Ok(Request::Subscribe(channel, user.transpose().map_err(Refusal::Invalid)?))
 }
 
 fn sign_in(app: &App, socket_id: &str, data: &Object<'_>) -> Result<SignIn, String> {

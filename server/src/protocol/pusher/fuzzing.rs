@@ -4,7 +4,7 @@ use rollcall_shared::id::Username;
 use serde_json::{Value, json};
 
 use super::apps::App;
-use super::frames::{Frame, decode};
+use super::frames::{Request, decode};
 use super::names::{Channel, Kind};
 use super::rest::{self, Route, Signed};
 
@@ -12,8 +12,10 @@ use super::rest::{self, Route, Signed};
 pub fn frame(bytes: &[u8]) {
     let (Ok(text), app) = (str::from_utf8(bytes), app()) else { return };
     let is_authorized = match checked(&app, text) {
-        Some(Frame::Subscribe(channel, _)) => !matches!(channel.kind(), Kind::Public | Kind::User),
-        frame => matches!(frame, Some(Frame::SignIn(_))),
+        Some(Request::Subscribe(channel, _)) => {
+            !matches!(channel.kind(), Kind::Public | Kind::User)
+        }
+        frame => matches!(frame, Some(Request::SignIn(_))),
     };
     assert!(!is_authorized, "accepted without the secret: {text}");
     for (event, field, scope) in [
@@ -44,17 +46,17 @@ pub fn request(bytes: &[u8]) {
     }
 }
 
-fn checked(app: &App, text: &str) -> Option<Frame> {
+fn checked(app: &App, text: &str) -> Option<Request> {
     let assert_json = |reply: String| drop(reply.parse::<Value>().expect("a reply is JSON"));
     let frame = decode(app, SOCKET_ID, text).map_err(assert_json).ok()?;
     match &frame {
-        Frame::Subscribe(channel, member) => {
+        Request::Subscribe(channel, member) => {
             let name =
                 channel.member(&app.id, member.as_ref().map_or(SOCKET_ID, |it| it.id.encoded()));
             assert_confined(&name);
             assert_eq!(Channel::of(&name).map(|(channel, _)| channel).as_ref(), Some(channel));
         }
-        Frame::SignIn(sign_in) => {
+        Request::SignIn(sign_in) => {
             for id in sign_in.watchlist.iter().chain([&sign_in.user.id]) {
                 assert_confined(&id.sign_in_name(&app.id));
             }

@@ -19,7 +19,7 @@ use rollcall_shared::limits::WINDOW;
 use rollcall_shared::message::Error;
 
 use super::apps::App;
-use super::frames::{self, Frame, Member};
+use super::frames::{self, Member, Request};
 use super::names::{Channel, socket_id};
 use super::{close, replies};
 use crate::access::Access;
@@ -55,7 +55,7 @@ struct Joined {
 
 enum Command {
     Establish,
-    Execute(Frame),
+    Execute(Request),
     Reject(String),
     Release { is_deliberate: bool },
 }
@@ -122,13 +122,13 @@ impl Protocol for Socket {
         // Above the rate limit reading pauses, which bounds the frames that are still executed.
         let charged = charge(&shard.service, link, cost, Instant::now());
         let command = match (frames::decode(&self.app.borrow(), self.id.as_str(), text), charged) {
-            (Ok(Frame::Ping), _) if self.queue.borrow().is_none() => {
+            (Ok(Request::Ping), _) if self.queue.borrow().is_none() => {
                 return link.send(replies::PONG);
             }
-            (Ok(Frame::Subscribe(..) | Frame::SignIn(_)), Err(_)) => {
+            (Ok(Request::Subscribe(..) | Request::SignIn(_)), Err(_)) => {
                 return link.close(Closing::AfterQueue(CloseCode::TryLater));
             }
-            (Ok(Frame::ClientEvent(_)), Err(error)) => {
+            (Ok(Request::ClientEvent(_)), Err(error)) => {
                 Command::Reject(replies::error(Some(replies::RATE_LIMITED), &error.message))
             }
             (Ok(frame), _) => Command::Execute(frame),

@@ -15,7 +15,7 @@ use rollcall_shared::meta::{InvalidMeta, Meta};
 use super::{Command, Joined, Socket};
 use crate::protocol::pusher::apps::App;
 use crate::protocol::pusher::data;
-use crate::protocol::pusher::frames::{ClientEvent, Frame, Member, SignIn, WATCHLIST_IDS};
+use crate::protocol::pusher::frames::{ClientEvent, Member, Request, SignIn, WATCHLIST_IDS};
 use crate::protocol::pusher::names::{Channel, Kind};
 use crate::protocol::pusher::replies::{self, Refusal};
 use crate::runtime::clock;
@@ -69,18 +69,18 @@ impl Worker<'_> {
     }
 
     /// Responds to a refused frame, and fails if the socket must close.
-    async fn execute(&self, frame: Frame) -> Result<(), Failure> {
+    async fn execute(&self, frame: Request) -> Result<(), Failure> {
         let reply = match frame {
-            Frame::ClientEvent(event) => return self.send_events(event).await,
-            Frame::Unsubscribe(channel) => return self.unsubscribe(&channel).await,
-            Frame::Ignored => return Ok(()),
+            Request::ClientEvent(event) => return self.send_events(event).await,
+            Request::Unsubscribe(channel) => return self.unsubscribe(&channel).await,
+            Request::Ignored => return Ok(()),
             _ if !self.is_open() => return Ok(()),
-            Frame::Ping => replies::PONG.to_owned(),
-            Frame::Subscribe(channel, member) => match self.subscribe(&channel, member).await {
+            Request::Ping => replies::PONG.to_owned(),
+            Request::Subscribe(channel, member) => match self.subscribe(&channel, member).await {
                 Err(Failure::Refused(refusal)) => refusal.of_subscription(channel.as_str()),
                 result => return result,
             },
-            Frame::SignIn(sign_in) => match self.sign_in(sign_in).await {
+            Request::SignIn(sign_in) => match self.sign_in(sign_in).await {
                 Err(Failure::Refused(refusal)) => refusal.of_sign_in(),
                 result => return result,
             },
@@ -208,9 +208,9 @@ impl Worker<'_> {
 
     /// Sends this client event together with those queued directly behind it.
     async fn send_events(&self, first: ClientEvent) -> Result<(), Failure> {
-        let is_event = |it: &mut Command| matches!(it, Command::Execute(Frame::ClientEvent(_)));
+        let is_event = |it: &mut Command| matches!(it, Command::Execute(Request::ClientEvent(_)));
         let next = || match self.socket.queue.borrow_mut().as_mut()?.pop_front_if(is_event)? {
-            Command::Execute(Frame::ClientEvent(event)) => Some(event),
+            Command::Execute(Request::ClientEvent(event)) => Some(event),
             _ => None,
         };
         let events = std::iter::once(first).chain(std::iter::from_fn(next));
