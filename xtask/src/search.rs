@@ -4,8 +4,9 @@
 //!
 //! What is searched is the packages' own business.
 
+use std::path::Path;
+
 use crate::process::{Result, Task};
-use crate::workspace::Workspace;
 
 /// The packages that search. Their tests are built with the profile `search`: fast, with all
 /// assertions.
@@ -22,12 +23,12 @@ pub(crate) fn models<A: Into<String>>(names: impl IntoIterator<Item = A>) -> Tas
 }
 
 /// Runs a fixed set of seeds, each twice to check that runs are deterministic.
-pub(crate) fn check_seeds(workspace: &Workspace) -> Result {
+pub(crate) fn check_seeds(root: &Path, target: &Path) -> Result {
     // `cargo run` takes one package only, which would compile `replica` apart from the tests' build.
-    cargo("build", &PACKAGES).args(["--bin", "simulate"]).run(&workspace.root)?;
-    Task::new(workspace.target.join("search/simulate").display().to_string())
+    cargo("build", &PACKAGES).args(["--bin", "simulate"]).run(root)?;
+    Task::new(target.join("search/simulate").display().to_string())
         .args(["--seeds", "4000", "--twice"])
-        .run(&workspace.root)
+        .run(root)
 }
 
 /// Runs the test targets with this name.

@@ -124,7 +124,7 @@ fn installations() -> Vec<Step> {
 
 fn searches() -> [Step; 3] {
     [
-        call(Search, "simulation", &[], search::check_seeds),
+        call(Search, "simulation", &[], |it| search::check_seeds(&it.root, &it.target)),
         task(Search, "checker", &[], search::test("exhaustive")),
         task(Search, "planted faults of simulation and checker", &[], search::test("planted")),
     ]
