@@ -7,7 +7,6 @@ use super::flow::Flow;
 use super::health::Health;
 use super::liveness::{GRACE, Liveness, Verdict};
 use super::round_trips::RoundTrips;
-use super::standby::Role;
 use crate::id::{NodeId, RequestId};
 use crate::json::{Field as _, Object};
 use crate::time::Instant;
@@ -93,6 +92,15 @@ pub(super) fn features_in(welcome: &str) -> Option<Vec<String>> {
 
 fn standby_ms_in(welcome: &str) -> Option<u64> {
     Option::find(&Object::read(welcome).ok()?, "standby_heartbeat_ms").ok()?
+}
+
+/// The heartbeat role that the client last requested for a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The response to this `Ping`, or to a later one, confirms the active role.
+    Activating(RequestId),
+    Active,
+    Standby,
 }
 
 /// Whether a connection's server has its current token.

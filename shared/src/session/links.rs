@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::flow::PART_BYTES;
-use super::link::{Limit, Link, Phase, Ready, Renewal, Step, features_in};
+use super::link::{Limit, Link, Phase, Ready, Renewal, Role, Step, features_in};
 use super::liveness::{GRACE, Verdict};
 use super::requests::LONGEST_WAIT;
-use super::standby::Role;
 use super::tokens::{TIMED_OUT, UNAUTHENTICATED};
 use super::{
     ClusterSession, Code, Error, Lifecycle, LinkId, NORMAL, Output, Session, Token, answers,

@@ -3,18 +3,9 @@
 //! Servers detect a vanished client on its active connection. The client therefore requests standby only while
 //! the primary connection is responsive, and its server has confirmed that it is active.
 
-use super::link::Link;
+use super::link::{Link, Role};
 use super::{LinkId, Session};
 use crate::id::RequestId;
-
-/// The heartbeat role that the client last requested for a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
-    /// The response to this `Ping`, or to a later one, confirms the active role.
-    Activating(RequestId),
-    Active,
-    Standby,
-}
 
 impl Session {
     /// Chooses the role for the next `Ping`, and returns its `standby` field.
