@@ -8,14 +8,17 @@ use std::process::ExitCode;
 
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::{dev, figures, tools};
+use crate::{dev, tools};
 
 /// Runs the program.
 pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
-    let mut program = figures::program(&workspace.binary("release"), "peers");
+    let mut program =
+        Task::words("cargo run --locked --quiet --profile search --package rollcall-bench")
+            .args(["--no-default-features", "--bin", "peers", "--"])
+            .env("ROLLCALL_BIN", workspace.binary("release").display().to_string());
     if !args.iter().any(|arg| ["--help", "-h", "--list"].contains(&arg.as_str())) {
         dev::build_release(workspace)?;
-        for server in ["redis-server", "nats-server", "etcd"] {
+        for server in ["redis-server", "nats-server"] {
             // The program says who is missing and measures the others.
             tools::server(workspace, "the comparison", server)
                 .unwrap_or_else(|why| eprintln!("note: {why}"));
@@ -41,4 +44,4 @@ fn packages(workspace: &Workspace) -> Result<PathBuf> {
     Ok(folder.join("node_modules"))
 }
 
-const PACKAGES: [&str; 2] = ["ws@8.23.4", "socket.io@4.8.4"];
+const PACKAGES: [&str; 3] = ["socket.io@4.8.4", "@socket.io/redis-adapter@8.3.0", "redis@4.7.1"];

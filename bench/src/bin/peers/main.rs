@@ -1,255 +1,280 @@
-//! `cargo xtask bench`: puts Rollcall beside what people would pick instead, all on this machine and in one run.
+//! `cargo xtask bench`: compares Rollcall with its alternatives on this machine.
 //!
-//! Owns the command line and the order of a run. It reports and never judges. What is measured is the list in
-//! [`rows`]; how each is spoken to is in the module of its name.
+//! Owns the command line and the order of measurements. [`rows`] lists them, and [`workloads`] performs them.
 
-mod bare;
-mod contestant;
-mod etcd;
-mod nats;
+mod client;
+mod clients;
+mod generator;
+mod ledger;
 mod others;
 mod page;
+mod payload;
 mod picture;
+mod plan;
+mod programs;
 mod redis;
-mod rollcall;
+mod requests;
 mod rows;
-mod speakers;
+mod servers;
+mod socket;
 mod table;
-mod work;
+mod usage;
+mod websocket;
+mod worker;
+mod workloads;
 
 use std::{
-    any::Any, collections::BTreeMap, fs::File, panic::AssertUnwindSafe, path::PathBuf,
-    process::ExitCode, time::Duration,
+    fs::File,
+    io::{Write as _, stdout},
+    path::PathBuf,
+    process::ExitCode,
+    time::{Duration, Instant},
 };
 
-use clap::Parser;
-use futures::FutureExt as _;
-use rollcall_tests::{interrupted, part_of_one, say};
+use clap::{Parser, value_parser};
 use rustix::process::{Resource, getrlimit, setrlimit};
-use tokio::time::{sleep, timeout};
 
-use contestant::Contestant;
-use rows::{Row, SECTIONS};
-use table::{Measured, OTHERS_MAX, shown};
-use work::{Found, What, Work};
+use plan::{Plan, Result, System, Workload};
+use rows::{ROWS, Row};
+use table::{Cell, Measured, OTHERS_MAX, shown};
+use worker::Outcome;
 
-/// Puts Rollcall beside Redis, NATS JetStream, etcd, ws and Socket.IO on this machine.
+/// Compare Rollcall with Socket.IO, NATS, Sockudo and Redis on this machine
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench", after_help = NOTES)]
 struct Options {
-    /// Only the rows whose name contains one of these, such as `write` or `fan-out-x16`
-    #[arg(value_name = "NAME", value_parser = part_of_a_name)]
+    /// Run only the rows whose name contains one of these, such as `chat` or `cursors-3`
+    #[arg(value_name = "NAME", value_parser = row_filter)]
     names: Vec<String>,
-    /// How often everybody does each row
-    #[arg(long, value_name = "COUNT", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    /// Measure each system this many times
+    #[arg(long, visible_alias = "runs", value_name = "COUNT", default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
     rounds: u16,
-    /// How long each time, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
-    seconds: u16,
-    /// Put what is measured into docs/benchmarks.md too, where the other rows stay as they are
-    #[arg(long)]
+    /// Measure for this many seconds [default: depends on the row]
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
+    seconds: Option<u16>,
+    /// Measure only these systems, separated by commas
+    #[arg(long, value_name = "SYSTEM", value_delimiter = ',')]
+    only: Vec<System>,
+    /// Also measure this Rollcall binary, in alternation with the current one
+    #[arg(long, value_name = "FILE", value_parser = programs::existing_file)]
+    baseline: Option<PathBuf>,
+    /// Simulate this many users, rounded up to a multiple of 20 [default: depends on the row]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..))]
+    users: Option<u16>,
+    /// Keep this many messages in flight per room in the `chat-max` rows [default: 1]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..=64))]
+    in_flight: Option<u16>,
+    /// Update the measured rows in docs/benchmarks.md, and keep the others
+    #[arg(long, conflicts_with_all = ["only", "baseline", "users", "in_flight"])]
     write: bool,
-    /// A folder on the disk to be measured, with 2 GB free [default: where cargo puts what it builds]
+    /// Store the servers' data in this directory, which needs 2 GB of space [default: the build directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Hold the lock of this file (flock) while something is measured, and wait for it before: for a machine on which
-    /// others hold it while they build
+    /// Hold an exclusive lock (flock) on this file during each measurement
     #[arg(long, value_name = "FILE")]
     lock: Option<PathBuf>,
-    /// How long in all to wait for others who use the processors, in seconds; what they disturbed is measured again
+    /// Spend up to this many seconds in total on repeating measurements that other processes disturbed
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     patience: u64,
-    /// Say what each row is and who does it, and measure nothing
+    /// List the rows and their systems without measuring
     #[arg(long)]
     list: bool,
     #[arg(long, hide = true)]
-    serve_bare: Option<u16>,
-    #[arg(long, hide = true)]
-    to_all: bool,
+    worker: Option<String>,
 }
 
 const NOTES: &str = "\
 EXAMPLES
-  All of it, in about half an hour:
-    cargo xtask bench
+  Run every row once:
+    cargo xtask bench --rounds 1
 
-  One kind of work, quickly:
-    cargo xtask bench write-3 --rounds 3 --seconds 1
+  Compare the current build with another binary:
+    cargo xtask bench lookup write fan-out --only rollcall --baseline ./rollcall-old
 
-HOW TO READ IT
-  Everybody's servers are started, and then asked in turn, round by round; the next round begins with the next one.
-  The table has the median of the rounds, the lowest and the highest. The last columns say how long processors worked
-  for each request: for all servers together, and to make the load, which shares the machine with them. The load is one
-  closed loop for all (`load/`). What Rollcall does is that of `rollcall bench`, which you can run by itself.
+RESULTS
+  Tables show the median of the rounds. Compare values only within one table. A missed aim does not affect the exit
+  status, but a failed measurement does. docs/benchmarks.md describes the method.
 
-  Compare within one run only: another machine, or another hour of this one, gives other figures.
-
-WHAT IT NEEDS
-  Redis, NATS and etcd from Debian's packages, ws and Socket.IO from npm, which it installs where it can. Who is missing
-  is said so. Another version that comes first on the PATH is taken instead.";
+REQUIREMENTS
+  Redis and NATS are installed from Debian's packages and Socket.IO from npm, where possible. Sockudo is optional.
+  REDIS_BIN, NATS_BIN, NODE_BIN and SOCKUDO_BIN override the executables on PATH. Missing systems are skipped.
+  The chat rows need a hard limit of 16,000 open files.";
 
 fn main() -> ExitCode {
-    let options = Options::parse();
-    if let Some(port) = options.serve_bare {
-        let Err(why) = bare::serve(port, options.to_all) else { return ExitCode::SUCCESS };
-        eprintln!("the bare server has ended: {why}");
-        return ExitCode::FAILURE;
-    }
-    // As few threads as `rollcall bench` has, so that the load costs the same.
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime
-        .worker_threads(cores.div_ceil(2))
-        .enable_all()
-        .build()
-        .expect("the runtime starts")
-        .block_on(async {
-            // What was started ends with what is dropped here.
-            tokio::select! {
-                code = run(options) => code,
-                () = interrupted() => ExitCode::from(130),
-            }
-        })
+    let Err(error) = run(Options::parse()) else { return ExitCode::SUCCESS };
+    eprintln!("error: {error}");
+    ExitCode::FAILURE
 }
 
-async fn run(mut options: Options) -> ExitCode {
-    let names = std::mem::take(&mut options.names);
-    let is_wanted =
-        |row: &Row| names.is_empty() || names.iter().any(|name| row.name.contains(name.as_str()));
-    let rows = SECTIONS.iter().flat_map(|section| section.rows).filter(|row| is_wanted(row));
-    if options.list {
-        rows.for_each(|row| {
-            let who: Vec<_> = row.who.iter().map(|who| who.name).collect();
-            say(format_args!("{}\n  {}\n  {}\n", row.name, row.what, who.join("; ")));
-        });
-        return ExitCode::SUCCESS;
+fn run(mut options: Options) -> Result {
+    if let Some(plan) = &options.worker {
+        return worker::serve(&serde_json::from_str(plan)?, &options.directory()?);
     }
-    let dir = options.dir.clone().unwrap_or_else(|| {
-        let program = std::env::current_exe().expect("a program knows its own path");
-        program.parent().expect("a program lies in a folder").to_owned()
-    });
-    let dir = std::path::absolute(dir).expect("there is a working directory");
-    // Whatever servers keep goes there.
-    tempfile::env::override_temp_dir(&dir).expect("nobody has done so before");
-    // Links that do nothing are many open files, here and in servers that inherit the limit.
+    let rows: Vec<_> = ROWS.iter().filter(|row| options.selects(row)).collect();
+    if rows.is_empty() {
+        return Err("no selected row has a system named by --only; see --list".into());
+    }
+    if options.list {
+        for row in rows {
+            let systems: Vec<_> = row.systems.iter().map(|it| it.label(row.servers)).collect();
+            writeln!(stdout(), "{}\n  {}\n  {}\n", row.name, row.title(), systems.join("; "))?;
+        }
+        return Ok(());
+    }
+    let mut page = options.write.then(page::Page::open).transpose()?;
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
-    setrlimit(Resource::Nofile, limit).expect("everybody may have what the limit allows");
-    let (rounds, seconds) = (options.rounds, options.seconds);
-    let about = format!("{} {rounds} rounds of {seconds} s.", page::machine());
-    say(format_args!("{about}\n"));
-    let mut code = ExitCode::SUCCESS;
+    setrlimit(Resource::Nofile, limit)?;
+    let about = options.describe();
+    writeln!(stdout(), "{about}\n")?;
+    let mut results = Vec::new();
+    for group in rows.chunk_by(|a, b| a.runs_with(b)) {
+        for (&row, measured) in group.iter().zip(measure(group, &about, &mut options)?) {
+            writeln!(stdout(), "\n{}: {}\n\n{}", row.name, row.title(), measured.text(row))?;
+            if let Some(page) = &mut page {
+                page.update(row, &measured)?;
+            }
+            results.push((row, measured));
+        }
+    }
+    write!(stdout(), "{}", table::aims(&results))?;
+    results.retain(|(_, measured)| measured.cells.iter().any(|cell| cell.failure.is_some()));
+    let failed: Vec<_> = results.iter().map(|(row, _)| row.name).collect();
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("measurements failed in these rows: {}", failed.join(" ")).into())
+    }
+}
+
+/// Measures the systems in turn, starting each round with a different one. Idle systems run concurrently.
+fn measure(rows: &[&Row], about: &str, options: &mut Options) -> Result<Vec<Measured>> {
+    let (mut results, mut jobs) = (Vec::new(), Vec::new());
     for row in rows {
-        let measured = measure(row, about.clone(), &mut options).await;
-        say(format_args!("{}: {}\n\n{}", row.name, row.what, measured.text()));
-        if options.write {
-            page::add(&measured);
-        }
-        let mut reasons = measured.found.iter().filter_map(|found| found.as_ref().err());
-        if reasons.any(|why| why.starts_with(FAILED)) {
-            code = ExitCode::FAILURE;
-        }
-    }
-    code
-}
-
-/// Starts everybody of a row and has them do its work in turn, round by round.
-async fn measure(row: &'static Row, about: String, options: &mut Options) -> Measured {
-    let mut running = BTreeMap::new();
-    let mut found: Vec<Result<Vec<Found>, String>> = Vec::new();
-    for (place, who) in row.who.iter().enumerate() {
-        let started = caught((who.start)()).await.and_then(|started| started);
-        found.push(started.map(|contestant| {
-            running.insert(place, contestant);
-            Vec::new()
-        }));
-    }
-    let (time, mut others) = (Duration::from_secs(options.seconds.into()), 0.0);
-    for round in 0..options.rounds.into() {
-        for turn in 0..row.who.len() {
-            let place = (round + turn) % row.who.len();
-            if row.work.what == What::Idle && round > 0 && running.remove(&place).is_some() {
-                // Servers keep memory that links have needed once.
-                let started = caught((row.who[place].start)()).await.and_then(|started| started);
-                running.extend(started.ok().map(|contestant| (place, contestant)));
+        let mut cells = Vec::new();
+        for system in options.systems(row) {
+            let mut cell = Cell::new(system);
+            match options.plan(row, system) {
+                Ok(plan) => jobs.push((results.len(), cells.len(), plan)),
+                Err(reason) => cell.skipped = Some(reason.to_string()),
             }
-            let Some(contestant) = running.get(&place) else { continue };
-            let (one, share) = measure_once(contestant.as_ref(), row.work, time, options).await;
-            others = share.max(others);
-            let said = match &one {
-                Ok(one) => format!("{} {}", shown(one.value), row.work.unit().name()),
-                Err(why) => why.clone(),
-            };
-            let (name, who, rounds) = (row.name, row.who[place].name, options.rounds);
-            eprintln!("{name}, round {} of {rounds}: {who}: {said}", round + 1);
-            match (one, &mut found[place]) {
-                (Ok(one), Ok(all)) => all.push(one),
-                (Err(why), all) => {
-                    running.remove(&place);
-                    *all = Err(why);
-                }
-                (Ok(_), Err(_)) => unreachable!("who failed is not asked again"),
+            cells.push(cell);
+        }
+        results.push(Measured { about: about.to_owned(), cells, others: 0.0 });
+    }
+    if jobs.is_empty() {
+        return Ok(results);
+    }
+    for round in 1..=options.rounds {
+        let names: Vec<_> = rows.iter().map(|row| row.name).collect();
+        eprintln!("{}: round {round} of {}", names.join(", "), options.rounds);
+        for batch in jobs.chunks(if rows[0].runs_with(rows[0]) { jobs.len() } else { 1 }) {
+            let plans: Vec<_> = batch.iter().map(|(_, _, plan)| plan.clone()).collect();
+            let start = Instant::now();
+            let (outcomes, others) = measure_undisturbed(&plans, options)?;
+            for ((row, cell, plan), outcome) in batch.iter().zip(outcomes) {
+                let (metric, measured) = (rows[*row].metric, &mut results[*row]);
+                let summary = match &outcome {
+                    Ok(sample) => format!("{}: {}", metric.label(), shown(sample[&metric])),
+                    Err(reason) => format!("failed: {reason}"),
+                };
+                eprintln!(
+                    "  {}: {summary} (took {:.0?})",
+                    plan.system.label(plan.servers),
+                    start.elapsed()
+                );
+                measured.others = measured.others.max(others);
+                measured.cells[*cell].add(outcome);
             }
         }
+        jobs.rotate_left(1);
     }
-    Measured { row, about, found, others }
+    Ok(results)
 }
 
-/// Measures while nobody else uses the machine, as far as that can be had; and which share of it others had.
-async fn measure_once(
-    contestant: &dyn Contestant,
-    work: Work,
-    time: Duration,
-    options: &mut Options,
-) -> (Result<Found, String>, f64) {
+/// Also returns the share of the CPUs that other processes used.
+fn measure_undisturbed(plans: &[Plan], options: &mut Options) -> Result<(Vec<Outcome>, f64)> {
     loop {
-        let lock = options.lock.as_ref().map(locked);
-        let before = others::Work::until_now();
-        let one = caught(contestant.measure(work, time)).await;
-        let others = before.share_of_others();
+        let lock = options.lock.as_ref().map(File::create).transpose()?;
+        lock.as_ref().map(File::lock).transpose()?;
+        let (start, before) = (Instant::now(), others::Work::until_now());
+        let outcomes = worker::run(plans, &options.directory()?)?;
+        let (others, seconds) = (before.share_of_others(), start.elapsed().as_secs() + 1);
         drop(lock);
-        if one.is_err() || others < OTHERS_MAX || options.patience == 0 {
-            return (one, others);
+        if others < OTHERS_MAX || options.patience < seconds {
+            return Ok((outcomes, others));
         }
-        eprintln!("others had {:.0} % of the processors: again when they rest", others * 100.0);
-        options.patience = options.patience.saturating_sub(time.as_secs());
-        let mut are_busy = true;
-        while are_busy && options.patience > 0 {
+        eprintln!(
+            "  other processes used {:.0}% of the CPUs; repeating once they are idle",
+            others * 100.0
+        );
+        options.patience -= seconds;
+        let mut is_busy = true;
+        while is_busy && options.patience > 0 {
             let before = others::Work::until_now();
-            sleep(Duration::from_secs(1)).await;
-            are_busy = before.share_of_others() >= OTHERS_MAX;
+            std::thread::sleep(Duration::from_secs(1));
+            is_busy = before.share_of_others() >= OTHERS_MAX;
             options.patience -= 1;
         }
     }
 }
 
-/// Holds a lock that nobody has any more.
-fn locked(file: &PathBuf) -> File {
-    let file = File::create(file).expect("the lock's file is writable");
-    file.lock().expect("files can be locked here");
-    file
-}
+impl Options {
+    fn selects(&self, row: &Row) -> bool {
+        (self.names.is_empty() || self.names.iter().any(|name| row.name.contains(name)))
+            && !self.systems(row).is_empty()
+    }
 
-/// What comes of something that panics where it cannot go on, and that may take a minute.
-async fn caught<T>(work: impl Future<Output = T>) -> Result<T, String> {
-    match AssertUnwindSafe(timeout(PATIENCE, work)).catch_unwind().await {
-        Ok(Ok(done)) => Ok(done),
-        Ok(Err(_)) => Err(format!("{FAILED}: it has not ended after {PATIENCE:?}")),
-        Err(panic) => Err(format!("{FAILED}: {}", words(&*panic))),
+    fn systems(&self, row: &Row) -> Vec<System> {
+        let selected =
+            row.systems.iter().filter(|it| self.only.is_empty() || self.only.contains(it));
+        selected.copied().chain(self.baseline.as_ref().map(|_| System::Baseline)).collect()
+    }
+
+    fn plan(&self, row: &Row, system: System) -> Result<Plan> {
+        let program = match &self.baseline {
+            Some(baseline) if system == System::Baseline => baseline.clone(),
+            _ => programs::find(system)?,
+        };
+        if system == System::SocketIo && row.servers > 1 {
+            programs::find(System::Redis)?;
+        }
+        let workload = match (row.workload, self.in_flight) {
+            (Workload::Saturated { .. }, Some(count)) => {
+                Workload::Saturated { in_flight: count.into() }
+            }
+            (workload, _) => workload,
+        };
+        let users = self.users.map_or(row.users, |users| usize::from(users).next_multiple_of(20));
+        let duration = Duration::from_secs(self.seconds.unwrap_or(row.seconds).into());
+        Ok(Plan { system, program, servers: row.servers, workload, users, duration })
+    }
+
+    fn directory(&self) -> Result<PathBuf> {
+        let default = std::env::current_exe()?.with_file_name("");
+        Ok(std::path::absolute(self.dir.as_ref().unwrap_or(&default))?)
+    }
+
+    fn describe(&self) -> String {
+        let flags = [
+            ("rounds", Some(self.rounds)),
+            ("seconds", self.seconds),
+            ("users", self.users),
+            ("in-flight", self.in_flight),
+        ];
+        let flags: String = flags
+            .iter()
+            .filter_map(|(name, value)| Some(format!(" --{name} {}", (*value)?)))
+            .collect();
+        format!("`cargo xtask bench{flags}`, {}", programs::describe())
     }
 }
 
-fn words(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a word")
+fn row_filter(part: &str) -> std::result::Result<String, String> {
+    let names: Vec<_> = ROWS.iter().map(|row| row.name).collect();
+    if names.iter().any(|name| name.contains(part)) {
+        Ok(part.to_owned())
+    } else {
+        Err(format!("no row has that in its name; the rows are {}", names.join(", ")))
+    }
 }
-
-fn part_of_a_name(part: &str) -> Result<String, String> {
-    let rows = SECTIONS.iter().flat_map(|section| section.rows);
-    let names: Vec<_> = rows.map(|row| row.name).collect();
-    part_of_one(part, &names)
-}
-
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How a reason begins that is a fault, and not something that cannot be had.
-const FAILED: &str = "it failed";

@@ -1,136 +1,63 @@
-//! The page about it, `docs/benchmarks.md`: what people wrote stays, and the figures come from `docs/performance.json`,
-//! in which each row has what was measured last.
+//! Updates the generated section of `docs/benchmarks.md`. `docs/performance.json` holds each row's latest samples.
 
-use std::{collections::BTreeMap, fs, path::Path, process::Command, thread::available_parallelism};
-
-use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, fs};
 
 use crate::{
-    etcd, nats, picture, redis,
-    rows::{MISSING, Row, SECTIONS, Section},
-    speakers::PACKAGES,
-    table::Measured,
-    work::Found,
+    picture,
+    plan::{Result, System},
+    rows::{ROWS, Row},
+    table::{self, Measured},
 };
 
-/// A row as it is kept.
-#[derive(Serialize, Deserialize)]
-struct Kept {
-    about: String,
-    others: f64,
-    found: BTreeMap<String, Result<Vec<Found>, String>>,
-}
+pub(crate) struct Page(BTreeMap<String, Measured>);
 
-impl Kept {
-    fn new(measured: &Measured) -> Self {
-        let names = measured.row.who.iter().map(|who| who.name.to_owned());
-        let found = names.zip(measured.found.iter().cloned()).collect();
-        Self { about: measured.about.clone(), others: measured.others, found }
+impl Page {
+    pub(crate) fn open() -> Result<Self> {
+        let samples = fs::read(SAMPLES).map_err(|error| {
+            format!("cannot read {SAMPLES}: {error}; run from the repository root")
+        })?;
+        Ok(Self(serde_json::from_slice(&samples).map_err(|error| format!("{SAMPLES}: {error}"))?))
     }
 
-    /// As it was measured, for those who are in the row today.
-    fn of(&self, row: &'static Row) -> Measured {
-        let none = || Err("not measured yet".to_owned());
-        let found =
-            row.who.iter().map(|who| self.found.get(who.name).cloned().unwrap_or_else(none));
-        Measured { row, about: self.about.clone(), others: self.others, found: found.collect() }
-    }
-}
+    pub(crate) fn update(&mut self, row: &Row, measured: &Measured) -> Result {
+        self.0.insert(row.name.to_owned(), measured.clone());
+        let mut rows: Vec<_> =
+            ROWS.iter().filter_map(|row| Some((row, self.0.get(row.name)?.clone()))).collect();
+        let lines: Vec<_> = rows
+            .iter()
+            .map(|(row, it)| format!("{:?}:{}", row.name, serde_json::json!(it)))
+            .collect();
+        fs::write(SAMPLES, format!("{{\n{}\n}}\n", lines.join(",\n")))?;
 
-/// Puts a row on the page, into its pictures and among what is kept.
-pub(crate) fn add(measured: &Measured) {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
-    let (page, figures) = (docs.join("benchmarks.md"), docs.join("performance.json"));
-    let kept = fs::read_to_string(&figures).unwrap_or_else(|_| "{}".to_owned());
-    let mut kept: BTreeMap<String, Kept> =
-        serde_json::from_str(&kept).expect("docs/performance.json is as it was written");
-    kept.insert(measured.row.name.to_owned(), Kept::new(measured));
-    let line = |row| serde_json::to_string(&row).expect("names are texts");
-    let lines: Vec<_> = kept.iter().map(|(name, row)| format!("{name:?}:{}", line(row))).collect();
-    fs::write(&figures, format!("{{\n{}\n}}\n", lines.join(",\n"))).expect("it is writable");
-
-    let (mut glance, mut sections, mut last) = (GLANCE.to_owned(), String::new(), String::new());
-    for Section { title, picture, rows } in SECTIONS {
-        let rows = rows.iter().filter_map(|row| Some(kept.get(row.name)?.of(row)));
-        let rows: Vec<_> = rows.collect();
-        glance.extend(rows.iter().filter_map(Measured::glance));
-        let file = format!("images/performance-{picture}.svg");
-        fs::write(docs.join(&file), picture::draw(title, &rows)).expect("the folder is writable");
-        sections += &format!("\n### {title}\n\n![{title}: chart of the tables below]({file})\n");
-        for measured in rows {
-            // Said once for all rows that were measured together.
-            if measured.about != last {
-                last.clone_from(&measured.about);
-                sections += &format!("\n*{last}*\n");
+        let mut text = format!(
+            "![{CHART_TITLE}: chart of the tables below]({CHART})\n\n{}",
+            table::aims(&rows)
+        );
+        let mut about = "";
+        for (row, measured) in &rows {
+            if measured.about != about {
+                about = &measured.about;
+                text += &format!("\n*The following rows were measured with {about}*\n");
             }
-            sections += &format!("\n**{}**\n\n{}", measured.row.what, measured.text());
+            text += &format!("\n### {}\n\n{}.\n\n{}", row.name, row.title(), measured.text(row));
         }
+        let page = replaced(&fs::read_to_string(PAGE)?, &text);
+        fs::write(PAGE, page.ok_or_else(|| format!("{PAGE} must contain {BEGIN} and {END}"))?)?;
+        rows.retain(|(row, _)| row.servers > 1 && row.systems.contains(&System::SocketIo));
+        Ok(fs::write(format!("docs/{CHART}"), picture::draw(CHART_TITLE, &rows))?)
     }
-    let missing: String = MISSING.iter().map(|(who, why)| format!("- {who} {why}.\n")).collect();
-    let text = format!("{glance}{sections}\n### Not measured\n\n{missing}");
-    let old = fs::read_to_string(&page).expect("the page is there");
-    fs::write(&page, replaced(&old, &text)).expect("the page is writable");
 }
 
-/// The page with another text between its marks.
-fn replaced(page: &str, text: &str) -> String {
-    let (before, rest) = page.split_once(BEGIN).expect("the page says where figures begin");
-    let (_, after) = rest.split_once(END).expect("the page says where figures end");
-    format!("{before}{BEGIN}\n\n{text}\n{END}{after}")
+fn replaced(page: &str, text: &str) -> Option<String> {
+    let (before, rest) = page.split_once(BEGIN)?;
+    let (_, after) = rest.split_once(END)?;
+    Some(format!("{before}{BEGIN}\n\n{text}\n{END}{after}"))
 }
 
-/// The machine and what runs on it.
-pub(crate) fn machine() -> String {
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let about = read("/proc/cpuinfo");
-    let model = about.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let cores = available_parallelism().map_or(0, std::num::NonZero::get);
-    let kernel = read("/proc/sys/kernel/osrelease");
-    let package = |name: &str| {
-        let folder = std::env::var(PACKAGES).unwrap_or_default();
-        let about = read(&format!("{folder}/{name}/package.json"));
-        let about = serde_json::from_str::<serde_json::Value>(&about).unwrap_or_default();
-        about["version"].as_str().unwrap_or("missing").to_owned()
-    };
-    let own = rollcall_tests::server::bare_command(&std::env::temp_dir());
-    let versions = [
-        format!(
-            "{} ({})",
-            said(own, "--version"),
-            said(Command::new("git"), "rev-parse --short HEAD")
-        ),
-        format!("Redis {}", version_in(&said(Command::new(redis::PROGRAM), "--version"))),
-        format!("NATS {}", version_in(&said(Command::new(nats::PROGRAM), "--version"))),
-        format!("etcd {}", version_in(&said(Command::new(etcd::PROGRAM), "--version"))),
-        format!("ws {} and Socket.IO {}", package("ws"), package("socket.io")),
-        format!("Node.js {}", version_in(&said(Command::new("node"), "--version"))),
-    ];
-    format!(
-        "{}, on {cores} cores of {}, Linux {}: {}.",
-        said(Command::new("date"), "+%F"),
-        model.map_or("an unknown kind", |(_, model)| model),
-        kernel.trim(),
-        versions.join(", ")
-    )
-}
-
-/// The first line that a command says.
-fn said(mut command: Command, arguments: &str) -> String {
-    let output = command.args(arguments.split(' ')).output();
-    let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    text.unwrap_or_default().lines().next().unwrap_or("missing").to_owned()
-}
-
-/// The first thing in a text that looks like a version.
-fn version_in(text: &str) -> &str {
-    let mut words = text.split([' ', '=']).map(|word| word.trim_start_matches('v'));
-    words.find(|word| word.starts_with(|c: char| c.is_ascii_digit())).unwrap_or("missing")
-}
-
-const GLANCE: &str = "\
-| Workload | Rollcall | Better than (factor) | Worse than (factor) |
-|---|--:|---|---|
-";
+const PAGE: &str = "docs/benchmarks.md";
+const SAMPLES: &str = "docs/performance.json";
+const CHART: &str = "images/performance.svg";
+const CHART_TITLE: &str = "Results on three servers";
 const BEGIN: &str = "<!-- Generated by `cargo xtask bench --write`. -->";
 const END: &str = "<!-- End of generated section. -->";
 
@@ -139,17 +66,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_figures_are_replaced() {
-        let page = format!("# Title\n{BEGIN}\nold\n{END}\nWhy.\n");
-        let new = replaced(&page, "new\n");
-        assert_eq!(new, format!("# Title\n{BEGIN}\n\nnew\n\n{END}\nWhy.\n"));
-        assert_eq!(replaced(&new, "new\n"), new);
-    }
-
-    #[test]
-    fn versions_are_found() {
-        assert_eq!(version_in("Redis server v=7.0.15 sha=0"), "7.0.15");
-        assert_eq!(version_in("nats-server: v2.9.10"), "2.9.10");
-        assert_eq!(version_in("etcd Version: 3.4.23"), "3.4.23");
+    fn only_the_generated_section_is_replaced() {
+        let new = format!("# Title\n{BEGIN}\n\nnew\n\n{END}\nWhy.\n");
+        assert_eq!(
+            replaced(&format!("# Title\n{BEGIN}\nold\n{END}\nWhy.\n"), "new\n").as_ref(),
+            Some(&new)
+        );
+        assert_eq!(replaced(&new, "new\n"), Some(new));
+        assert_eq!(replaced("# Title\n", "new\n"), None);
     }
 }

@@ -3,31 +3,27 @@
 use std::fmt::Write as _;
 
 use crate::{
+    rows::Row,
     table::{Measured, shown},
-    work::Unit,
 };
 
 /// One block of bars below the other.
-pub(crate) fn draw(title: &str, rows: &[Measured]) -> String {
+pub(crate) fn draw(title: &str, rows: &[(&Row, Measured)]) -> String {
     let (mut body, mut y) = (String::new(), 0);
-    for measured in rows {
+    for (row, measured) in rows {
         y += ROW;
-        let better = if measured.row.work.unit() == Unit::PerSecond { "more" } else { "less" };
-        let (what, unit) = (escaped(measured.row.what), measured.row.work.unit().name());
+        let better = if row.metric.higher_is_better() { "higher" } else { "lower" };
+        let (what, unit) = (escaped(row.description), row.metric.label());
         line(
             &mut body,
-            &format!(r#"<text y="{y}" class="what">{what}: {unit}, {better} is better</text>"#),
+            &format!(r#"<text y="{y}" class="what">{what}: {unit} ({better} is better)</text>"#),
         );
         y += 5;
-        let most = measured.medians().map(|(_, value)| value).fold(0.0, f64::max);
-        for (who, value) in measured.medians() {
+        let most = measured.medians(row).map(|(_, value)| value).fold(0.0, f64::max);
+        for (who, value) in measured.medians(row) {
             y += BAR;
             let (bar, text, top) = (value / most * LONGEST, y - 4, y - BAR + 3);
-            let class = match who {
-                ours if ours.starts_with("Rollcall") => "ours",
-                bare if bare.starts_with("bare") => "bare",
-                _ => "theirs",
-            };
+            let class = if who.starts_with("Rollcall") { "ours" } else { "theirs" };
             let (name, value, end) = (escaped(who), shown(value), BEGIN + bar + 6.0);
             line(
                 &mut body,
@@ -74,6 +70,5 @@ text { font: 12px system-ui, sans-serif; fill: #1f2328 }
 .who { text-anchor: end }
 .ours { fill: #2f6fde }
 .theirs { fill: #8b949e }
-.bare { fill: none; stroke: #8b949e }
 @media (prefers-color-scheme: dark) { text { fill: #e6edf3 } .ours { fill: #5b93f5 } }
 </style>";

@@ -1,88 +1,43 @@
-//! Redis, over its own protocol (RESP 2): alone, with every write synced to disk, or with two replicas that have a write
-//! before it counts (`WAIT 2`).
+//! Redis as a presence store, over RESP 2. A write counts once `WAIT` confirms that the replicas have it.
 
-use std::{collections::VecDeque, io, io::Write as _, path::Path, process::Command};
+use std::{collections::VecDeque, io, io::Write as _, ops::Range};
 
 use rollcall_load::{Heard, Protocol};
-use rollcall_tests::{foreign::Process, server::free_port};
 
-use crate::{
-    contestant::{Started, Store, Stores},
-    work::{KEY_BYTES, VALUE, Want, Wants},
-};
+use crate::plan::Operation;
 
-pub(crate) const PROGRAM: &str = "redis-server";
-
-/// One server in memory.
-pub(crate) async fn plain() -> Started {
-    let server = launch(free_port(), "--appendonly no");
-    server.listens().await;
-    Ok(Box::new(Stores::new(vec![server], 1, Redis::new)))
-}
-
-/// One server that syncs what it answers.
-pub(crate) async fn synced() -> Started {
-    let server = launch(free_port(), "--appendonly yes --appendfsync always");
-    server.listens().await;
-    Ok(Box::new(Stores::new(vec![server], 1, Redis::new)))
-}
-
-/// A primary and two replicas in memory. Whoever writes waits for both, once for all that left together.
-pub(crate) async fn replicated() -> Started {
-    let port = free_port();
-    let primary = launch(port, "--repl-diskless-sync-delay 0");
-    primary.listens().await;
-    let replicas = [(); 2].map(|()| launch(free_port(), &format!("--replicaof 127.0.0.1 {port}")));
-    let servers = std::iter::once(primary).chain(replicas).collect();
-    Ok(Box::new(Stores::new(servers, 1, |wants| Redis { replicas: 2, ..Redis::new(wants) })))
-}
-
-fn launch(port: u16, more: &str) -> Process {
-    Process::start(port, |folder: &Path| {
-        let mut command = Command::new(PROGRAM);
-        command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
-        command.args(["--maxclients", "10000", "--dir"]).arg(folder).args(more.split(' '));
-        command
-    })
-}
+pub(crate) const KEYS: u64 = 10_000;
+/// The same data as a Rollcall registration.
+const VALUE: &str = r#"{"ip":"203.0.113.7","port":4711}"#;
 
 pub(crate) struct Redis {
-    wants: Wants,
-    /// How many replicas must have a write before it counts.
-    replicas: u8,
-    /// Writes since the last `WAIT`, and how many each one that is not answered yet stands for.
+    operation: Operation,
+    replicas: usize,
+    /// The remaining requests. Any [`KEYS`] consecutive ones use every key once.
+    turns: Range<u64>,
+    /// Writes since the last `WAIT`.
     written: usize,
+    /// The number of writes that each unanswered `WAIT` confirms.
     waits: VecDeque<usize>,
 }
 
 impl Redis {
-    pub(crate) const fn new(wants: Wants) -> Self {
-        Self { wants, replicas: 0, written: 0, waits: VecDeque::new() }
-    }
-
-    fn write(&mut self, want: Want, to: &mut Vec<u8>) -> io::Result<()> {
-        match want {
-            Want::Set(user) => {
-                self.written += 1;
-                let bytes = VALUE.len();
-                write!(to, "*3\r\n$3\r\nSET\r\n${KEY_BYTES}\r\n{user}\r\n${bytes}\r\n{VALUE}\r\n")
-            }
-            Want::Get(names) => {
-                let (parts, get) = (names + 1, if names == 1 { "$3\r\nGET" } else { "$4\r\nMGET" });
-                write!(to, "*{parts}\r\n{get}\r\n")?;
-                (0..names).try_for_each(|_| write!(to, "${KEY_BYTES}\r\n{}\r\n", self.wants.user()))
-            }
-            Want::Number => write!(to, "*2\r\n$4\r\nINCR\r\n$6\r\nnumber\r\n"),
-        }
+    pub(crate) const fn new(operation: Operation, replicas: usize, turns: Range<u64>) -> Self {
+        Self { operation, replicas, turns, written: 0, waits: VecDeque::new() }
     }
 }
 
-impl Store for Redis {}
-
 impl Protocol for Redis {
     fn request(&mut self, _: u64, to_send: &mut Vec<u8>) -> bool {
-        let Some(want) = self.wants.next() else { return false };
-        self.write(want, to_send).expect("a Vec takes all that is written");
+        let Some(turn) = self.turns.next() else { return false };
+        let (key, bytes) = (turn * 3571 % KEYS, VALUE.len());
+        let written = if self.operation == Operation::Write {
+            self.written += 1;
+            write!(to_send, "*3\r\n$3\r\nSET\r\n$15\r\nuser-{key:010}\r\n${bytes}\r\n{VALUE}\r\n")
+        } else {
+            write!(to_send, "*2\r\n$3\r\nGET\r\n$15\r\nuser-{key:010}\r\n")
+        };
+        written.expect("writing to a Vec cannot fail");
         true
     }
 
@@ -134,7 +89,6 @@ fn reply(came: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::work::What;
 
     #[test]
     fn replies_are_as_long_as_they_are() {
@@ -154,7 +108,7 @@ mod tests {
 
     #[test]
     fn one_wait_answers_all_writes_before_it() {
-        let mut redis = Redis { replicas: 2, ..Redis::new(Wants::new(What::Write, 0)) };
+        let mut redis = Redis::new(Operation::Write, 2, 0..2);
         let mut said = Vec::new();
         assert!(redis.request(1, &mut said) && redis.request(2, &mut said));
         redis.complete(&mut said);

@@ -1,197 +1,223 @@
-//! The list of all that is measured: which work, and who does it. To measure something new, add it here.
+//! The list of benchmark rows, with the systems and aims of each.
 
-use futures::{FutureExt as _, future::LocalBoxFuture};
-use rollcall_tests::server::Keeps;
-
-use crate::{
-    bare,
-    contestant::Started,
-    etcd,
-    nats::{self, Storage},
-    redis, rollcall, speakers,
-    work::{What, Work},
+use crate::plan::{
+    Metric, Operation,
+    System::{
+        self, Jetstream, Nats, Redis, Rollcall, RollcallDisk, RollcallPusher, SocketIo, Sockudo,
+    },
+    Workload,
 };
 
-/// Rows that belong together, and have a picture together.
-pub(crate) struct Section {
-    pub(crate) title: &'static str,
-    /// The picture's name.
-    pub(crate) picture: &'static str,
-    pub(crate) rows: &'static [Row],
-}
-
-/// Some work, and everybody who does it.
 pub(crate) struct Row {
-    /// What the command line calls it.
+    /// The name on the command line.
     pub(crate) name: &'static str,
-    /// What it is in words.
-    pub(crate) what: &'static str,
-    pub(crate) work: Work,
-    /// Rollcall first: all others are compared with it.
-    pub(crate) who: &'static [Who],
+    pub(crate) description: &'static str,
+    pub(crate) workload: Workload,
+    pub(crate) servers: usize,
+    pub(crate) users: usize,
+    /// The default duration. Joins and resumes run to completion instead.
+    pub(crate) seconds: u16,
+    /// The first system is compared with the others.
+    pub(crate) systems: &'static [System],
+    /// The metric that the ratio refers to.
+    pub(crate) metric: Metric,
+    pub(crate) aims: &'static [Aim],
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct Who {
-    pub(crate) name: &'static str,
-    pub(crate) start: fn() -> LocalBoxFuture<'static, Started>,
+/// A bound on a metric of the row's first system: absolute, or as a multiple of another system's value.
+pub(crate) struct Aim(pub(crate) Metric, pub(crate) f64, pub(crate) Option<System>);
+
+impl Row {
+    pub(crate) fn title(&self) -> String {
+        format!(
+            "{}, {} server{}",
+            self.description,
+            self.servers,
+            if self.servers == 1 { "" } else { "s" }
+        )
+    }
+
+    /// Rows that mostly wait are measured concurrently with others of their kind, and so are their systems.
+    pub(crate) const fn runs_with(&self, other: &Self) -> bool {
+        matches!(
+            (self.workload, other.workload),
+            (Workload::Idle { .. }, Workload::Idle { .. }) | (Workload::Memory, Workload::Memory)
+        )
+    }
 }
 
-macro_rules! who {
-    ($name:literal, $start:expr) => {
-        Who { name: $name, start: || $start.boxed_local() }
-    };
-}
+const PEERS: &[System] = &[Rollcall, SocketIo, Nats, Jetstream];
+const WITH_DISK: &[System] = &[Rollcall, RollcallDisk, SocketIo, Nats, Jetstream];
+const PUSHER: &[System] = &[RollcallPusher, Rollcall, Sockudo];
 
-const ROLLCALL: Who = who!("Rollcall", rollcall::start(1, Keeps::Memory));
-const ROLLCALL_3: Who = who!("Rollcall, 3 servers", rollcall::start(3, Keeps::Memory));
-const ROLLCALL_DISK: Who = who!("Rollcall on disk", rollcall::start(1, Keeps::OnDisk));
-const ROLLCALL_DISK_3: Who = who!("Rollcall on disk, 3 servers", rollcall::start(3, Keeps::OnDisk));
-const REDIS: Who = who!("Redis", redis::plain());
-const REDIS_SYNCED: Who = who!("Redis, appendfsync always", redis::synced());
-const REDIS_3: Who = who!("Redis, 2 replicas, WAIT 2", redis::replicated());
-const NATS: Who = who!("NATS", nats::start(1, Storage::Memory));
-const NATS_3: Who = who!("NATS, 3 servers", nats::start(3, Storage::Memory));
-const NATS_FILE: Who = who!("NATS on disk, deferred sync", nats::start(1, Storage::File));
-const NATS_FILE_3: Who =
-    who!("NATS on disk, 3 servers, deferred sync", nats::start(3, Storage::File));
-const NATS_SYNCED: Who = who!("NATS, sync always", nats::start(1, Storage::Synced));
-const NATS_SYNCED_3: Who = who!("NATS, 3 servers, sync always", nats::start(3, Storage::Synced));
-const ETCD: Who = who!("etcd", etcd::start(1));
-const ETCD_3: Who = who!("etcd, 3 servers", etcd::start(3));
-const WS: Who = who!("ws", speakers::ws());
-const SOCKET_IO: Who = who!("Socket.IO", speakers::socket_io());
-const ECHO: Who = who!("bare TCP echo", bare::echo());
-const TO_ALL: Who = who!("bare: one send per socket", bare::to_all());
-const DISK: Who = who!("bare: 4 KiB appended and synced", bare::disk());
+const CHAT: Row = Row {
+    name: "chat-max-3",
+    description: "Chat at saturation in 500 rooms of 10",
+    workload: Workload::Saturated { in_flight: 1 },
+    servers: 3,
+    users: 5000,
+    seconds: 3,
+    systems: WITH_DISK,
+    metric: Metric::Deliveries,
+    aims: &[Aim(Metric::Deliveries, 2.0, Some(SocketIo)), Aim(Metric::Deliveries, 1.0, Some(Nats))],
+};
+const PACED: Row = Row {
+    name: "chat-paced-3",
+    description: "Chat at 1,000 messages/s in 500 rooms of 10",
+    workload: Workload::Paced,
+    seconds: 5,
+    metric: Metric::DeliveryCpu,
+    aims: &[Aim(Metric::DeliveryCpu, 0.8, Some(SocketIo)), Aim(Metric::P50, 1.7, Some(SocketIo))],
+    ..CHAT
+};
+const CURSORS: Row = Row {
+    name: "cursors-3",
+    description: "Cursors at 30 Hz in 3 rooms of 20",
+    workload: Workload::Cursors,
+    users: 60,
+    // Cursor positions are not stored, so JetStream does not apply.
+    systems: &[Rollcall, SocketIo, Nats],
+    metric: Metric::DeliveryCpu,
+    aims: &[Aim(Metric::DeliveryCpu, 0.8, Some(Nats))],
+    ..CHAT
+};
+const JOIN: Row = Row {
+    name: "join-3",
+    description: "2,000 users join one room",
+    workload: Workload::Join,
+    users: 2000,
+    // Core NATS cannot list a room's members.
+    systems: &[Rollcall, SocketIo, Jetstream],
+    metric: Metric::JoinTime,
+    aims: &[],
+    ..CHAT
+};
+const MEMORY: Row = Row {
+    name: "memory-3",
+    description: "Memory after 2,000 users have received a large member list",
+    workload: Workload::Memory,
+    // The allocator takes 10 s to return freed pages.
+    seconds: 12,
+    systems: &[Rollcall],
+    metric: Metric::ConnectionMemory,
+    aims: &[Aim(Metric::ConnectionMemory, 12.0, None)],
+    ..JOIN
+};
+const IDLE: Row = Row {
+    name: "idle-3",
+    description: "2,000 idle users",
+    workload: Workload::Idle { tls: false },
+    servers: 3,
+    users: 2000,
+    seconds: 60,
+    systems: PEERS,
+    metric: Metric::IdleCpuAdded,
+    aims: &[
+        Aim(Metric::IdleCpu, 1.5, Some(SocketIo)),
+        Aim(Metric::IdleCpuAdded, 1.5, Some(SocketIo)),
+    ],
+};
+const IDLE_TLS: Row = Row {
+    name: "idle-tls-3",
+    description: "2,000 idle users with TLS",
+    workload: Workload::Idle { tls: true },
+    systems: &[Rollcall, SocketIo, Nats],
+    aims: &[],
+    ..IDLE
+};
+const WRITES: Row = Row {
+    name: "write-3-x16",
+    description: "Presence writes, 64 connections × 16 in flight",
+    workload: Workload::Requests { operation: Operation::Write, in_flight: 16 },
+    servers: 3,
+    users: 64,
+    seconds: 2,
+    systems: &[Rollcall, RollcallDisk, Redis],
+    metric: Metric::Operations,
+    aims: &[],
+};
 
-const fn load(what: What, links: usize, in_flight: usize) -> Work {
-    Work { what, links, in_flight }
-}
-
-pub(crate) const SECTIONS: &[Section] = &[
-    Section {
-        title: "Writes in memory",
-        picture: "writes",
-        rows: &[
-            Row {
-                name: "write-3-alone",
-                what: "Write latency, three servers in memory, one client",
-                work: load(What::Write, 1, 1),
-                who: &[ROLLCALL_3, NATS_3, REDIS_3],
-            },
-            Row {
-                name: "write-3-x1",
-                what: "Writes to three servers in memory, 64 connections × 1 in flight",
-                work: load(What::Write, 64, 1),
-                who: &[ROLLCALL_3, NATS_3, REDIS_3],
-            },
-            Row {
-                name: "write-3-x16",
-                what: "Writes to three servers in memory, 64 connections × 16 in flight",
-                work: load(What::Write, 64, 16),
-                who: &[ROLLCALL_3, NATS_3, REDIS_3],
-            },
-            Row {
-                name: "write-1-alone",
-                what: "Write latency, one server in memory, one client",
-                work: load(What::Write, 1, 1),
-                who: &[ROLLCALL, REDIS, NATS, ECHO],
-            },
-            Row {
-                name: "write-1-x1",
-                what: "Writes to one server in memory, 64 connections × 1 in flight",
-                work: load(What::Write, 64, 1),
-                who: &[ROLLCALL, REDIS, NATS, ECHO],
-            },
-            Row {
-                name: "write-1-x16",
-                what: "Writes to one server in memory, 64 connections × 16 in flight",
-                work: load(What::Write, 64, 16),
-                who: &[ROLLCALL, REDIS, NATS, ECHO],
-            },
-        ],
+pub(crate) const ROWS: &[Row] = &[
+    CHAT,
+    Row { name: "chat-max-1", servers: 1, systems: PEERS, aims: &[], ..CHAT },
+    PACED,
+    Row { name: "chat-paced-1", servers: 1, systems: PEERS, aims: &[], ..PACED },
+    CURSORS,
+    Row { name: "cursors-1", servers: 1, aims: &[], ..CURSORS },
+    JOIN,
+    Row { name: "join-1", servers: 1, ..JOIN },
+    MEMORY,
+    Row { name: "memory-1", servers: 1, ..MEMORY },
+    Row {
+        name: "failover-3",
+        description: "A server is killed under 1,500 users",
+        workload: Workload::Failover,
+        servers: 3,
+        users: 1500,
+        seconds: 10,
+        systems: PEERS,
+        metric: Metric::PauseMax,
+        aims: &[],
     },
-    Section {
-        title: "Writes on disk",
-        picture: "disk",
-        rows: &[
-            Row {
-                name: "disk-1-alone",
-                what: "Write latency, one server on disk, one client",
-                work: load(What::Write, 1, 1),
-                who: &[ROLLCALL_DISK, REDIS_SYNCED, ETCD, NATS_SYNCED, NATS_FILE, DISK],
-            },
-            Row {
-                name: "disk-1-x16",
-                what: "Writes to one server on disk, 64 connections × 16 in flight",
-                work: load(What::Write, 64, 16),
-                who: &[ROLLCALL_DISK, REDIS_SYNCED, ETCD, NATS_SYNCED, NATS_FILE],
-            },
-            Row {
-                name: "disk-3-x16",
-                what: "Writes to three servers on disk, 64 connections × 16 in flight",
-                work: load(What::Write, 64, 16),
-                who: &[ROLLCALL_DISK_3, ETCD_3, NATS_SYNCED_3, NATS_FILE_3],
-            },
-        ],
+    Row {
+        name: "resume-3",
+        description: "1,000 users resume after few (1,000) or many (100,000) unrelated messages",
+        workload: Workload::Resume,
+        systems: &[Rollcall],
+        metric: Metric::ResumeGrowth,
+        aims: &[Aim(Metric::ResumeGrowth, 1.5, None)],
+        ..JOIN
     },
-    Section {
-        title: "Lookups and sequence numbers",
-        picture: "lookups",
-        rows: &[
-            Row {
-                name: "lookup-x1",
-                what: "Lookups of one name, 64 connections × 1 in flight",
-                work: load(What::Lookup(1), 64, 1),
-                who: &[ROLLCALL_3, REDIS, NATS_3, ETCD_3],
-            },
-            Row {
-                name: "lookup-x16",
-                what: "Lookups of one name, 64 connections × 16 in flight",
-                work: load(What::Lookup(1), 64, 16),
-                who: &[ROLLCALL_3, REDIS, NATS_3, ETCD_3],
-            },
-            Row {
-                name: "lookup-names",
-                what: "Lookups of 16 names per request, 64 connections × 16 in flight",
-                work: load(What::Lookup(16), 64, 16),
-                who: &[ROLLCALL_3, REDIS],
-            },
-            Row {
-                name: "numbers",
-                what: "Sequence numbers, 64 connections × 16 in flight",
-                work: load(What::Number, 64, 16),
-                who: &[ROLLCALL_3, NATS_3, ETCD_3, REDIS],
-            },
+    IDLE,
+    Row { name: "idle-1", servers: 1, aims: &[], ..IDLE },
+    IDLE_TLS,
+    Row { name: "idle-tls-1", servers: 1, ..IDLE_TLS },
+    Row {
+        name: "pusher-idle",
+        description: "2,000 idle users on the Pusher protocol",
+        servers: 1,
+        systems: PUSHER,
+        metric: Metric::UserMemory,
+        aims: &[
+            Aim(Metric::UserMemory, 1.2, Some(Rollcall)),
+            Aim(Metric::UserMemory, 1.0, Some(Sockudo)),
         ],
+        ..IDLE
     },
-    Section {
-        title: "Fan-out and idle connections",
-        picture: "links",
-        rows: &[
-            Row {
-                name: "fan-out-x1",
-                what: "Deliveries to 1,000 subscribers, 1 event in flight",
-                work: load(What::FanOut, 1000, 1),
-                who: &[ROLLCALL, WS, SOCKET_IO, TO_ALL],
-            },
-            Row {
-                name: "fan-out-x16",
-                what: "Deliveries to 1,000 subscribers, 16 events in flight",
-                work: load(What::FanOut, 1000, 16),
-                who: &[ROLLCALL, WS, SOCKET_IO, TO_ALL],
-            },
-            Row {
-                name: "idle",
-                what: "Memory per idle connection, 9,000 connections",
-                work: load(What::Idle, 9000, 0),
-                who: &[ROLLCALL, REDIS, NATS, WS, SOCKET_IO],
-            },
+    Row {
+        name: "pusher-chat",
+        description: "Chat at 1,000 messages/s on the Pusher protocol",
+        servers: 1,
+        systems: PUSHER,
+        aims: &[
+            Aim(Metric::DeliveryCpu, 1.2, Some(Rollcall)),
+            Aim(Metric::DeliveryCpu, 1.0, Some(Sockudo)),
         ],
+        ..PACED
+    },
+    WRITES,
+    Row {
+        name: "write-3-alone",
+        description: "Presence write latency for one client",
+        workload: Workload::Requests { operation: Operation::Write, in_flight: 1 },
+        users: 1,
+        metric: Metric::P50,
+        ..WRITES
+    },
+    Row {
+        name: "lookup-x16",
+        description: "Presence lookups, 64 connections × 16 in flight",
+        workload: Workload::Requests { operation: Operation::Lookup, in_flight: 16 },
+        systems: &[Rollcall, Redis],
+        ..WRITES
+    },
+    Row {
+        name: "fan-out-x16",
+        description: "Presence deliveries to 1,000 subscribers, 16 events in flight",
+        workload: Workload::Requests { operation: Operation::FanOut, in_flight: 16 },
+        servers: 1,
+        users: 1000,
+        systems: &[Rollcall],
+        ..WRITES
     },
 ];
-
-/// What people pick too, and why it is not among them.
-pub(crate) const MISSING: &[(&str, &str)] =
-    &[("uWebSockets", "is distributed only through GitHub, and not in a package registry")];

@@ -1,110 +1,159 @@
-//! Figures in words: medians, how far apart the rounds were, and how Rollcall compares, as a table that is read in a
-//! terminal and on a page.
+//! Formats results as Markdown tables that are also readable in a terminal: medians, ratios and aims.
 
-use std::fmt::Write as _;
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
 
 use crate::{
-    rows::Row,
-    work::{Found, Unit},
+    plan::{Metric, Sample, System},
+    rows::{Aim, Row},
 };
 
-/// What came of a row: for everybody in it what was found in each round, or why there is nothing.
+/// The results of one row.
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Measured {
-    pub(crate) row: &'static Row,
-    /// When, where and of what.
+    /// The command, date, hardware and versions.
     pub(crate) about: String,
-    pub(crate) found: Vec<Result<Vec<Found>, String>>,
-    /// The largest share of the processors that others had while it was measured.
+    pub(crate) cells: Vec<Cell>,
+    /// The largest share of the CPUs that other processes used.
     pub(crate) others: f64,
 }
 
-impl Measured {
-    /// Everybody of whom something was found, with the median.
-    pub(crate) fn medians(&self) -> impl Iterator<Item = (&'static str, f64)> {
-        let found = self.row.who.iter().zip(&self.found);
-        found.filter_map(|(who, found)| {
-            Some((who.name, median(found.as_ref().ok()?.iter().map(|found| found.value))?))
+/// The results of one system in a row.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Cell {
+    system: System,
+    samples: Vec<Sample>,
+    pub(crate) skipped: Option<String>,
+    pub(crate) failure: Option<String>,
+}
+
+impl Cell {
+    pub(crate) const fn new(system: System) -> Self {
+        Self { system, samples: Vec::new(), skipped: None, failure: None }
+    }
+
+    pub(crate) fn add(&mut self, outcome: Result<Sample, String>) {
+        match outcome {
+            Ok(sample) => self.samples.push(sample),
+            Err(reason) => self.failure = Some(reason),
+        }
+    }
+
+    fn values(&self, metric: Metric) -> impl Iterator<Item = f64> {
+        self.samples.iter().filter_map(move |sample| sample.get(&metric).copied())
+    }
+
+    fn value(&self, metric: Metric) -> Option<f64> {
+        median(self.values(metric))
+    }
+
+    fn text(&self, metric: Metric, with_range: bool) -> Option<String> {
+        let (least, most) =
+            (self.values(metric).reduce(f64::min)?, self.values(metric).reduce(f64::max)?);
+        let value = shown(self.value(metric)?);
+        Some(if metric.counts_errors() {
+            most.to_string()
+        } else if with_range && self.samples.len() > 1 {
+            format!("{value} ({}–{})", shown(least), shown(most))
+        } else {
+            value
         })
     }
+}
 
-    /// What Rollcall has found.
-    fn ours(&self) -> Option<f64> {
-        median(self.found.first()?.as_ref().ok()?.iter().map(|found| found.value))
+impl Measured {
+    /// Each system's label and main metric.
+    pub(crate) fn medians(&self, row: &Row) -> impl Iterator<Item = (&'static str, f64)> {
+        self.cells
+            .iter()
+            .filter_map(|cell| Some((cell.system.label(row.servers), cell.value(row.metric)?)))
     }
 
-    /// A line that says whom Rollcall is ahead of and whom behind, and how many times as good it is.
-    pub(crate) fn glance(&self) -> Option<String> {
-        let (ours, unit) = (self.ours()?, self.row.work.unit());
-        let [mut ahead, mut behind] = [const { Vec::new() }; 2];
-        for (who, theirs) in self.medians().skip(1).filter(|(who, _)| !who.starts_with("bare")) {
-            let times = if unit == Unit::PerSecond { ours / theirs } else { theirs / ours };
-            let side = if times < 1.0 { &mut behind } else { &mut ahead };
-            side.push(format!("{who}: {times:.2}"));
-        }
-        let [ahead, behind] = [ahead, behind].map(|side| side.join("; "));
-        let (what, value, unit) = (self.row.what, shown(ours), unit.name());
-        Some(format!("| {what} | {value} {unit} | {ahead} | {behind} |\n"))
+    /// The value of the row's first system, divided by that of `other` if there is one.
+    fn compare(&self, row: &Row, metric: Metric, other: Option<System>) -> Option<f64> {
+        let value = |system| self.cells.iter().find(|cell| cell.system == system)?.value(metric);
+        Some(value(row.systems[0])? / other.map_or(Some(1.0), value).filter(|it| *it > 0.0)?)
     }
 
-    /// The table, and a line for everybody who is missing.
-    pub(crate) fn text(&self) -> String {
-        let head = ["", self.row.work.unit().name(), "Range", "Ratio", SERVERS, LOAD];
-        let mut lines = vec![head.map(str::to_owned)];
-        let ours = self.ours();
-        let mut missing = String::new();
-        for (who, found) in self.row.who.iter().zip(&self.found) {
-            match found {
-                Ok(found) => lines.extend(line(who.name, ours, found)),
-                Err(why) => missing += &format!("\n{}: {why}.\n", who.name),
-            }
+    pub(crate) fn text(&self, row: &Row) -> String {
+        let metrics = self.cells.iter().flat_map(|cell| &cell.samples).flat_map(Sample::keys);
+        let metrics: BTreeSet<_> = metrics.copied().filter(|it| *it != row.metric).collect();
+        let header = ["System", row.metric.label(), "Ratio"]
+            .into_iter()
+            .chain(metrics.iter().map(|it| it.label()));
+        let (mut lines, mut notes) = (vec![header.map(str::to_owned).collect()], String::new());
+        for cell in &self.cells {
+            let label = cell.system.label(row.servers);
+            let ratio = self.compare(row, row.metric, Some(cell.system)).map(shown);
+            let line = [Some(label.to_owned()), cell.text(row.metric, true), ratio];
+            let line = line.into_iter().chain(metrics.iter().map(|it| cell.text(*it, false)));
+            lines.push(line.map(|text| text.unwrap_or_else(|| "–".to_owned())).collect());
+            notes.extend(
+                cell.skipped.iter().map(|reason| format!("\n{label} was skipped: {reason}.\n")),
+            );
+            notes
+                .extend(cell.failure.iter().map(|reason| format!("\n{label} failed: {reason}.\n")));
         }
-        // Memory is the same then.
-        if self.others >= OTHERS_MAX && self.row.work.unit() != Unit::KibPerLink {
-            let percent = self.others * 100.0;
-            missing += &format!("\nOther processes used up to {percent:.0}% of the CPUs.\n");
+        if self.others >= OTHERS_MAX {
+            notes +=
+                &format!("\nOther processes used up to {:.0}% of the CPUs.\n", self.others * 100.0);
         }
-        format!("{}{missing}", aligned(&lines))
+        aligned(&lines, 1) + &notes
     }
 }
 
-fn line(name: &str, ours: Option<f64>, found: &[Found]) -> Option<[String; 6]> {
-    let value = median(found.iter().map(|found| found.value))?;
-    let least = found.iter().map(|found| found.value).fold(f64::INFINITY, f64::min);
-    let most = found.iter().map(|found| found.value).fold(0.0, f64::max);
-    let work = |part: fn(&Found) -> Option<f64>| {
-        median(found.iter().filter_map(part)).map_or_else(|| "–".to_owned(), shown)
-    };
-    Some([
-        name.to_owned(),
-        shown(value),
-        format!("{} – {}", shown(least), shown(most)),
-        ours.map_or_else(String::new, |ours| format!("{:.2}", ours / value)),
-        work(|found| found.servers),
-        work(|found| found.load),
-    ])
+/// The table of these rows' aims, or nothing if they have none.
+pub(crate) fn aims(results: &[(&Row, Measured)]) -> String {
+    let mut lines = vec![
+        ["Row", "Metric", "Relative to", "Result", "Aim", "Status"].map(str::to_owned).to_vec(),
+    ];
+    for (row, measured) in results {
+        for &Aim(metric, bound, other) in row.aims {
+            let value = measured.compare(row, metric, other);
+            let (sign, allowed) = if metric.higher_is_better() {
+                ('≥', bound..=f64::MAX)
+            } else {
+                ('≤', f64::MIN..=bound)
+            };
+            let status = value
+                .map_or("not measured", |it| if allowed.contains(&it) { "met" } else { "missed" });
+            let unit = if other.is_some() { "×" } else { "" };
+            lines.push(vec![
+                row.name.to_owned(),
+                metric.label().to_owned(),
+                other.map_or("–", |it| it.label(row.servers)).to_owned(),
+                value.map_or_else(|| "–".to_owned(), |it| shown(it) + unit),
+                format!("{sign} {bound}{unit}"),
+                status.to_owned(),
+            ]);
+        }
+    }
+    if lines.len() > 1 { aligned(&lines, 3) } else { String::new() }
 }
 
-/// A table whose columns are as wide as they have to be.
-fn aligned(lines: &[[String; 6]]) -> String {
-    let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max();
-    let widths: Vec<_> = (0..6).map(|column| width(column).unwrap_or_default()).collect();
+/// Pads the columns. The first `left` are aligned left, and the others right.
+fn aligned(lines: &[Vec<String>], left: usize) -> String {
     let mut text = String::new();
     for (number, line) in lines.iter().enumerate() {
-        for (column, (cell, width)) in line.iter().zip(&widths).enumerate() {
-            let cell =
-                if column == 0 { format!("{cell:width$}") } else { format!("{cell:>width$}") };
-            write!(text, "| {cell} ").expect("a String takes all that is written");
+        for (column, cell) in line.iter().enumerate() {
+            let width =
+                lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();
+            text += &if column < left {
+                format!("| {cell:width$} ")
+            } else {
+                format!("| {cell:>width$} ")
+            };
         }
         text += "|\n";
         if number == 0 {
-            text += &format!("|---{}|\n", "|--:".repeat(5));
+            text += &format!("{}{}|\n", "|---".repeat(left), "|--:".repeat(line.len() - left));
         }
     }
     text
 }
 
-/// The middle of some numbers, or between the two in the middle.
-pub(crate) fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<_> = values.collect();
     values.sort_unstable_by(f64::total_cmp);
     let middle = values.len() / 2;
@@ -114,7 +163,7 @@ pub(crate) fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     }
 }
 
-/// A number with three digits that count, and commas between thousands.
+/// Rounds to three significant digits, with thousands separators.
 pub(crate) fn shown(value: f64) -> String {
     if value < 99.95 {
         let decimals = if value < 9.995 { 2 } else { 1 };
@@ -133,16 +182,13 @@ pub(crate) fn shown(value: f64) -> String {
     text
 }
 
-/// The share of all processors that others may have without a word about it.
+/// The share of the CPUs at which other processes count as a disturbance.
 pub(crate) const OTHERS_MAX: f64 = 0.05;
-/// Heads of the columns that tell what work processors had with each request.
-const SERVERS: &str = "Server CPU, µs";
-const LOAD: &str = "Client CPU, µs";
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rows::SECTIONS;
+    use crate::rows::ROWS;
 
     #[test]
     fn numbers_are_short() {
@@ -166,27 +212,37 @@ mod tests {
         assert_eq!(median(std::iter::empty()), None);
     }
 
+    fn measured(metric: Metric) -> Measured {
+        let mut cells = [System::Rollcall, System::SocketIo, System::Nats].map(Cell::new);
+        for (cell, value, lost) in
+            [(0, 100.0, 0.0), (0, 300.0, 7.0), (0, 200.0, 0.0), (1, 400.0, 0.0)]
+        {
+            cells[cell].add(Ok(Sample::from([(metric, value), (Metric::Lost, lost)])));
+        }
+        cells[2].add(Err("timed out".to_owned()));
+        Measured { about: String::new(), cells: cells.into(), others: 0.0 }
+    }
+
+    fn assert_contains(table: &str, expected: &str) {
+        assert!(
+            table.split_whitespace().collect::<Vec<_>>().join(" ").contains(expected),
+            "{table}"
+        );
+    }
+
     #[test]
-    fn a_table_compares_with_the_first() {
-        let row = &SECTIONS[0].rows[1];
-        let found = |value| Found { value, servers: Some(20.0), load: None };
-        let ours = Ok(vec![found(100.0), found(300.0), found(200.0)]);
-        let theirs = Ok(vec![found(400.0)]);
-        let measured = Measured {
-            row,
-            about: String::new(),
-            found: vec![ours, theirs, Err("it is not here".to_owned())],
-            others: 0.0,
-        };
-        let text = measured.text();
-        let lines: Vec<_> = text.lines().collect();
-        let cells =
-            |line: &str| line.split('|').map(|cell| cell.trim().to_owned()).collect::<Vec<_>>();
-        let [ours, theirs] = [2, 3].map(|line| cells(lines[line]));
-        assert_eq!(ours[2..7], ["200", "100 – 300", "1.00", "20.0", "–"], "{text}");
-        assert_eq!(theirs[2..5], ["400", "400 – 400", "0.50"], "{text}");
-        assert!(text.ends_with("WAIT 2: it is not here.\n"), "{text}");
-        let glance = measured.glance().expect("Rollcall was measured");
-        assert!(glance.ends_with("| 200 per second |  | NATS, 3 servers: 0.50 |\n"), "{glance}");
+    fn a_table_shows_ratios_failures_and_the_worst_loss() {
+        let table = measured(Metric::Deliveries).text(&ROWS[0]);
+        assert_contains(&table, "| Rollcall | 200 (100–300) | 1.00 | 7 |");
+        assert_contains(&table, "| Socket.IO with Redis | 400 | 0.50 | 0 |");
+        assert_contains(&table, "Core NATS failed: timed out.");
+    }
+
+    #[test]
+    fn aims_respect_the_direction_of_their_metric() {
+        let table = aims(&[&ROWS[0], &ROWS[2]].map(|row| (row, measured(row.metric))));
+        assert_contains(&table, "| 0.50× | ≥ 2× | missed |");
+        assert_contains(&table, "| 0.50× | ≤ 0.8× | met |");
+        assert_contains(&table, "| Core NATS | – | ≥ 1× | not measured |");
     }
 }

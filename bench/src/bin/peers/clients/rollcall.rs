@@ -1,0 +1,296 @@
+//! A Rollcall user. The production client session opens the sockets, picks the primary and handles heartbeats.
+//!
+//! In the idle and failover workloads the session handles everything else too. In the others, room traffic bypasses it,
+//! because the generator does not parse the JSON of any other system either.
+
+use std::time::Duration;
+
+use rollcall_shared::{
+    id::ClientId,
+    message::api::{Request, RequestKind},
+    session::{CallId, Config, Event, LinkId, Output, Session},
+    time::Instant,
+};
+use serde_json::{Map, Value};
+
+use crate::{
+    client::{Action, Client, Context, Input},
+    payload::{after, number},
+    plan::Workload,
+};
+
+pub(super) struct Rollcall {
+    urls: Vec<String>,
+    session: Option<Box<Session>>,
+    welcomes: usize,
+    registering: Option<CallId>,
+    subscribing: Option<CallId>,
+    bypass: Option<Bypass>,
+}
+
+impl Client for Rollcall {
+    fn handle(&mut self, context: &mut Context, input: Input<'_>) {
+        if self.bypass.as_mut().is_some_and(|bypass| bypass.handle(context, input)) {
+            return;
+        }
+        let now = instant(context.now);
+        let mut session = self.session.take().unwrap_or_else(|| self.new_session(context));
+        if let Some(bypass) = &mut self.bypass
+            && let Some(at) = bypass.received.take()
+        {
+            session.handle_alive(instant(at), LinkId(bypass.connection));
+        }
+        match input {
+            Input::Join
+                if matches!(context.plan.workload, Workload::Idle { .. } | Workload::Failover) =>
+            {
+                let request = request(RequestKind::ConnectUser, &registration(context));
+                self.registering = Some(session.call(now, request));
+            }
+            Input::Join => {
+                let LinkId(connection) = session.primary_link().expect("the user is connected");
+                let bypass = self.bypass.insert(Bypass { connection, ..Bypass::default() });
+                bypass.send(context, "ConnectUser", &registration(context));
+            }
+            Input::Publish(payload) => {
+                session.call(now, request(RequestKind::SendMessage, &message(context, payload)));
+            }
+            Input::Opened(link) => session.handle_opened(now, LinkId(link)),
+            Input::Message(link, text) => {
+                session.handle_text(now, LinkId(link), &String::from_utf8_lossy(text));
+                if kind(text) == b"Welcome" {
+                    self.handle_welcome(context, text);
+                }
+            }
+            Input::Closed(link) => session.handle_closed(now, LinkId(link), 1006),
+            Input::Timer => session.handle_timeout(now),
+            Input::Connect | Input::Resume => {}
+        }
+        while let Some(output) = session.poll_output() {
+            self.handle_output(context, &mut session, output);
+        }
+        context.actions.extend(
+            session.poll_timeout().map(|at| Action::Timer(at.since(instant(Duration::ZERO)))),
+        );
+        self.session = Some(session);
+    }
+}
+
+impl Rollcall {
+    pub(super) const fn new(urls: Vec<String>) -> Self {
+        Self {
+            urls,
+            session: None,
+            welcomes: 0,
+            registering: None,
+            subscribing: None,
+            bypass: None,
+        }
+    }
+
+    fn new_session(&self, context: &Context) -> Box<Session> {
+        let config = Config { servers: self.urls.clone(), ..Config::default() };
+        let id =
+            ClientId::new(&format!("{:022x}", fastrand::u64(..))).expect("the id is alphanumeric");
+        Box::new(Session::new(config, id, fastrand::u64(..), UNIX_MS, instant(context.now)))
+    }
+
+    fn handle_welcome(&mut self, context: &mut Context, welcome: &[u8]) {
+        self.welcomes += 1;
+        if self.welcomes == self.urls.len() {
+            context.actions.extend(field(welcome, r#""leader":"#).map(|id| Action::Leader(id - 1)));
+            context.push(Action::Connected);
+        }
+    }
+
+    fn handle_output(&mut self, context: &mut Context, session: &mut Session, output: Output) {
+        match output {
+            Output::Open { link, url } => match self.urls.iter().position(|it| **it == *url) {
+                Some(server) => {
+                    context.push(Action::Open { connection: link.0, server, path: "/ws" })
+                }
+                None => {
+                    context.push(Action::Fail(format!("a server advertised the unknown URL {url}")))
+                }
+            },
+            // The client libraries request small parts, but this workload is about the largest responses.
+            Output::Send { link, text } if context.plan.workload == Workload::Memory => {
+                let mut request: Map<_, _> =
+                    serde_json::from_str(&text).expect("requests are JSON objects");
+                request.remove("part_bytes");
+                context.push(Action::Send(link.0, Value::from(request).to_string()));
+            }
+            Output::Send { link, text } => context.push(Action::Send(link.0, text)),
+            Output::Close { link, .. } => context.push(Action::Close(link.0)),
+            Output::Event(Event::Change { change, .. }) => {
+                if let Some(data) = change.change.data {
+                    context.deliver(data.as_str().as_bytes());
+                }
+            }
+            // A failed message shows up in the ledger instead.
+            Output::Event(Event::Done { call, result })
+                if [self.registering, self.subscribing].contains(&Some(call)) =>
+            {
+                if let Err(error) = result {
+                    context.push(Action::Fail(format!("join failed: {error}")));
+                } else if self.subscribing.is_some() {
+                    context.push(Action::Joined);
+                } else if let Request::Subscribe(wanted) =
+                    request(RequestKind::Subscribe, &subscription(context, ""))
+                {
+                    self.subscribing =
+                        Some(session.subscribe_since(instant(context.now), wanted, None).0);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Room traffic on the connection that was primary at the join.
+#[derive(Default)]
+struct Bypass {
+    connection: u64,
+    requests: usize,
+    resumes: usize,
+    /// The last message's revision. Tracked only in the resume workload.
+    revision: usize,
+    /// The time of traffic that the session has not been notified of.
+    received: Option<Duration>,
+}
+
+impl Bypass {
+    /// Returns whether the input was room traffic.
+    fn handle(&mut self, context: &mut Context, input: Input<'_>) -> bool {
+        match input {
+            Input::Publish(payload) => {
+                self.send(context, "SendMessage", &message(context, payload))
+            }
+            Input::Resume => {
+                self.resumes += 1;
+                self.send(
+                    context,
+                    "Unsubscribe",
+                    &format!(r#"{{"subscription":{}}}"#, self.resumes),
+                );
+                let since = format!(r#","since":{}"#, self.revision);
+                self.send(context, "Subscribe", &subscription(context, &since));
+            }
+            Input::Message(_, text) if self.receive(context, text) => {
+                self.received = Some(context.now)
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn receive(&mut self, context: &mut Context, text: &[u8]) -> bool {
+        match kind(text) {
+            b"Message" => {
+                context.deliver(text);
+                if context.plan.workload == Workload::Resume {
+                    self.revision = field(text, r#""revision":"#).unwrap_or_default();
+                }
+            }
+            b"Sent" | b"Unsubscribed" => {}
+            b"UserConnected" => context.members(text),
+            b"Connected" => self.send(context, "Subscribe", &subscription(context, "")),
+            b"Subscribed" if self.resumes > 0 && after(text, r#""recovered":true"#).is_none() => {
+                context.unexpected(text)
+            }
+            b"Subscribed" | b"Users" => {
+                context.members(text);
+                if after(text, r#""more":true"#).is_none() {
+                    context.push(Action::Joined);
+                }
+            }
+            b"Error" if field(text, r#""id":"#) > Some(BYPASS_IDS) => context.unexpected(text),
+            _ => return false,
+        }
+        true
+    }
+
+    fn send(&mut self, context: &mut Context, kind: &str, payload: &str) {
+        self.requests += 1;
+        let id = BYPASS_IDS + self.requests;
+        context.push(Action::Send(
+            self.connection,
+            format!(r#"{{"type":"{kind}","id":{id},"payload":{payload}}}"#),
+        ));
+    }
+}
+
+fn registration(context: &Context) -> String {
+    format!(r#"{{"username":"{}/{}"}}"#, context.room(), context.name())
+}
+
+/// The subscription that `join` makes in the client libraries.
+fn subscription(context: &Context, extra: &str) -> String {
+    let (room, name) = (context.room(), context.name());
+    format!(
+        r#"{{"prefix":"{room}/","messages":0,"inbox":"{room}/{name}","deletions":true{extra}}}"#
+    )
+}
+
+fn message(context: &Context, payload: &str) -> String {
+    let store = if context.plan.workload == Workload::Cursors { r#","store":false"# } else { "" };
+    format!(r#"{{"username":"{}/{}","data":{payload}{store}}}"#, context.room(), context.name())
+}
+
+fn request(kind: RequestKind, payload: &str) -> Request {
+    Request::read(kind, payload).expect("the benchmark's requests are valid")
+}
+
+/// A message's `type`, which the server writes first.
+fn kind(text: &[u8]) -> &[u8] {
+    text.split(|byte| *byte == b'"').nth(3).unwrap_or_default()
+}
+
+fn field(text: &[u8], key: &str) -> Option<usize> {
+    number(after(text, key)?)
+}
+
+fn instant(time: Duration) -> Instant {
+    Instant::from_millis(0) + time
+}
+
+/// The session derives its request ids from this time.
+const UNIX_MS: u64 = 1_800_000_000_000;
+/// Above all of the session's request ids.
+const BYPASS_IDS: usize = 2_000_000_000_000_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        payload::encode,
+        plan::{Plan, System},
+    };
+
+    #[test]
+    fn a_join_ends_with_the_last_part_of_the_member_list() {
+        let mut context = Context::new(Plan::example(System::Rollcall, Workload::Join));
+        let mut receive = |text: &str| Bypass::default().receive(&mut context, text.as_bytes());
+        assert!(receive(r#"{"type":"Subscribed","payload":{"users":["user@00003"],"more":true}}"#));
+        assert!(!receive(r#"{"type":"Pong","id":1}"#));
+        assert!(receive(r#"{"type":"Users","payload":{"users":["user@00004"],"more":false}}"#));
+        assert_eq!(context.actions, [Action::Member(3), Action::Member(4), Action::Joined]);
+    }
+
+    #[test]
+    fn a_resume_starts_at_the_last_message_and_must_recover() {
+        let mut context = Context::new(Plan::example(System::Rollcall, Workload::Resume));
+        let mut client = Rollcall { bypass: Some(Bypass::default()), ..Rollcall::new(Vec::new()) };
+        let mut check = |input: Input<'_>| context.check(&mut client, input);
+        let message = format!(
+            r#"{{"type":"Message","payload":{{"data":{},"revision":42}}}}"#,
+            encode(7, 200)
+        );
+        assert_eq!(check(Input::Message(0, message.as_bytes())), [Action::Delivered(7)]);
+        assert!(
+            matches!(&check(Input::Resume)[1], Action::Send(_, text) if text.contains(r#""since":42"#))
+        );
+        let snapshot = br#"{"type":"Subscribed","payload":{"recovered":false}}"#;
+        assert!(matches!(check(Input::Message(0, snapshot))[..], [Action::Fail(_)]));
+    }
+}

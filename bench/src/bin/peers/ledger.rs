@@ -1,0 +1,200 @@
+//! Delivery accounting: which members still expect which messages, and how long deliveries took. Performs no I/O.
+
+use std::time::Duration;
+
+use crate::plan::{Plan, Result};
+
+pub(crate) struct Ledger {
+    room_size: usize,
+    /// Whether a sender receives its own message.
+    echoes: bool,
+    messages: Vec<Message>,
+    /// Expected deliveries that have not arrived.
+    pub(crate) outstanding: usize,
+    pub(crate) duplicates: usize,
+    /// One entry per delivery since [`Self::start_window`].
+    latencies_us: Vec<u32>,
+    pauses: Vec<Pause>,
+    /// For each user and each member of its room, whether the user has learned of that member.
+    known: Vec<bool>,
+    pub(crate) unknown_members: usize,
+}
+
+struct Message {
+    sender: usize,
+    sent: Duration,
+    /// One bit per member that has not received the message.
+    waiting: u32,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Pause {
+    since: Duration,
+    longest: Duration,
+}
+
+impl Ledger {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        let pairs = if plan.needs_presence() { plan.users * plan.room_size() } else { 0 };
+        Self {
+            room_size: plan.room_size(),
+            echoes: !plan.system.uses_pusher_protocol(),
+            messages: Vec::new(),
+            outstanding: 0,
+            duplicates: 0,
+            latencies_us: Vec::new(),
+            pauses: vec![Pause::default(); plan.users],
+            known: vec![false; pairs],
+            unknown_members: pairs,
+        }
+    }
+
+    /// Records a new message and returns its id.
+    pub(crate) fn send(&mut self, sender: usize, now: Duration) -> usize {
+        let waiting = self.recipients(sender);
+        self.outstanding += waiting.count_ones() as usize;
+        self.messages.push(Message { sender, sent: now, waiting });
+        self.messages.len() - 1
+    }
+
+    fn recipients(&self, sender: usize) -> u32 {
+        let all = (1 << self.room_size) - 1;
+        if self.echoes { all } else { all & !(1 << (sender % self.room_size)) }
+    }
+
+    /// Records a delivery. Returns the sender if this was the message's last recipient.
+    pub(crate) fn deliver(
+        &mut self,
+        user: usize,
+        id: usize,
+        now: Duration,
+    ) -> Result<Option<usize>> {
+        let size = self.room_size;
+        let Some(message) = self.messages.get_mut(id).filter(|it| it.sender / size == user / size)
+        else {
+            return Err(format!(
+                "user {user} received message {id}, which was not sent to its room"
+            )
+            .into());
+        };
+        let member = 1 << (user % size);
+        if message.waiting & member == 0 {
+            self.duplicates += 1;
+            return Ok(None);
+        }
+        message.waiting &= !member;
+        self.outstanding -= 1;
+        self.latencies_us.push((now - message.sent).as_micros() as u32);
+        let pause = &mut self.pauses[user];
+        *pause = Pause { since: now, longest: pause.longest.max(now - pause.since) };
+        Ok((message.waiting == 0).then_some(message.sender))
+    }
+
+    /// Records that a user has learned of a member, from a member list or a join event.
+    pub(crate) fn learn(&mut self, user: usize, member: usize) {
+        let known = &mut self.known[user * self.room_size + member % self.room_size];
+        self.unknown_members -= usize::from(!std::mem::replace(known, true));
+    }
+
+    /// Discards the timings of the warm-up. Its losses and duplicates still count.
+    pub(crate) fn start_window(&mut self, now: Duration) {
+        self.latencies_us.clear();
+        self.pauses.fill(Pause { since: now, longest: Duration::ZERO });
+    }
+
+    pub(crate) const fn delivered(&self) -> usize {
+        self.latencies_us.len()
+    }
+
+    /// The number of messages that reached no recipient.
+    pub(crate) fn dropped(&self) -> usize {
+        self.messages.iter().filter(|it| it.waiting == self.recipients(it.sender)).count()
+    }
+
+    /// Requires at least one delivery.
+    pub(crate) fn latency_ms(&mut self, share: f64) -> f64 {
+        f64::from(quantile(&mut self.latencies_us, share)) / 1e3
+    }
+
+    /// A quantile over users of their longest time without a delivery, including a pause that lasts until `end`.
+    pub(crate) fn pause_ms(&self, end: Duration, share: f64) -> f64 {
+        let longest = self.pauses.iter().map(|it| it.longest.max(end.saturating_sub(it.since)));
+        quantile(&mut longest.collect::<Vec<_>>(), share).as_secs_f64() * 1e3
+    }
+}
+
+/// The nearest-rank quantile.
+pub(crate) fn quantile<T: Copy + Ord>(values: &mut [T], share: f64) -> T {
+    let rank = (values.len() as f64 * share).ceil() as usize;
+    *values.select_nth_unstable(rank.saturating_sub(1)).1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{System, Workload};
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    fn ledger(system: System) -> Ledger {
+        Ledger::new(&Plan::example(system, Workload::Paced))
+    }
+
+    #[test]
+    fn a_duplicate_does_not_hide_a_loss() -> Result {
+        let mut ledger = ledger(System::Nats);
+        let id = ledger.send(12, ms(0));
+        ledger.send(3, ms(0));
+        for user in (10..19).chain([18]) {
+            assert_eq!(ledger.deliver(user, id, ms(1))?, None);
+        }
+        assert_eq!((ledger.delivered(), ledger.duplicates), (9, 1));
+        assert_eq!((ledger.outstanding, ledger.dropped()), (11, 1));
+        assert_eq!(ledger.deliver(19, id, ms(1))?, Some(12));
+        Ok(())
+    }
+
+    #[test]
+    fn misrouted_and_unknown_messages_are_errors() {
+        let mut ledger = ledger(System::Nats);
+        let id = ledger.send(12, ms(0));
+        assert!(ledger.deliver(2, id, ms(1)).is_err());
+        assert!(ledger.deliver(12, id + 1, ms(1)).is_err());
+    }
+
+    #[test]
+    fn a_pusher_sender_expects_no_echo() -> Result {
+        let mut ledger = ledger(System::Sockudo);
+        let id = ledger.send(12, ms(0));
+        ledger.deliver(12, id, ms(1))?;
+        assert_eq!((ledger.outstanding, ledger.duplicates), (9, 1));
+        Ok(())
+    }
+
+    #[test]
+    fn timings_exclude_the_warm_up_and_include_users_that_never_recover() -> Result {
+        let mut ledger = ledger(System::Nats);
+        let early = ledger.send(0, ms(0));
+        ledger.deliver(0, early, ms(900))?;
+        ledger.start_window(ms(1000));
+        let id = ledger.send(0, ms(1500));
+        for user in 0..10 {
+            ledger.deliver(user, id, ms(1501 + user as u64))?;
+        }
+        assert_eq!([0.5, 0.99].map(|share| ledger.latency_ms(share)), [5.0, 10.0]);
+        assert_eq!([0.5, 1.0].map(|share| ledger.pause_ms(ms(2000), share)), [510.0, 1000.0]);
+        assert_eq!(ledger.outstanding, 9);
+        Ok(())
+    }
+
+    #[test]
+    fn a_member_counts_once_per_user() {
+        let mut ledger = Ledger::new(&Plan::example(System::SocketIo, Workload::Join));
+        for (user, member) in [(0, 19), (0, 19), (19, 0)] {
+            ledger.learn(user, member);
+        }
+        assert_eq!(ledger.unknown_members, 20 * 20 - 2);
+    }
+}

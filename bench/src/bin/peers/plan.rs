@@ -1,0 +1,196 @@
+//! The description of one measurement (a system and a workload) and of its result. Performs no I/O.
+
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// The result of one measurement.
+pub(crate) type Sample = BTreeMap<Metric, f64>;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    pub(crate) system: System,
+    /// The server's executable.
+    pub(crate) program: PathBuf,
+    pub(crate) servers: usize,
+    pub(crate) workload: Workload,
+    pub(crate) users: usize,
+    pub(crate) duration: Duration,
+}
+
+impl Plan {
+    pub(crate) const fn room_size(&self) -> usize {
+        match self.workload {
+            Workload::Join | Workload::Memory => self.users,
+            Workload::Cursors => 20,
+            _ => 10,
+        }
+    }
+
+    pub(crate) const fn rooms(&self) -> usize {
+        self.users / self.room_size()
+    }
+
+    pub(crate) fn payload_bytes(&self) -> usize {
+        if self.workload == Workload::Cursors { 40 } else { 200 }
+    }
+
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.workload == Workload::Idle { tls: true }
+    }
+
+    /// Whether every user must learn the room's members.
+    pub(crate) const fn needs_presence(&self) -> bool {
+        matches!(self.workload, Workload::Join | Workload::Memory)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn example(system: System, workload: Workload) -> Self {
+        Self {
+            system,
+            program: PathBuf::new(),
+            servers: 3,
+            workload,
+            users: 20,
+            duration: Duration::ZERO,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Workload {
+    /// A closed loop with this many undelivered messages per room.
+    Saturated {
+        in_flight: usize,
+    },
+    Paced,
+    Cursors,
+    Join,
+    Memory,
+    Resume,
+    Failover,
+    Idle {
+        tls: bool,
+    },
+    /// A closed loop with this many requests in flight per connection.
+    Requests {
+        operation: Operation,
+        in_flight: usize,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Operation {
+    Write,
+    Lookup,
+    FanOut,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub(crate) enum System {
+    Rollcall,
+    RollcallDisk,
+    RollcallPusher,
+    Baseline,
+    SocketIo,
+    Nats,
+    Jetstream,
+    Sockudo,
+    Redis,
+}
+
+impl System {
+    pub(crate) const fn label(self, servers: usize) -> &'static str {
+        match self {
+            Self::Rollcall => "Rollcall",
+            Self::RollcallDisk => "Rollcall on disk",
+            Self::RollcallPusher => "Rollcall, Pusher protocol",
+            Self::Baseline => "Baseline binary",
+            Self::SocketIo if servers == 1 => "Socket.IO",
+            Self::SocketIo => "Socket.IO with Redis",
+            Self::Nats => "Core NATS",
+            Self::Jetstream => "NATS JetStream",
+            Self::Sockudo => "Sockudo",
+            Self::Redis => "Redis",
+        }
+    }
+
+    pub(crate) const fn uses_pusher_protocol(self) -> bool {
+        matches!(self, Self::RollcallPusher | Self::Sockudo)
+    }
+}
+
+/// A table column. Columns appear in this order, after the row's main metric.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Metric {
+    Deliveries,
+    Operations,
+    DeliveryCpu,
+    OperationCpu,
+    GeneratorCpu,
+    JoinTime,
+    JoinCpu,
+    IdleCpu,
+    IdleCpuAdded,
+    UserMemory,
+    ConnectionMemory,
+    Sockets,
+    Frames,
+    ResumeGrowth,
+    ResumeCpuFew,
+    ResumeCpuMany,
+    ResumeTimeFew,
+    ResumeTimeMany,
+    PauseMedian,
+    PauseMax,
+    P50,
+    P99,
+    Memory,
+    Lost,
+    Dropped,
+    Duplicates,
+}
+
+impl Metric {
+    pub(crate) const fn label(self) -> &'static str {
+        match self {
+            Self::Deliveries => "Deliveries/s",
+            Self::Operations => "Operations/s",
+            Self::DeliveryCpu => "CPU per delivery, µs",
+            Self::OperationCpu => "CPU per operation, µs",
+            Self::GeneratorCpu => "Generator CPU, µs",
+            Self::JoinTime => "Time, s",
+            Self::JoinCpu => "CPU, s",
+            Self::IdleCpu => "Total CPU per user, µs/s",
+            Self::IdleCpuAdded => "Added CPU per user, µs/s",
+            Self::UserMemory => "Memory per user, KiB",
+            Self::ConnectionMemory => "Memory per connection, KiB",
+            Self::Sockets => "Sockets per user",
+            Self::Frames => "Frames per user per minute",
+            Self::ResumeGrowth => "CPU growth factor",
+            Self::ResumeCpuFew => "CPU after few, ms",
+            Self::ResumeCpuMany => "CPU after many, ms",
+            Self::ResumeTimeFew => "Time after few, ms",
+            Self::ResumeTimeMany => "Time after many, ms",
+            Self::PauseMedian => "Median pause, ms",
+            Self::PauseMax => "Longest pause, ms",
+            Self::P50 => "p50, ms",
+            Self::P99 => "p99, ms",
+            Self::Memory => "Memory, MiB",
+            Self::Lost => "Lost deliveries",
+            Self::Dropped => "Dropped messages",
+            Self::Duplicates => "Duplicates",
+        }
+    }
+
+    pub(crate) const fn higher_is_better(self) -> bool {
+        matches!(self, Self::Deliveries | Self::Operations)
+    }
+
+    /// Error counts are reported for the worst round, because a median could hide them.
+    pub(crate) const fn counts_errors(self) -> bool {
+        matches!(self, Self::Lost | Self::Dropped | Self::Duplicates)
+    }
+}

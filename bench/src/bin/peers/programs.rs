@@ -1,0 +1,87 @@
+//! Locates each system's executable, and describes the machine and the versions under test.
+
+use std::{env, fs, path::PathBuf, process::Command, thread::available_parallelism};
+
+use crate::plan::System;
+
+/// The variable that names the `node_modules` directory with Socket.IO, as an absolute path.
+pub(crate) const PACKAGES: &str = "BENCH_PACKAGES";
+
+/// The executable that the system's variable names, or else the one on `PATH`.
+pub(crate) fn find(system: System) -> Result<PathBuf, String> {
+    let (variable, name) = match system {
+        System::Rollcall | System::RollcallDisk | System::RollcallPusher | System::Baseline => {
+            ("ROLLCALL_BIN", "rollcall")
+        }
+        System::SocketIo if env::var_os(PACKAGES).is_none() => {
+            return Err(format!(
+                "{PACKAGES} is not set; run `cargo xtask bench` to install Socket.IO"
+            ));
+        }
+        System::SocketIo => ("NODE_BIN", "node"),
+        System::Nats | System::Jetstream => ("NATS_BIN", "nats-server"),
+        System::Sockudo => ("SOCKUDO_BIN", "sockudo"),
+        System::Redis => ("REDIS_BIN", "redis-server"),
+    };
+    if let Ok(path) = env::var(variable) {
+        return existing_file(&path).map_err(|error| format!("{variable}: {error}"));
+    }
+    let path = env::var_os("PATH").unwrap_or_default();
+    let found = env::split_paths(&path).find_map(|it| existing_file(it.join(name).to_str()?).ok());
+    found.ok_or_else(|| format!("`{name}` is not on PATH; install it or set {variable}"))
+}
+
+pub(crate) fn existing_file(path: &str) -> Result<PathBuf, String> {
+    std::path::absolute(path)
+        .ok()
+        .filter(|it| it.is_file())
+        .ok_or_else(|| format!("{path} is not a file"))
+}
+
+pub(crate) fn describe() -> String {
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let cpu = read("/proc/cpuinfo");
+    let model = cpu.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let version = |system| output(Command::new(find(system).ok()?).arg("--version"));
+    let packages = ["socket.io", "@socket.io/redis-adapter"].map(|name| {
+        let manifest = read(&format!("{}/{name}/package.json", env::var(PACKAGES).ok()?));
+        let manifest: serde_json::Value = serde_json::from_str(&manifest).ok()?;
+        Some(format!("{name} {}", manifest["version"].as_str()?))
+    });
+    let programs = [
+        ("Node.js", System::SocketIo),
+        ("Redis", System::Redis),
+        ("NATS", System::Nats),
+        ("Sockudo", System::Sockudo),
+    ]
+    .map(|(name, system)| Some(format!("{name} {}", version_in(&version(system)?)?)));
+    let versions = [version(System::Rollcall)].into_iter().chain(packages).chain(programs);
+    format!(
+        "{}, on {} cores of {}, Linux {}: {}.",
+        output(Command::new("date").arg("+%F")).unwrap_or_default(),
+        available_parallelism().map_or(0, std::num::NonZero::get),
+        model.map_or("an unknown CPU", |(_, model)| model),
+        read("/proc/sys/kernel/osrelease").trim(),
+        versions.flatten().collect::<Vec<_>>().join(", ")
+    )
+}
+
+fn output(command: &mut Command) -> Option<String> {
+    Some(String::from_utf8(command.output().ok()?.stdout).ok()?.lines().next()?.to_owned())
+}
+
+fn version_in(text: &str) -> Option<&str> {
+    let mut words = text.split([' ', '=']).map(|word| word.trim_start_matches('v'));
+    words.find(|word| word.starts_with(|c: char| c.is_ascii_digit()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_are_found() {
+        assert_eq!(version_in("Redis server v=7.0.15 sha=0"), Some("7.0.15"));
+        assert_eq!(version_in("nats-server: v2.9.10"), Some("2.9.10"));
+    }
+}

@@ -1,0 +1,104 @@
+//! Request workloads, driven by the closed loop of `rollcall-load`: through `rollcall bench`, or directly for Redis.
+
+use std::{net::Ipv4Addr, time::Duration};
+
+use rollcall_load::{Link, ask_all, ask_for};
+use serde_json::Value;
+use tokio::net::TcpStream;
+
+use crate::{
+    plan::{Metric, Operation, Plan, Result, Sample, System},
+    programs,
+    redis::{KEYS, Redis},
+    servers::{Servers, command},
+};
+
+pub(crate) fn measure(
+    plan: &Plan,
+    servers: &Servers,
+    operation: Operation,
+    in_flight: usize,
+) -> Result<Sample> {
+    if plan.system == System::Redis {
+        // The same number of threads as `rollcall bench`.
+        let threads = std::thread::available_parallelism()?.get().div_ceil(2);
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(threads)
+            .enable_all()
+            .build()?;
+        return runtime.block_on(redis(plan, servers, operation, in_flight));
+    }
+    let workload = match operation {
+        Operation::Write => "connect",
+        Operation::Lookup => "lookup",
+        Operation::FanOut => "fanout",
+    };
+    // A single client could be connected to any server, so the result is the mean over all of them.
+    let turns = if plan.users == 1 { plan.servers } else { 1 };
+    let seconds = plan.duration.as_secs().div_ceil(turns as u64);
+    let (mut urls, mut sample) = (servers.urls(), Sample::new());
+    for _ in 0..turns {
+        let arguments = format!(
+            "bench --json --workload {workload} --users {KEYS} --connections {} --in-flight {in_flight} \
+             --seconds {seconds} --server {}",
+            plan.users,
+            urls.join(",")
+        );
+        // A baseline server gets its load from the current binary too.
+        let output = command(&programs::find(System::Rollcall)?, &arguments).output()?;
+        if !output.status.success() {
+            return Err(
+                format!("rollcall bench: {}", String::from_utf8_lossy(&output.stderr)).into()
+            );
+        }
+        let report: Value = serde_json::from_slice(&output.stdout)?;
+        for (metric, field, scale) in [
+            (Metric::Operations, "/per_second", 1.0),
+            (Metric::OperationCpu, "/cpu_us/servers", 1.0),
+            (Metric::GeneratorCpu, "/cpu_us/bench", 1.0),
+            (Metric::P50, "/latency_us/p50", 1e-3),
+        ] {
+            let value = report.pointer(field).and_then(Value::as_f64);
+            let value = value.ok_or_else(|| format!("rollcall bench did not report {field}"))?;
+            *sample.entry(metric).or_default() += value * scale / turns as f64;
+        }
+        urls.rotate_left(1);
+    }
+    Ok(sample)
+}
+
+async fn redis(
+    plan: &Plan,
+    servers: &Servers,
+    operation: Operation,
+    in_flight: usize,
+) -> Result<Sample> {
+    let connect = async || -> Result<_> {
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, servers.ports[0])).await?;
+        stream.set_nodelay(true)?;
+        Ok(Link::new(stream))
+    };
+    let replicas = plan.servers - 1;
+    ask_all(vec![(connect().await?, Redis::new(Operation::Write, replicas, 0..KEYS))], 256).await?;
+    let mut links = Vec::new();
+    for _ in 0..plan.users {
+        links.push((
+            connect().await?,
+            Redis::new(operation, replicas, fastrand::u64(..KEYS)..u64::MAX),
+        ));
+    }
+    let outcome = ask_for(links, in_flight, plan.duration, &servers.pids()).await?;
+    if !outcome.errors.is_empty() || outcome.done() == 0 {
+        return Err(format!("requests failed: {:?}", outcome.errors).into());
+    }
+    let each = |cpu: Option<Duration>| {
+        cpu.map(|it| it.as_secs_f64() * 1e6 / outcome.done() as f64)
+            .ok_or("CPU time is unavailable")
+    };
+    Ok(Sample::from([
+        (Metric::Operations, outcome.per_second()),
+        (Metric::OperationCpu, each(outcome.worked_servers)?),
+        (Metric::GeneratorCpu, each(outcome.worked_here)?),
+        (Metric::P50, outcome.quantile(0.5).as_secs_f64() * 1e3),
+    ]))
+}

@@ -1,0 +1,303 @@
+//! Starts each system's servers on loopback, and stops them on drop.
+
+use std::{
+    env,
+    fs::{self, File},
+    io::{BufRead as _, BufReader, Write as _},
+    net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket},
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use serde_json::json;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, client::Resumption};
+
+use crate::{
+    clients::pusher::{KEY, SECRET},
+    payload::{after, number},
+    plan::{Plan, Result, System},
+    programs,
+};
+
+#[derive(Default)]
+pub(crate) struct Servers {
+    /// The ports that clients connect to.
+    pub(crate) ports: Vec<u16>,
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// The server that leads the JetStream stream.
+    pub(crate) stream_leader: Option<usize>,
+    /// Every process, including Redis behind Socket.IO, with its port.
+    processes: Vec<(u16, Child)>,
+    directory: PathBuf,
+    reservations: Vec<UdpSocket>,
+}
+
+impl Servers {
+    pub(crate) fn start(plan: &Plan, directory: &Path) -> Result<Self> {
+        let mut servers = Self::default();
+        servers.directory = directory.to_owned();
+        servers.ports = servers.free_ports(plan.servers)?;
+        servers.tls = plan.uses_tls().then(|| create_certificate(directory)).transpose()?;
+        match plan.system {
+            System::Rollcall | System::RollcallDisk | System::RollcallPusher | System::Baseline => {
+                servers.rollcall(plan)?
+            }
+            System::SocketIo => servers.socket_io(plan)?,
+            System::Nats | System::Jetstream => servers.nats(plan)?,
+            System::Sockudo => servers.sockudo(plan)?,
+            System::Redis => servers.redis(&servers.ports.clone())?,
+        }
+        Ok(servers)
+    }
+
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.processes.iter().map(|(_, child)| child.id()).collect()
+    }
+
+    /// The URLs of Rollcall's native protocol.
+    pub(crate) fn urls(&self) -> Vec<String> {
+        let scheme = if self.tls.is_some() { "wss" } else { "ws" };
+        self.ports.iter().map(|port| format!("{scheme}://127.0.0.1:{port}/ws")).collect()
+    }
+
+    /// Sends SIGKILL.
+    pub(crate) fn kill(&mut self, server: usize) -> Result {
+        let process = self.processes.iter_mut().find(|(port, _)| *port == self.ports[server]);
+        Ok(process.expect("every port has a process").1.kill()?)
+    }
+
+    fn rollcall(&mut self, plan: &Plan) -> Result {
+        let mut config = String::new();
+        if plan.servers > 1 {
+            let members =
+                (1..).zip(&self.ports).map(|(id, port)| format!("{id}=ws://127.0.0.1:{port}/peer"));
+            config += &format!("members = {:?}\n", members.collect::<Vec<_>>());
+        }
+        if plan.uses_tls() {
+            config += "tls_cert = 'cert.pem'\ntls_key = 'key.pem'\n";
+        }
+        if plan.system == System::RollcallPusher {
+            config += &format!(
+                "[[pusher.apps]]\nid = '1'\nkey = '{KEY}'\nsecret = '{SECRET}'\nclient_events = true\n"
+            );
+        }
+        fs::write(self.directory.join("rollcall.toml"), config)?;
+        for (id, port) in (1..).zip(self.ports.clone()) {
+            let arguments =
+                format!("serve --config rollcall.toml --id {id} --listen 127.0.0.1:{port}");
+            let mut command = command(&plan.program, &arguments);
+            command.args((plan.system != System::RollcallDisk).then_some("--in-memory"));
+            // Variables instead of flags, because an older baseline binary ignores those that it does not know.
+            command.env("ROLLCALL_SESSION_MESSAGES_S", UNLIMITED);
+            command.env("ROLLCALL_SESSION_TRANSIENT_S", UNLIMITED);
+            self.spawn(port, &mut command)?;
+        }
+        for url in self.urls() {
+            let mut status = command(&plan.program, &format!("status --server {url}"));
+            if plan.uses_tls() {
+                status.arg("--ca").arg(self.directory.join("cert.pem"));
+            }
+            self.until("a Rollcall quorum", || {
+                status.output().ok().filter(|it| it.status.success())
+            })?;
+        }
+        Ok(())
+    }
+
+    fn socket_io(&mut self, plan: &Plan) -> Result {
+        fs::write(self.directory.join("socket-io.cjs"), include_str!("socket-io.cjs"))?;
+        let redis = self.free_ports(usize::from(plan.servers > 1))?;
+        self.redis(&redis)?;
+        for port in self.ports.clone() {
+            let mut command = command(&plan.program, &format!("socket-io.cjs {port}"));
+            command.env("NODE_PATH", env::var(programs::PACKAGES)?).env("NODE_ENV", "production");
+            command
+                .envs(redis.iter().map(|port| ("REDIS_URL", format!("redis://127.0.0.1:{port}"))));
+            if plan.uses_tls() {
+                command.env("TLS_CERT", "cert.pem").env("TLS_KEY", "key.pem");
+            }
+            self.spawn(port, &mut command)?;
+        }
+        Ok(())
+    }
+
+    /// A primary on the first port, and replicas on the others.
+    fn redis(&mut self, ports: &[u16]) -> Result {
+        for &port in ports {
+            let arguments = format!(
+                "--bind 127.0.0.1 --port {port} --dbfilename {port}.rdb --repl-diskless-sync-delay 0"
+            );
+            let mut command = command(&programs::find(System::Redis)?, &arguments);
+            if port != ports[0] {
+                command.args(["--replicaof", "127.0.0.1", &ports[0].to_string()]);
+            }
+            self.spawn(port, command.args(["--save", ""]))?;
+        }
+        Ok(())
+    }
+
+    fn nats(&mut self, plan: &Plan) -> Result {
+        let (tcp, routes) = (self.free_ports(plan.servers)?, self.free_ports(plan.servers)?);
+        let urls: Vec<_> =
+            routes.iter().map(|port| format!("nats-route://127.0.0.1:{port}")).collect();
+        let tls = if plan.uses_tls() {
+            "tls { cert_file: cert.pem, key_file: key.pem }"
+        } else {
+            "no_tls: true"
+        };
+        for (index, port) in self.ports.clone().into_iter().enumerate() {
+            let mut config = format!("server_name: n{index}\nlisten: 127.0.0.1:{}\n", tcp[index]);
+            config += &format!("websocket {{ listen: 127.0.0.1:{port}\n{tls} }}\n");
+            if plan.servers > 1 {
+                config += &format!(
+                    "cluster {{ name: bench\nlisten: 127.0.0.1:{}\nroutes: {urls:?} }}\n",
+                    routes[index]
+                );
+            }
+            if plan.system == System::Jetstream {
+                config += &format!("jetstream {{ store_dir: n{index} }}\n");
+            }
+            fs::write(self.directory.join(format!("{port}.conf")), config)?;
+            self.spawn(port, &mut command(&plan.program, &format!("--config {port}.conf")))?;
+        }
+        let lists_all = |info: &String| tcp.iter().all(|port| info.contains(&format!(":{port}")));
+        for &port in &tcp {
+            self.until("the NATS routes", || query(port, "", "INFO").filter(lists_all))?;
+        }
+        if plan.system == System::Jetstream {
+            self.create_stream(plan, tcp[0])?;
+        }
+        Ok(())
+    }
+
+    /// One stream for all rooms, as large as Rollcall's default history.
+    fn create_stream(&mut self, plan: &Plan, port: u16) -> Result {
+        let stream = json!({
+            "name": "chat", "subjects": ["chat.*"], "storage": "memory",
+            "num_replicas": plan.servers, "max_bytes": 64 << 20, "max_consumers": 1_000_000,
+        });
+        let body = stream.to_string();
+        let request = format!(
+            "CONNECT {{}}\r\nSUB reply 1\r\nPUB $JS.API.STREAM.CREATE.chat reply {}\r\n{body}\r\n",
+            body.len()
+        );
+        let leader = self.until("the JetStream stream", || {
+            let response = query(port, &request, "{").filter(|it| it.contains(r#""created""#))?;
+            if plan.servers == 1 {
+                Some(0)
+            } else {
+                number(after(response.as_bytes(), r#""leader":"n"#)?)
+            }
+        })?;
+        self.stream_leader = Some(leader);
+        Ok(())
+    }
+
+    fn sockudo(&mut self, plan: &Plan) -> Result {
+        let mut command = command(&plan.program, "");
+        command.env("PORT", self.ports[0].to_string()).envs([
+            ("HOST", "127.0.0.1"),
+            ("RUST_LOG", "warn"),
+            ("METRICS_ENABLED", "false"),
+            ("METRICS_HOST", "127.0.0.1"),
+            ("QUEUE_DRIVER", "memory"),
+            ("CACHE_DRIVER", "memory"),
+            ("RATE_LIMITER_DRIVER", "memory"),
+            ("RATE_LIMITER_ENABLED", "false"),
+            ("SOCKUDO_DEFAULT_APP_ID", "1"),
+            ("SOCKUDO_DEFAULT_APP_KEY", KEY),
+            ("SOCKUDO_DEFAULT_APP_SECRET", SECRET),
+            ("SOCKUDO_DEFAULT_APP_ENABLE_CLIENT_MESSAGES", "true"),
+            ("SOCKUDO_DEFAULT_APP_MAX_CONNECTIONS", UNLIMITED),
+            ("SOCKUDO_DEFAULT_APP_MAX_CLIENT_EVENTS_PER_SECOND", UNLIMITED),
+        ]);
+        self.spawn(self.ports[0], &mut command)
+    }
+
+    fn spawn(&mut self, port: u16, command: &mut Command) -> Result {
+        let log = File::create(self.directory.join(format!("{port}.log")))?;
+        self.processes.push((
+            port,
+            command.current_dir(&self.directory).stdout(log.try_clone()?).stderr(log).spawn()?,
+        ));
+        self.until("a server to listen", || {
+            TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok().map(drop)
+        })
+    }
+
+    fn until<T>(&mut self, what: &str, mut check: impl FnMut() -> Option<T>) -> Result<T> {
+        let start = Instant::now();
+        while start.elapsed() < START_TIMEOUT {
+            for (port, child) in &mut self.processes {
+                if let Some(status) = child.try_wait()? {
+                    eprint!("{}", fs::read_to_string(self.directory.join(format!("{port}.log")))?);
+                    return Err(format!("a server exited during startup ({status})").into());
+                }
+            }
+            if let Some(value) = check() {
+                return Ok(value);
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Err(format!("timed out after {START_TIMEOUT:?} waiting for {what}").into())
+    }
+
+    /// Picks ports below the ephemeral range. Holding the UDP port of the same number keeps concurrent measurements
+    /// from picking it too.
+    fn free_ports(&mut self, count: usize) -> Result<Vec<u16>> {
+        let mut reserve = |port| {
+            self.reservations.push(UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?);
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok().map(|_| port)
+        };
+        let ports =
+            (0..count).map(|_| (0..100).find_map(|_| reserve(fastrand::u16(12_000..20_000))));
+        Ok(ports.collect::<Option<_>>().ok_or("no free port between 12000 and 20000")?)
+    }
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        for (_, child) in &mut self.processes {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+/// A command that inherits only `PATH`, so that a variable such as `REDIS_URL` cannot redirect a server.
+pub(crate) fn command(program: &Path, arguments: &str) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
+    command.args(arguments.split_whitespace()).stdin(Stdio::null());
+    command
+}
+
+/// Sends a request and returns the first response line that starts with `prefix`.
+fn query(port: u16, request: &str, prefix: &str) -> Option<String> {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
+    stream.set_read_timeout(Some(Duration::from_millis(500))).ok()?;
+    stream.write_all(request.as_bytes()).ok()?;
+    BufReader::new(stream)
+        .lines()
+        .map_while(std::io::Result::ok)
+        .find(|line| line.starts_with(prefix))
+}
+
+/// Writes a self-signed certificate and returns a client configuration that trusts it.
+fn create_certificate(directory: &Path) -> Result<Arc<ClientConfig>> {
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    fs::write(directory.join("cert.pem"), certified.cert.pem())?;
+    fs::write(directory.join("key.pem"), certified.key_pair.serialize_pem())?;
+    let mut roots = RootCertStore::empty();
+    roots.add(certified.cert.der().clone())?;
+    let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    // Different users share no TLS sessions.
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config))
+}
+
+/// A limit that no workload reaches.
+const UNLIMITED: &str = "100000";
+const START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,0 +1,82 @@
+//! CPU time and memory of a set of processes, read from `/proc`.
+
+use std::{collections::BTreeMap, ffi::OsString, fs, time::Duration};
+
+use crate::{
+    payload::{after, number},
+    plan::Result,
+};
+
+/// Measures the user and system CPU time of processes since its creation.
+pub(crate) struct CpuMeter(Vec<(u32, Reading)>);
+
+struct Reading {
+    /// Exact, but covers only live threads.
+    threads_ns: BTreeMap<OsString, usize>,
+    /// Includes threads that have exited, but has an error of up to [`TICK_ERROR`].
+    process: Duration,
+}
+
+impl CpuMeter {
+    pub(crate) fn start(pids: &[u32]) -> Self {
+        Self(pids.iter().map(|pid| (*pid, Reading::of(*pid))).collect())
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.0.iter().map(|(pid, start)| Reading::of(*pid).since(start)).sum()
+    }
+
+    pub(crate) fn micros(&self) -> f64 {
+        self.elapsed().as_secs_f64() * 1e6
+    }
+}
+
+impl Reading {
+    fn of(pid: u32) -> Self {
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        let times = threads.filter_map(|it| {
+            Some((it.file_name(), number(&fs::read(it.path().join("schedstat")).ok()?)?))
+        });
+        Self {
+            threads_ns: times.collect(),
+            process: rollcall_load::worked(pid).unwrap_or_default(),
+        }
+    }
+
+    fn since(&self, start: &Self) -> Duration {
+        let before = |thread| start.threads_ns.get(thread).copied().unwrap_or_default();
+        let threads = self.threads_ns.iter().map(|(thread, ns)| ns.saturating_sub(before(thread)));
+        let threads = Duration::from_nanos(threads.sum::<usize>() as u64);
+        let process = self.process.saturating_sub(start.process);
+        if process > threads + TICK_ERROR { process } else { threads }
+    }
+}
+
+/// Resident anonymous memory, which excludes executables and the kernel's socket buffers.
+pub(crate) fn memory_kib(pids: &[u32]) -> Result<f64> {
+    let of = |pid| -> Result<f64> {
+        let status = fs::read(format!("/proc/{pid}/status"))?;
+        let kib = after(&status, "RssAnon:").and_then(|it| number(it.trim_ascii_start()));
+        Ok(kib.ok_or_else(|| format!("server process {pid} has exited"))? as f64)
+    };
+    pids.iter().map(of).sum()
+}
+
+const TICK_ERROR: Duration = Duration::from_millis(20);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reading(threads_ms: &[(&str, usize)], process_ms: u64) -> Reading {
+        let threads = threads_ms.iter().map(|(id, ms)| (id.into(), ms * 1_000_000));
+        Reading { threads_ns: threads.collect(), process: Duration::from_millis(process_ms) }
+    }
+
+    #[test]
+    fn cpu_time_includes_threads_that_start_or_exit() {
+        let start = reading(&[("1", 100), ("2", 500)], 600);
+        assert_eq!(reading(&[("1", 103), ("3", 4)], 610).since(&start).as_millis(), 7);
+        assert_eq!(reading(&[("1", 103)], 900).since(&start).as_millis(), 300);
+    }
+}
