@@ -8,6 +8,7 @@
 //! [`Consensus::poll_timeout`]. What a link is to carry, and what is to be stored, goes out as it is polled.
 
 pub mod admissions;
+mod batch;
 mod candidate;
 mod catch_up;
 mod commit;
@@ -268,7 +269,7 @@ impl Consensus {
     /// When [`Consensus::handle_timeout`] is due.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        self.timers.next().filter(|_| !self.stopped)
+        self.timers.next().into_iter().chain(self.batch_deadline()).min().filter(|_| !self.stopped)
     }
 
     /// Whether this server takes no part any more: it said [`Output::Stop`].
@@ -469,7 +470,11 @@ impl Consensus {
                 self.handle_refused_copy(node, epoch);
                 self.handle_nack(epoch, promised);
             }
-            Message::Fetch { epoch, from } => return self.handle_fetch(node, epoch, from),
+            Message::Fetch { epoch, from } => {
+                // The response may include entries that are held back (R48).
+                self.store_appended();
+                return self.handle_fetch(node, epoch, from);
+            }
             Message::Part { epoch, part } => return self.handle_part(node, epoch, part),
             Message::NewEpoch { epoch, init, outline } => {
                 return self.handle_new_epoch(node, epoch, init, &outline);
@@ -574,7 +579,9 @@ impl Consensus {
         if self.stopped {
             return;
         }
-        self.store_appended();
+        if self.batch_deadline().is_none_or(|deadline| deadline <= self.now) {
+            self.store_appended();
+        }
         self.send_appends();
         self.send_ack();
         self.ask_for_read_point();

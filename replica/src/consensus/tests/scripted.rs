@@ -21,6 +21,7 @@ use crate::consensus::timings::Timings;
 use crate::consensus::{Consensus, Input, Output, RoleKind, StopReason};
 use crate::directory::Bounds;
 
+mod batches;
 mod copies;
 mod followers;
 mod leaders;

@@ -1,0 +1,73 @@
+//! Decides when a leader holds new entries back, to replicate and sync several at once (R48).
+//!
+//! A replication round costs more than delivering a message to a small room. With a fast disk and network, rounds
+//! rarely overlap, so each message would pay for its own.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use rollcall_shared::id::ClientId;
+use rollcall_shared::time::Instant;
+
+use super::entry::Op;
+use super::{Consensus, Role};
+use crate::command::{Command, Write};
+
+/// The entries that a leader has appended but neither stored nor sent.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Batch {
+    /// When the previous batch was released.
+    released: Instant,
+    entries: usize,
+    /// Whether one of the entries must not wait.
+    is_urgent: bool,
+    /// The senders of the last [`MAX_ENTRIES`] messages within [`RECENT`], oldest first.
+    senders: VecDeque<(Instant, ClientId)>,
+}
+
+impl Batch {
+    pub(super) fn push(&mut self, now: Instant, op: &Op) {
+        self.entries += 1;
+        let Op::Command(Command::Write {
+            client,
+            write: Write::Say { .. } | Write::Publish { .. },
+            ..
+        }) = op
+        else {
+            self.is_urgent = true;
+            return;
+        };
+        while self.senders.pop_front_if(|(at, _)| now.since(*at) > RECENT).is_some() {}
+        // A client that sends again so soon may await each response, and a delay would cap its throughput.
+        self.is_urgent = self.is_urgent
+            || self.entries >= MAX_ENTRIES
+            || self.senders.len() < BUSY_MESSAGES
+            || self.senders.iter().any(|(_, sender)| sender == client);
+        if self.senders.len() == MAX_ENTRIES {
+            self.senders.pop_front();
+        }
+        self.senders.push_back((now, client.clone()));
+    }
+
+    pub(super) const fn release(&mut self, now: Instant) {
+        (self.released, self.entries, self.is_urgent) = (now, 0, false);
+    }
+}
+
+impl Consensus {
+    /// The time until which this leader holds its newest entries back, if it does.
+    pub(super) fn batch_deadline(&self) -> Option<Instant> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let Batch { released, entries, is_urgent, .. } = leader.batch;
+        (entries > 0 && !is_urgent && !leader.followers.is_empty()).then(|| released + INTERVAL)
+    }
+}
+
+/// The time between batches under load.
+const INTERVAL: Duration = Duration::from_millis(2);
+/// The size at which a batch leaves at once. Clients that await each response either fill it or repeat within it.
+const MAX_ENTRIES: usize = 32;
+/// The period over which load is measured.
+const RECENT: Duration = Duration::from_millis(10);
+/// The messages in that period from which waiting is likely to gather more.
+const BUSY_MESSAGES: usize = 4;
