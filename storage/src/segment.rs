@@ -43,10 +43,12 @@ pub(crate) fn make_spare<F: Folder>(
 ) -> Result<F::File, Failed> {
     let name = names::SPARE;
     let mut file = prepare(folder, name, bytes)?;
-    let zeros = vec![0; usize::try_from(bytes.min(ZEROS)).unwrap_or_default()];
-    for offset in (0..bytes).step_by(ZEROS as usize) {
-        let count = usize::try_from((bytes - offset).min(ZEROS)).unwrap_or_default();
-        file.write_at(offset, &zeros[..count]).map_err(Failed::new("write", name))?;
+    for start in (0..bytes).step_by(ZEROS as usize) {
+        // Linux caches a large write in large folios, and each later append would dirty a whole folio.
+        for offset in (start..bytes.min(start + ZEROS)).step_by(PAGE.len()) {
+            let count = (bytes - offset).min(PAGE.len() as u64) as usize;
+            file.write_at(offset, &PAGE[..count]).map_err(Failed::new("write", name))?;
+        }
         // A bit at a time: a sync of all at the end would hold up the journal's on the same disk.
         file.sync().map_err(Failed::new("sync", name))?;
         progress();
@@ -175,7 +177,9 @@ impl<F: File> Segment<F> {
     }
 }
 
-/// How many zeros are written at once, bytes.
+/// The zeros of one write.
+const PAGE: &[u8] = &[0; 4096];
+/// Bytes of zeros between two syncs.
 const ZEROS: u64 = 1 << 20;
 /// The largest buffer that is kept for the next frame, bytes.
 const KEPT_BUFFER: usize = 8 << 20;

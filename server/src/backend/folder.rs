@@ -227,6 +227,26 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
+    fn an_append_to_a_zeroed_segment_dirties_only_its_own_pages() {
+        use rollcall_storage::{Journal, Settings};
+
+        let written = || {
+            let io = fs::read_to_string("/proc/thread-self/io").ok()?;
+            io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok())
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let folder = lock_folder(directory.path()).unwrap();
+        let settings = Settings { segment_bytes: 1 << 20, ..Settings::default() };
+        let mut file = Journal::make_spare(&folder, settings, || {}).unwrap();
+        // Some kernels are built without I/O accounting.
+        let Some(before) = written() else { return };
+        file.write_at(0, b"record").unwrap();
+        let bytes = written().unwrap() - before;
+        assert!(bytes <= 128 << 10, "{bytes} bytes");
+    }
+
+    #[test]
     fn a_look_leaves_all_as_it_was() {
         let place = std::env::temp_dir().join(format!("rollcall-look-{}", std::process::id()));
         let below = place.join("a/b");
