@@ -4,6 +4,9 @@
 //! (docs/internals/decisions/0018). What is read here is believed to be JSON; a part that nobody looks at is not judged. Servers
 //! let serde_json look at what clients send first.
 
+#[cfg(feature = "server")]
+mod validated;
+
 use std::borrow::Cow;
 use std::net::IpAddr;
 
@@ -204,10 +207,17 @@ impl Json for u64 {
     }
 
     fn write(&self, out: &mut String) {
-        if *self >= 10 {
-            (self / 10).write(out);
+        let (mut digits, mut count, mut rest) = ([0; 20], 0, *self);
+        for digit in &mut digits {
+            (*digit, count, rest) = (b'0' + (rest % 10) as u8, count + 1, rest / 10);
+            if rest == 0 {
+                break;
+            }
         }
-        out.push(char::from(b'0' + (self % 10) as u8));
+        for digit in digits.iter().take(count).rev() {
+            // The mask lets the compiler omit the encoding of non-ASCII characters.
+            out.push(char::from(digit & 0x7f));
+        }
     }
 }
 

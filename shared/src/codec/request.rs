@@ -5,8 +5,6 @@
 
 use std::ops::RangeInclusive;
 
-use serde_json::value::RawValue;
-
 use crate::id::{ClientId, RequestId};
 use crate::json::{Fault, Field as _, Json as _, Object};
 use crate::limits;
@@ -88,9 +86,7 @@ impl<'a, K: Copy + Into<RequestKind>> Incoming<'a, K> {
             let message = format!("a message must be one JSON object: {}", shortened(why));
             Rejected { id: None, kind: None, error: Error::new(ErrorCode::Malformed, message) }
         };
-        // Our own reader believes that it is given JSON.
-        serde_json::from_str::<&RawValue>(text).map_err(|why| malformed(&why.to_string()))?;
-        let message = Object::read(text).map_err(|why| malformed(&why.into_parts().1))?;
+        let message = Object::validate(text).map_err(|why| malformed(&why))?;
         let id = message.text("id").and_then(|id| u64::read(id).ok());
         let id = id.filter(|id| (1..=limits::REQUEST_ID).contains(id)).map(RequestId);
         let tag = String::find(&message, "type")
