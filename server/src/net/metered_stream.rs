@@ -16,6 +16,8 @@ use crate::net::stream::Stream;
 pub(crate) struct Metered {
     stream: Stream,
     ahead: Bytes,
+    /// Whether the last read found nothing.
+    is_drained: bool,
     /// Bytes of [`Metered::send`] that the socket has not accepted yet. They precede any later write.
     backlog: Bytes,
     /// Bytes that came from the peer.
@@ -38,7 +40,18 @@ impl Metered {
         let ahead = if ahead.is_empty() { Bytes::new() } else { ahead };
         let (received, work, frames) = (0, 0, Frames::Begin);
         let backlog = Bytes::new();
-        Self { stream, ahead, backlog, received, work, frames, sent: 0, writes: 0, turn: None }
+        Self {
+            stream,
+            ahead,
+            is_drained: false,
+            backlog,
+            received,
+            work,
+            frames,
+            sent: 0,
+            writes: 0,
+            turn: None,
+        }
     }
 
     /// Writes what the socket accepts and keeps the rest for `poll_flush`, which must have completed.
@@ -50,6 +63,12 @@ impl Metered {
         };
         self.backlog = Bytes::copy_from_slice(&bytes[written..]);
         Ok(())
+    }
+
+    /// Whether the last read found nothing and nothing has arrived since, in which case input wakes the task.
+    /// This is much cheaper than a read through the WebSocket and TLS layers.
+    pub(crate) fn awaits_input(&mut self, cx: &mut Context<'_>) -> bool {
+        self.is_drained && !self.stream.is_readable(cx)
     }
 
     pub(crate) const fn unsent(&self) -> usize {
@@ -144,6 +163,7 @@ impl AsyncRead for Metered {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+        this.is_drained = true;
         if this.ahead.is_empty() && buffer.remaining() >= AT_ONCE {
             std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
         } else if this.ahead.is_empty() {
@@ -165,6 +185,7 @@ impl AsyncRead for Metered {
                 this.ahead = Bytes::new();
             }
         }
+        this.is_drained = false;
         let count = buffer.filled().len() - before;
         this.received += count as u64;
         if let Some(turn) = &mut this.turn {

@@ -57,6 +57,11 @@ impl Stream {
         }
     }
 
+    /// Whether the socket may have input. If not, the task is woken when it does.
+    pub(crate) fn is_readable(&mut self, cx: &mut Context<'_>) -> bool {
+        !self.socket().here().is_ok_and(|stream| stream.poll_read_ready(cx).is_pending())
+    }
+
     fn socket(&mut self) -> &mut Socket {
         match self {
             Self::Plain(socket) => socket,

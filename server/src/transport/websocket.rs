@@ -192,6 +192,9 @@ impl Driver {
             if !self.link.state().may_read() {
                 return Read::Paused;
             }
+            if self.socket.get_mut().awaits_input(cx) {
+                return Read::Blocked;
+            }
             let Poll::Ready(message) = self.socket.poll_next_unpin(cx) else {
                 return Read::Blocked;
             };

@@ -256,7 +256,7 @@ fn end_of(error: &Error) -> End {
 /// Buffers for few links that carry much, and the bound of a frame.
 pub(super) fn config() -> WebSocketConfig {
     WebSocketConfig::default()
-        .read_buffer_size(BUFFER_BYTES)
+        .read_buffer_size(READ_BUFFER_BYTES)
         .write_buffer_size(BUFFER_BYTES)
         .max_write_buffer_size(BUFFER_BYTES + 2 * wire::MAX_FRAME_BYTES)
         .max_message_size(Some(wire::MAX_FRAME_BYTES))
@@ -275,6 +275,8 @@ const BATCH_FRAMES: usize = 256;
 const BATCH_BYTES: usize = 256 * 1024;
 /// Batches of the node written in one go, the most.
 const TOGETHER: usize = 64;
+/// The library fills this many bytes with zeros before every attempt to read.
+const READ_BUFFER_BYTES: usize = 8 * 1024;
 const BUFFER_BYTES: usize = 32 * 1024;
 /// How often this server says what it is, where that has changed.
 const REPORT: Duration = Duration::from_millis(500);
