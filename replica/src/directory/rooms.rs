@@ -74,9 +74,14 @@ impl Users {
             _ => Included((depth(&first), first)),
         };
         let names = self.rooms.members.range((start, Unbounded)).inspect(count_visit);
-        names
-            .take_while(move |(_, name)| room.contains(name))
-            .filter_map(|(_, name)| Some((name, self.get(name)?)))
+        let mut users = self.by_name.range::<_, Username>(..);
+        names.take_while(move |(_, name)| room.contains(name)).filter_map(move |(_, name)| {
+            // Members are adjacent by name unless a nested room lies between them.
+            users.next().filter(|(next, _)| *next == name).or_else(|| {
+                users = self.by_name.range::<_, Username>(name..);
+                users.next()
+            })
+        })
     }
 }
 

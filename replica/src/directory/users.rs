@@ -19,7 +19,7 @@ use crate::command::Principal;
 /// All users and what they said lately, true at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Users {
-    by_name: OrdMap<Username, User>,
+    pub(super) by_name: OrdMap<Username, User>,
     registrations: usize,
     /// How many of them the sessions of each subject hold together.
     by_subject: OrdMap<Subject, usize>,

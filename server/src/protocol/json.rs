@@ -1,11 +1,11 @@
 //! Rollcall's own WebSocket protocol: one JSON envelope per text message.
 
+mod addresses;
 pub(crate) mod bodies;
 pub(crate) mod events;
 pub(crate) mod parts;
 
 use std::cell::Cell;
-use std::fmt::Write as _;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -149,8 +149,9 @@ struct ResponseTo {
 
 impl Envelope for ResponseTo {
     fn open(&self, tag: &str, text: &mut String) {
-        let Self { origin, id: RequestId(id) } = self;
-        let _ = write!(text, r#"{{"type":"{tag}","origin":"{origin}","id":{id},"payload":"#);
+        text.extend([r#"{"type":""#, tag, r#"","origin":""#, &self.origin, r#"","id":"#]);
+        self.id.write(text);
+        text.push_str(r#","payload":"#);
     }
 
     fn close(&self, _: bool, text: &mut String) {

@@ -110,31 +110,50 @@ impl Listing {
     }
 
     pub(crate) fn next_user(&mut self) -> Option<(Username, User)> {
-        self.source.next()
+        let mut first = None;
+        self.take_users(|name, user| {
+            first.is_none() && first.replace((name.clone(), user.clone())).is_none()
+        });
+        first
     }
+
+    /// Consumes users until `take` refuses one, which stays next. Returns whether all are consumed.
+    pub(crate) fn take_users(&mut self, mut take: impl FnMut(&Username, &User) -> bool) -> bool {
+        match &mut self.source {
+            Source::Names(names) => {
+                while names.as_slice().first().is_some_and(|(name, user)| take(name, user)) {
+                    names.next();
+                }
+                names.len() == 0
+            }
+            Source::Room { users, room, after } => {
+                advance(users.members(room, after.as_ref()), after, take)
+            }
+            Source::Prefix { users, prefix, after } => {
+                advance(users.visible(prefix, after.as_ref()), after, take)
+            }
+        }
+    }
+}
+
+/// Moves the cursor `after` past the users that `take` accepts.
+fn advance<'a>(
+    mut users: impl Iterator<Item = (&'a Username, &'a User)>,
+    after: &mut Option<Username>,
+    mut take: impl FnMut(&Username, &User) -> bool,
+) -> bool {
+    users.all(|(name, user)| {
+        let is_taken = take(name, user);
+        if is_taken {
+            *after = Some(name.clone());
+        }
+        is_taken
+    })
 }
 
 impl Source {
     fn prefix(users: &Users, prefix: &str) -> Self {
         Self::Prefix { users: Box::new(users.clone()), prefix: prefix.to_owned(), after: None }
-    }
-
-    fn next(&mut self) -> Option<(Username, User)> {
-        match self {
-            Self::Names(names) => names.next(),
-            Self::Room { users, room, after } => {
-                let (name, user) = users.members(room, after.as_ref()).next()?;
-                let found = (name.clone(), user.clone());
-                *after = Some(found.0.clone());
-                Some(found)
-            }
-            Self::Prefix { users, prefix, after } => {
-                let (name, user) = users.visible(prefix, after.as_ref()).next()?;
-                let found = (name.clone(), user.clone());
-                *after = Some(found.0.clone());
-                Some(found)
-            }
-        }
     }
 }
 

@@ -1,13 +1,14 @@
 //! Encodes a [`Listing`] in parts no larger than a message, as the socket drains.
 
-use std::sync::Arc;
+use std::sync::{Arc, RwLock};
 
-use rollcall_replica::{Said, User};
-use rollcall_shared::id::{Revision, SubscriptionId, Username};
+use rollcall_replica::Said;
+use rollcall_shared::id::{Revision, SubscriptionId};
 use rollcall_shared::json::Json;
 use rollcall_shared::limits;
-use rollcall_shared::message::{Address, tag};
+use rollcall_shared::message::tag;
 
+use super::addresses::{CACHE, Cache, Encoder, SHARED_BYTES};
 use crate::service::link::Parts;
 use crate::service::listing::{Head, Listing};
 
@@ -22,8 +23,11 @@ pub(crate) struct Answer<E> {
     listing: Listing,
     /// Present until the first part is encoded.
     head: Option<Head>,
-    /// The user whose addresses are being listed, and the index of the next address.
-    current: Option<(Username, User, usize)>,
+    /// How many addresses of the next user are in earlier parts.
+    listed: usize,
+    /// Present for a large subscription snapshot, which other clients are likely to request too.
+    cache: Option<&'static RwLock<Cache>>,
+    encoded_bytes: usize,
     envelope: E,
     part_bytes: Option<usize>,
 }
@@ -48,6 +52,7 @@ impl<E: Envelope> Parts for Answer<E> {
             let mut space = Space { bytes: bytes.min(PART_BYTES), needs_item: !is_first };
             let (text, more) = self.next_part(&mut space);
             total += text.len();
+            self.encoded_bytes += text.len();
             parts.push(text);
             if !more || total + part_bytes.unwrap_or(PART_BYTES) > PART_BYTES / 2 {
                 return (parts, more);
@@ -57,8 +62,17 @@ impl<E: Envelope> Parts for Answer<E> {
 }
 
 impl<E: Envelope> Answer<E> {
-    pub(crate) const fn new(listing: Listing, envelope: E, part_bytes: Option<usize>) -> Self {
-        Self { head: Some(listing.head), listing, current: None, envelope, part_bytes }
+    pub(crate) fn new(listing: Listing, envelope: E, part_bytes: Option<usize>) -> Self {
+        let cache = (listing.subscription.is_some() && listing.is_large()).then(|| &*CACHE);
+        Self {
+            head: Some(listing.head),
+            listing,
+            listed: 0,
+            cache,
+            encoded_bytes: 0,
+            envelope,
+            part_bytes,
+        }
     }
 
     /// The text of the next part, and whether more follow.
@@ -93,7 +107,10 @@ impl<E: Envelope> Answer<E> {
             is_whole = list(&mut text, space, is_whole, &mut self.listing.messages, write);
         }
         match head {
-            Some(Head::UserAddress) => text.push_str(&format!(r#","revision":{revision}"#)),
+            Some(Head::UserAddress) => {
+                text.push_str(r#","revision":"#);
+                revision.write(&mut text);
+            }
             Some(Head::Subscribed { messages_lost: Some(true), .. }) => {
                 text.push_str(r#","messages_lost":true"#);
             }
@@ -112,12 +129,9 @@ impl<E: Envelope> Answer<E> {
     fn list_users(&mut self, text: &mut String, space: &mut Space) -> bool {
         text.push('[');
         let mut separator = "";
-        loop {
-            let Some((name, user, next)) = self.current.as_mut() else {
-                let Some((name, user)) = self.listing.next_user() else { break };
-                self.current = Some((name, user, 0));
-                continue;
-            };
+        let mut addresses = Encoder::new(self.cache.filter(|_| self.encoded_bytes < SHARED_BYTES));
+        let next = &mut self.listed;
+        let is_whole = self.listing.take_users(|name, user| {
             let begun = *next;
             while let Some((device, registration)) = user.devices().get(*next) {
                 let before = text.len();
@@ -129,21 +143,22 @@ impl<E: Envelope> Answer<E> {
                 } else {
                     text.push(',');
                 }
-                let (device, presence) = (device.clone(), registration.presence.clone());
-                Address { device, presence, revision: registration.revision }.write(text);
+                addresses.write(device, registration, text);
                 if !space.accepts(text) {
                     text.truncate(before);
-                    text.push_str(if *next == begun { "]" } else { "]}]" });
+                    text.push_str(if *next == begun { "" } else { "]}" });
                     return false;
                 }
                 *next += 1;
             }
             text.push_str("]}");
             separator = ",";
-            self.current = None;
-        }
+            *next = 0;
+            true
+        });
+        addresses.finish();
         text.push(']');
-        true
+        is_whole
     }
 }
 

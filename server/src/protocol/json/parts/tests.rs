@@ -7,7 +7,7 @@ use rollcall_replica::command::{Command, Opened, Principal, Write};
 use rollcall_replica::consensus::ids::Index;
 use rollcall_replica::directory::{Bounds, Outcome};
 use rollcall_shared::codec::Incoming;
-use rollcall_shared::id::{ClientId, Device, RequestId, Revision, SubscriptionId};
+use rollcall_shared::id::{ClientId, Device, RequestId, Revision, SubscriptionId, Username};
 use rollcall_shared::message;
 use rollcall_shared::message::api::Filter;
 use rollcall_shared::message::{Part, Presence};
@@ -56,7 +56,10 @@ fn name(user: usize) -> Username {
 /// All parts of an answer, each checked for its size.
 fn parts(listing: Listing) -> Vec<String> {
     let envelope = ResponseTo { origin: "server/4294967295".into(), id: RequestId(7) };
-    let mut answer = Answer::new(listing, envelope, None);
+    parts_of(Answer::new(listing, envelope, None))
+}
+
+fn parts_of(mut answer: Answer<ResponseTo>) -> Vec<String> {
     let mut parts = Vec::new();
     loop {
         let (texts, more) = answer.next_parts();
@@ -149,4 +152,33 @@ fn a_subscription_lists_who_matches_in_parts() {
         assert_eq!(told.len(), count);
         assert!(told.windows(2).all(|pair| pair[0].username < pair[1].username));
     }
+}
+
+#[test]
+fn joiners_of_a_large_room_encode_only_what_has_changed() {
+    let mut directory = directory(&[1; 600]);
+    let cache: &RwLock<Cache> = Box::leak(Box::default());
+    let join = |directory: &Directory| {
+        let before = cache.read().unwrap().bytes;
+        let [shared, plain] = [Some(cache), None].map(|cache| {
+            let listing =
+                Listing::subscribed(SubscriptionId(1), &Filter::All, None, directory.users(), None);
+            let envelope = ResponseTo { origin: String::new(), id: RequestId(1) };
+            let mut answer = Answer::new(listing, envelope, None);
+            answer.cache = answer.cache.and(cache);
+            parts_of(answer)
+        });
+        assert!(shared == plain);
+        cache.read().unwrap().bytes - before
+    };
+    assert!(join(&directory) > 600 * 1024);
+    assert_eq!(join(&directory), 0);
+
+    let (client, username) = (ClientId::new("c").unwrap(), name(7));
+    let generation = directory.live_session(&client).unwrap().0;
+    let device = directory.users().get(&username).unwrap().devices()[0].0.clone();
+    let write = Write::Connect { username, device, presence: Presence::default() };
+    let update = Command::Write { client, generation, request: RequestId(601), write };
+    directory.apply(directory.applied().next(), update, &mut Vec::new());
+    assert!((1..1024).contains(&join(&directory)));
 }
