@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use imbl::Vector;
-use rollcall_shared::id::{Revision, Username};
+use rollcall_shared::id::Revision;
 
-use crate::directory::{Change, Event, Messages, Said, Scope};
+use crate::directory::{Change, Event, Messages, Said};
 
 /// A change as its keeper holds it: alone, or with what the keeper made of it.
 pub trait Kept: Clone {
@@ -87,36 +87,30 @@ impl<C: Kept> History<C> {
         }
     }
 
+    /// The change or message with this revision, if it is retained.
+    #[must_use]
+    pub fn get<'a>(&'a self, revision: Revision, messages: &'a Messages) -> Option<Past<'a, C>> {
+        let change = || Some(Past::Changed(&self.changes[self.position(revision).ok()?]));
+        messages.get(revision).map(Past::Said).or_else(change)
+    }
+
+    pub(crate) fn changes_after(&self, revision: Revision) -> impl ExactSizeIterator<Item = &C> {
+        let seen = self.position(revision).map_or_else(|next| next, |at| at + 1);
+        self.changes.focus().narrow(seen..).into_iter()
+    }
+
+    fn position(&self, revision: Revision) -> Result<usize, usize> {
+        self.changes.binary_search_by_key(&revision, |change| change.change().revision)
+    }
+
     /// What happened after `revision`, in order: changes that are kept here, and what was said, as the state has it.
     pub fn after<'a>(
         &'a self,
         revision: Revision,
         messages: &'a Messages,
     ) -> impl Iterator<Item = Past<'a, C>> {
-        self.merge(revision, messages.after(revision))
-    }
-
-    /// Like [`History::after`], but avoids visiting the messages of rooms outside `filter` and `inbox`.
-    /// The caller still filters each item.
-    pub fn resume<'a, 'f>(
-        &'a self,
-        revision: Revision,
-        messages: &'a Messages,
-        filter: impl Into<Scope<'f>>,
-        inbox: Option<&Username>,
-    ) -> impl Iterator<Item = Past<'a, C>> {
-        self.merge(revision, messages.after_in(revision, filter.into(), inbox))
-    }
-
-    fn merge<'a>(
-        &'a self,
-        revision: Revision,
-        said: impl Iterator<Item = &'a Arc<Said>>,
-    ) -> impl Iterator<Item = Past<'a, C>> {
-        let seen = self.changes.binary_search_by_key(&revision, |change| change.change().revision);
-        let seen = seen.map_or_else(|next| next, |at| at + 1);
-        let mut changes = self.changes.focus().narrow(seen..).into_iter().peekable();
-        let mut said = said.peekable();
+        let mut changes = self.changes_after(revision).peekable();
+        let mut said = messages.after(revision).peekable();
         std::iter::from_fn(move || {
             let change = changes.peek().map(|change| change.change().revision);
             let message = said.peek().map(|said| said.message.revision);

@@ -6,12 +6,10 @@
 mod scope;
 
 use std::borrow::Cow;
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::{Device, Revision, RoomName, Username};
 use rollcall_shared::message::api::Message;
 use serde::{Deserialize, Serialize};
@@ -20,7 +18,8 @@ use super::pages::count_visit;
 use crate::command::{Command, MessageOptions, Principal, Publication};
 use crate::{Format, Since};
 pub use scope::Scope;
-use scope::{room_of, subject_key};
+pub(super) use scope::room_of;
+use scope::subject_key;
 
 /// Something that was said.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +65,7 @@ impl Default for MessageBounds {
 /// What is kept. Cloning it is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Messages {
-    in_order: Timeline,
+    in_order: OrdMap<Revision, Arc<Said>>,
     rooms: OrdMap<Arc<str>, Room>,
     /// Of the rooms of which something is gone: the revision of the last such message.
     lacking: OrdMap<Arc<str>, Revision>,
@@ -88,7 +87,8 @@ struct Room {
     bytes: usize,
 }
 
-type Timeline = OrdMap<Revision, Arc<Said>>;
+/// Holds no pointers to the messages: every write copies a node, and would touch the reference count of each.
+type Timeline = OrdSet<Revision>;
 
 impl Room {
     const fn timelines(&self) -> [&Timeline; 2] {
@@ -100,7 +100,7 @@ impl Room {
     }
 
     fn oldest(&self) -> Option<Revision> {
-        self.timelines().into_iter().filter_map(|it| Some(it.get_min()?.0)).min()
+        self.timelines().into_iter().filter_map(OrdSet::get_min).min().copied()
     }
 }
 
@@ -208,44 +208,23 @@ impl Messages {
 
     /// Those after a revision, in order.
     pub fn after(&self, revision: Revision) -> impl DoubleEndedIterator<Item = &Arc<Said>> {
-        after(&self.in_order, revision)
+        self.in_order.range((Bound::Excluded(revision), Bound::Unbounded)).map(|(_, said)| said)
     }
 
-    /// The messages after `since` that a subscription may match, in order. The caller still filters them.
-    ///
-    /// Merges the histories of the rooms in scope, unless there are so many that scanning all messages is cheaper.
-    pub(crate) fn after_in<'a>(
-        &'a self,
+    pub(crate) fn get(&self, revision: Revision) -> Option<&Arc<Said>> {
+        self.in_order.get(&revision)
+    }
+
+    /// The revisions after `since` in each history that the scope and the inbox cover.
+    pub(super) fn revisions_by_room(
+        &self,
         since: Revision,
         scope: Scope<'_>,
         inbox: Option<&Username>,
-    ) -> impl Iterator<Item = &'a Arc<Said>> + use<'a> {
-        let behind = self.in_order.get_max().map_or(0, |(last, _)| last.0.saturating_sub(since.0));
-        let most =
-            if matches!(scope, Scope::Prefix("")) { 0 } else { behind.min(MERGED_ROOMS) as usize };
-        let rooms = if most == 0 {
-            Vec::new()
-        } else {
-            scope.select(&self.rooms, inbox).take(most).collect()
-        };
-        let mut sources: Vec<_> = if rooms.len() < most {
-            rooms
-                .into_iter()
-                .flat_map(Room::timelines)
-                .map(|it| after(it, since).peekable())
-                .collect()
-        } else {
-            vec![after(&self.in_order, since).peekable()]
-        };
-        let head =
-            |said: Option<&&Arc<Said>>, at: usize| Some(Reverse((said?.message.revision, at)));
-        let heads = sources.iter_mut().enumerate().filter_map(|(at, it)| head(it.peek(), at));
-        let mut heads: BinaryHeap<_> = heads.collect();
-        std::iter::from_fn(move || {
-            let Reverse((_, at)) = heads.pop()?;
-            let said = sources[at].next();
-            heads.extend(head(sources[at].peek(), at));
-            said
+    ) -> impl Iterator<Item = impl DoubleEndedIterator<Item = Revision>> {
+        let timelines = scope.select(&self.rooms, inbox).flat_map(Room::timelines);
+        timelines.filter(|it| !it.is_empty()).map(move |it| {
+            it.range((Bound::Excluded(since), Bound::Unbounded)).inspect(count_visit).copied()
         })
     }
 
@@ -259,7 +238,7 @@ impl Messages {
         let room = self.rooms.get(room.prefix().as_str()).into_iter();
         room.flat_map(move |room| room.public.range(range).rev())
             .inspect(count_visit)
-            .map(|(_, said)| said)
+            .map(|revision| &self.in_order[revision])
     }
 
     /// The newest `most` of those after `since` that are heard, oldest first. Only rooms are looked at that the filter
@@ -272,15 +251,16 @@ impl Messages {
         most: usize,
         hears: impl Fn(&Said) -> bool,
     ) -> Vec<Arc<Said>> {
-        let newest =
-            |timeline| after(timeline, since).rev().filter(|said| hears(said)).take(most).cloned();
+        let hears = |said: &&Arc<Said>| hears(said);
         let mut found: Vec<_> = match filter.into() {
             _ if most == 0 => Vec::new(),
-            Scope::Prefix("") => newest(&self.in_order).collect(),
-            scope => scope
-                .select(&self.rooms, inbox)
-                .flat_map(Room::timelines)
-                .flat_map(newest)
+            Scope::Prefix("") => {
+                self.after(since).rev().filter(hears).take(most).cloned().collect()
+            }
+            scope => self
+                .revisions_by_room(since, scope, inbox)
+                .flat_map(|room| room.rev().map(|it| &self.in_order[&it]).filter(hears).take(most))
+                .cloned()
                 .collect(),
         };
         found.sort_unstable_by_key(|said| said.message.revision);
@@ -353,7 +333,7 @@ impl Messages {
             None => self.rooms.entry(Arc::from(&*name)).or_default(),
         };
         room.bytes += bytes;
-        room.timeline_of(&said).insert(revision, Arc::clone(&said));
+        room.timeline_of(&said).insert(revision);
         self.bytes += bytes;
         self.in_order.insert(revision, Arc::clone(&said));
         if room.bytes > self.bounds.room_limit() {
@@ -416,17 +396,8 @@ impl Messages {
     }
 }
 
-fn after(timeline: &Timeline, since: Revision) -> impl DoubleEndedIterator<Item = &Arc<Said>> {
-    timeline
-        .range((Bound::Excluded(since), Bound::Unbounded))
-        .inspect(count_visit)
-        .map(|(_, said)| said)
-}
-
 /// Of so many rooms it is remembered what they lack, whether or not something is left of them.
 pub(super) const LACKING_ROOMS: usize = 16_384;
-/// From this many rooms on, a resuming subscription scans all messages.
-const MERGED_ROOMS: u64 = 1024;
 /// The message without its texts, and its places in the maps.
 const FIXED_BYTES: usize = 400;
 /// Somebody who may hear it.

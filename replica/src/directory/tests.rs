@@ -10,6 +10,7 @@ pub(super) mod model;
 mod order;
 mod pages;
 mod registrations;
+mod resume;
 mod sessions;
 mod webhooks;
 

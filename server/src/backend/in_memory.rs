@@ -36,7 +36,8 @@ impl InMemory {
 
     /// Registers a user; what each shard is to be told then.
     pub(crate) fn connect(&self, name: &str) -> Delivery {
-        let client = ClientId::new(&name.replace(|c: char| !c.is_ascii(), "-")).unwrap();
+        let client =
+            ClientId::new(&name.replace(|c: char| !c.is_ascii() || c == '/', "-")).unwrap();
         let principal = Principal::Client(client.clone());
         let opened = self.apply(Command::Open { client: client.clone(), principal }).0;
         let Outcome::Opened(Opened::Live { generation, .. }) = opened else {

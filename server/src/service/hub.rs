@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rollcall_replica::Said;
+use rollcall_replica::directory::ResumeIndex;
 use rollcall_shared::id::{Revision, SubscriptionId, Username};
 use rollcall_shared::message::api::{Filter, Subscribe};
 use rollcall_shared::message::{Error, ErrorCode, Subscribed, Unsubscribe};
@@ -42,6 +43,7 @@ pub(crate) struct Hub {
     /// Turns in making the parts of large answers.
     large_answers: Rc<Semaphore>,
     subscriptions: RefCell<Audience>,
+    resume_index: RefCell<ResumeIndex>,
     /// Names of inboxes whose holder may be another one now.
     released: RefCell<Vec<Username>>,
     /// Subscriptions that go on with the next state.
@@ -77,6 +79,7 @@ impl Hub {
             subscribed: Cell::new(0),
             large_answers: Rc::new(Semaphore::new(LARGE_ANSWERS)),
             subscriptions: RefCell::default(),
+            resume_index: RefCell::default(),
             released: RefCell::default(),
             parked: RefCell::default(),
             waiting: RefCell::default(),

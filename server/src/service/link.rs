@@ -90,6 +90,8 @@ pub(crate) struct State {
     pub(crate) subscribed_bytes: usize,
     /// Subscriptions that get changes from the history.
     pub(crate) catching_up: VecDeque<SubscriptionId>,
+    /// The next revisions that the first of them reads.
+    pub(crate) missed: VecDeque<Revision>,
     /// Answers of which parts are left.
     pub(crate) answers: VecDeque<Box<dyn Parts>>,
     /// The first of them while another thread makes its next part.
@@ -298,6 +300,9 @@ impl State {
     pub(crate) fn pop(&mut self) -> Option<Bytes> {
         let Some(message) = self.out.pop_front() else {
             self.out.shrink_to(IDLE_QUEUE_SLOTS);
+            if self.pending.is_empty() {
+                self.pending.shrink_to(IDLE_QUEUE_SLOTS);
+            }
             return None;
         };
         self.out_bytes -= message.len();
@@ -337,7 +342,7 @@ impl State {
 
     /// About how many bytes are kept for the client: unread ones, and what it follows.
     pub(crate) fn holds(&self) -> usize {
-        self.out_bytes + self.subscribed_bytes
+        self.out_bytes + self.subscribed_bytes + self.missed.capacity() * size_of::<Revision>()
     }
 
     /// Whether nothing that was asked waits for its answer.
@@ -368,11 +373,12 @@ impl State {
         self.answers.clear();
         self.part = None;
         self.catching_up.clear();
+        self.missed = VecDeque::new();
     }
 }
 
-/// The capacity that an empty output queue keeps, in messages.
-const IDLE_QUEUE_SLOTS: usize = 64;
+/// The capacity that an empty queue keeps, in messages or requests.
+const IDLE_QUEUE_SLOTS: usize = 16;
 /// Ping and pong frames per connection: twice the rate of the shortest heartbeat interval.
 const CONTROL_FRAMES: Rate = Rate::new(200, Duration::from_secs(1));
 /// How long reading pauses above that rate.

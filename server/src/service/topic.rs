@@ -1,5 +1,6 @@
 //! What a subscription is about: who comes and goes, what they say, and what is said to a name.
 
+use rollcall_replica::directory::Interest;
 use rollcall_replica::{Change, Event, Messages, Said};
 use rollcall_shared::id::{Revision, Username};
 use rollcall_shared::limits::RESERVED_PREFIX;
@@ -59,6 +60,11 @@ impl Topic {
     pub(crate) fn lacks_some_after(&self, since: Revision, messages: &Messages) -> bool {
         self.hears_messages()
             && messages.lacks_some_after(since, self.speakers(), self.inbox.as_ref())
+    }
+
+    pub(crate) fn interest(&self) -> Interest<'_> {
+        let changes = (self.presence || self.deletions).then(|| (&self.filter).into());
+        Interest { changes, messages: self.speakers().into(), inbox: self.inbox.as_ref() }
     }
 
     /// Whose messages it hears, those of its inbox apart.

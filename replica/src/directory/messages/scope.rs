@@ -24,7 +24,7 @@ pub enum Scope<'a> {
 
 impl Scope<'_> {
     /// The entries for the histories that the scope and the inbox cover, each once.
-    pub(super) fn select<'m, T: Clone>(
+    pub(crate) fn select<'m, T: Clone>(
         self,
         histories: &'m OrdMap<Arc<str>, T>,
         inbox: Option<&Username>,
@@ -72,7 +72,7 @@ impl<'a> From<&'a message::Filter> for Scope<'a> {
 }
 
 /// The key for a name's room: the name up to and including its last slash.
-pub(super) fn room_of(name: &str) -> &str {
+pub(crate) fn room_of(name: &str) -> &str {
     &name[..name.rfind('/').map_or(0, |slash| slash + 1)]
 }
 

@@ -9,9 +9,9 @@ use rollcall_shared::meta::Data;
 use rollcall_shared::{json, limits};
 
 use super::app::{App, message};
+use crate::MessageBounds;
 use crate::command::{Call, Called, Command, MessageOptions, Publication, Write};
 use crate::directory::pages::VISITS;
-use crate::{History, MessageBounds, Said};
 
 fn room(name: &str) -> RoomName {
     name.parse().unwrap()
@@ -86,10 +86,9 @@ fn a_large_page_is_cut_at_its_old_end() {
 }
 
 #[test]
-fn pages_and_resumes_cost_the_same_with_a_hundred_times_the_data() {
+fn pages_cost_the_same_with_a_hundred_times_the_data() {
     let visits = |scale: usize| {
         let mut app = App::new();
-        (0..4).for_each(|_| app.publish(message("quiet/x")));
         (0..scale).for_each(|_| app.publish(message("a/x")));
         for n in 0..scale {
             app.join("ann", &format!("a/nested{n}/x"));
@@ -97,20 +96,16 @@ fn pages_and_resumes_cost_the_same_with_a_hundred_times_the_data() {
             app.send_to("ann", "a/z0", "a/z0");
             app.publish(message(&format!("other{n}/x")));
         }
-        let (users, changes): (_, History) = (app.users(), History::new(Revision(0), 1, 1));
-        let resume =
-            |filter: Filter| changes.resume(Revision(1), users.messages(), &filter, None).count();
+        let users = app.users();
         let cost = |items| (items, VISITS.take());
         VISITS.set(0);
         [
             cost(users.messages_page(&room("a"), None, 3).messages.len()),
             cost(users.rooms_page("a/n", Some(&room("a/nested2")), 3).rooms.len()),
             cost(users.presence_page(&room("a"), None, 3).users.len()),
-            cost(resume(Filter::Room(room("quiet")))),
-            cost(resume(Filter::Prefix("quiet/".parse().unwrap()))),
         ]
     };
-    assert_eq!([8, 800].map(visits), [[(3, 4), (3, 4), (3, 4), (3, 3), (3, 3)]; 2]);
+    assert_eq!([8, 800].map(visits), [[(3, 4); 3]; 2]);
 }
 
 proptest! {
@@ -121,12 +116,10 @@ proptest! {
         names in prop::collection::vec(("[a!/]{1,5}", "[xy]"), 0..40),
         prefix in "[a!/]{0,2}",
         after in prop::option::of("[a!/]{0,3}a"),
-        since in (0..60_u64).prop_map(Revision),
     ) {
         let mut app = App::new();
         for (name, client) in &names {
             app.join(client, name);
-            app.publish(message(name));
         }
         app.write("y", Write::Close);
         let (users, mut rooms) = (app.users(), BTreeMap::<_, BTreeSet<_>>::new());
@@ -144,9 +137,5 @@ proptest! {
             let expected = members.iter().copied().filter(|name| Some(*name) > last_name.as_ref());
             prop_assert!(users.members(room, last_name.as_ref()).map(|it| it.0).eq(expected));
         }
-        let filter = prefix.parse().map_or(Filter::All, Filter::Prefix);
-        let matches = |said: &&std::sync::Arc<Said>| filter.matches_message(&said.message);
-        let resumed = users.messages().after_in(since, (&filter).into(), last_name.as_ref());
-        prop_assert!(resumed.filter(matches).eq(users.messages().after(since).filter(matches)));
     }
 }

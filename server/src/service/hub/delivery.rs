@@ -4,6 +4,7 @@
 //! write must not count as a slow reader.
 
 use std::any::Any;
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use super::Hub;
 use crate::backend::{Announcement, State, Step};
 use crate::service::link::{Closing, Feed, Link, Part, Subscription};
 use crate::service::links::Links;
-use crate::service::topic::names_of;
+use crate::service::topic::{Topic, names_of};
 
 impl Hub {
     /// Queues the steps that led to `state`.
@@ -207,6 +208,7 @@ impl Hub {
     fn catch_up(&self, link: &Rc<Link>, number: SubscriptionId, most: usize) -> usize {
         let applied = self.applied.borrow();
         let State { users, history } = &*applied;
+        let mut missed = std::mem::take(&mut link.state().missed);
         let (mut topic, mut after) = {
             let state = link.state();
             let Some(Subscription { topic, feed: Feed::CatchingUp(after), .. }) =
@@ -232,36 +234,20 @@ impl Hub {
             link.close(Closing::Now(CloseCode::SlowReader));
             return 0;
         }
-        let nothing = Messages::default();
-        let said = if topic.hears_messages() { users.messages() } else { &nothing };
-        let mut rest = history.resume(after, said, topic.speakers(), topic.inbox.as_ref());
-        let (mut pushed, mut looked_at) = (0, 0);
-        loop {
-            if looked_at >= most || !link.state().is_low() {
-                break;
-            }
-            let Some(past) = rest.next() else {
-                after = history.newest();
-                break;
-            };
-            after = past.revision();
-            looked_at += 1;
-            let heard = match past {
-                Past::Changed(change) => {
-                    let is_wanted = topic.wants(change.change())
-                        && !self.omits(&topic, &change.change().username);
-                    is_wanted.then(|| Announcement::clone(change))
-                }
-                Past::Said(said) => self
-                    .hears(link, &topic, said)
-                    .then(|| Announcement::new(Arc::clone(said).into())),
-            };
-            if let Some(frame) = heard.and_then(|it| link.sink.encode_event(&it, number)) {
-                link.send(frame);
-                pushed += 1;
-            }
+        let mut looked_at = 0;
+        if missed.is_empty() {
+            let nothing = Messages::default();
+            let said = if topic.hears_messages() { users.messages() } else { &nothing };
+            (missed, looked_at) = self.resume_index.borrow_mut().next_revisions(
+                history,
+                said,
+                after,
+                topic.interest(),
+            );
         }
-        self.service.context.metrics.pushed(pushed);
+        let replayed = self.replay(link, number, &topic, &missed, most);
+        after = missed.drain(..replayed).next_back().unwrap_or(after);
+        looked_at += replayed;
         let live = after == history.newest();
         if live {
             self.subscriptions.borrow_mut().insert(&topic, number, link);
@@ -270,11 +256,47 @@ impl Hub {
         if let Some(subscription) = state.subscriptions.get_mut(&number) {
             subscription.feed = if live { Feed::Live } else { Feed::CatchingUp(after) };
         }
-        if !live {
+        if live {
+            looked_at += names_of(&topic.filter).max(1);
+        } else if missed.is_empty() {
             state.catching_up.push_back(number);
-            return looked_at;
+        } else {
+            state.missed = missed;
+            state.catching_up.push_front(number);
         }
-        looked_at + names_of(&topic.filter).max(1)
+        looked_at
+    }
+
+    /// Sends the matching events among the first `most` revisions while the queue has room. Returns how many it read.
+    fn replay(
+        &self,
+        link: &Link,
+        number: SubscriptionId,
+        topic: &Topic,
+        revisions: &VecDeque<Revision>,
+        most: usize,
+    ) -> usize {
+        let State { users, history } = &*self.applied.borrow();
+        let (mut pushed, mut read) = (0, 0);
+        for revision in revisions.iter().take(most).take_while(|_| link.state().is_low()) {
+            read += 1;
+            let heard = history.get(*revision, users.messages()).and_then(|past| match past {
+                Past::Changed(change) => {
+                    let is_wanted = topic.wants(change.change())
+                        && !self.omits(topic, &change.change().username);
+                    is_wanted.then(|| Announcement::clone(change))
+                }
+                Past::Said(said) => self
+                    .hears(link, topic, said)
+                    .then(|| Announcement::new(Arc::clone(said).into())),
+            });
+            if let Some(frame) = heard.and_then(|it| link.sink.encode_event(&it, number)) {
+                link.send(frame);
+                pushed += 1;
+            }
+        }
+        self.service.context.metrics.pushed(pushed);
+        read
     }
 
     /// Lets those go on that waited for the state.

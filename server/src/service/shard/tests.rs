@@ -272,3 +272,20 @@ async fn a_read_is_refused_if_the_prefix_is_reserved_at_its_read_point() {
     shard.handle_delivery(answers(&backend, readable));
     assert_eq!(link.take_sent().concat().matches(r#""code":"forbidden""#).count(), 4);
 }
+
+#[tokio::test]
+async fn resumes_share_one_pass_over_the_presence_events_of_other_rooms() {
+    let (backend, shard, link) = shard(true);
+    let since = backend.connect("first").state.users.revision().0;
+    for n in 0..3000 {
+        backend.connect(&format!("other/{n}"));
+    }
+    backend.connect("own/ann");
+    let payload = serde_json::json!({ "room": "own", "since": since });
+    let request = serde_json::json!({ "type": "Subscribe", "id": 1, "payload": payload });
+    let turns = [(); 3].map(|()| {
+        shard.handle_text(&link, &request.to_string(), 1);
+        (1..100).find(|_| sent(&shard, &link).contains(&is("UserConnected", false)))
+    });
+    assert_eq!(turns, [3, 1, 1].map(Some));
+}

@@ -1,0 +1,133 @@
+//! Finds the events that a resuming subscription missed, without visiting those of other rooms (R39).
+//!
+//! The result is a list of revisions, so the subscription can read it over many turns while the state changes.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use rollcall_shared::id::{Revision, Username};
+
+use super::messages::{Messages, Scope, room_of};
+use super::pages::count_visit;
+use crate::history::{History, Kept};
+
+/// The rooms that a subscription reads.
+#[derive(Clone, Copy, Debug)]
+pub struct Interest<'a> {
+    /// For presence events and deletions, if it receives either.
+    pub changes: Option<Scope<'a>>,
+    /// For messages.
+    pub messages: Scope<'a>,
+    /// For direct messages.
+    pub inbox: Option<&'a Username>,
+}
+
+/// An index of one [`History`] by room. It is extended when a subscription needs it, so writes do not pay for it.
+#[derive(Debug, Default)]
+pub struct ResumeIndex {
+    rooms: OrdMap<Arc<str>, Vec<Revision>>,
+    /// The number of indexed changes, including those that the history has evicted.
+    len: usize,
+    newest: Revision,
+}
+
+impl ResumeIndex {
+    /// The next revisions after `after` that may match, in order, and the rooms or changes visited to find them.
+    ///
+    /// The caller filters the events and calls again until it has reached [`History::newest`], which is always
+    /// listed. The list is empty while the index is being extended.
+    pub fn next_revisions<C: Kept>(
+        &mut self,
+        history: &History<C>,
+        messages: &Messages,
+        after: Revision,
+        interest: Interest<'_>,
+    ) -> (VecDeque<Revision>, usize) {
+        let is_near = history.newest().0.saturating_sub(after.0) <= SCANNED as u64;
+        let is_all = |scope| matches!(scope, Scope::Prefix(""));
+        let mut merge = Merge::default();
+        if let Some(scope) = interest.changes {
+            let changes = history.changes_after(after);
+            if is_all(scope) || changes.len() <= SCANNED {
+                merge.add(changes.map(|it| it.change().revision));
+            } else if self.extend(history) {
+                for room in scope.select(&self.rooms, None) {
+                    merge.add(room[room.partition_point(|it| *it <= after)..].iter().copied());
+                }
+            } else {
+                return (VecDeque::new(), INDEXED_AT_ONCE);
+            }
+        }
+        if is_near || is_all(interest.messages) {
+            merge.add(messages.after(after).map(|it| it.message.revision));
+        } else {
+            messages
+                .revisions_by_room(after, interest.messages, interest.inbox)
+                .for_each(|it| merge.add(it));
+        }
+        // A list as long as the number of rooms keeps the cost of visiting them constant per event.
+        let (visited, limit) = (merge.visited, merge.visited.clamp(MIN_LISTED, MAX_LISTED));
+        let mut revisions: VecDeque<_> = merge.by_ref().take(limit).collect();
+        if merge.heads.is_empty() && *revisions.back().unwrap_or(&after) < history.newest() {
+            revisions.push_back(history.newest());
+        }
+        (revisions, visited)
+    }
+
+    /// Indexes a portion of the new changes. Returns whether the index is complete.
+    fn extend<C: Kept>(&mut self, history: &History<C>) -> bool {
+        if self.len > 2 * history.changes_after(history.floor()).len() {
+            *self = Self::default();
+        }
+        let mut changes = history.changes_after(self.newest).map(Kept::change);
+        for change in changes.by_ref().take(INDEXED_AT_ONCE).inspect(count_visit) {
+            let room = room_of(change.username.as_str());
+            match self.rooms.get_mut(room) {
+                Some(revisions) => revisions.push(change.revision),
+                None => drop(self.rooms.insert(room.into(), vec![change.revision])),
+            }
+            (self.len, self.newest) = (self.len + 1, change.revision);
+        }
+        changes.next().is_none()
+    }
+}
+
+/// Merges ascending sequences of revisions.
+#[derive(Default)]
+struct Merge<'a> {
+    sources: Vec<Box<dyn Iterator<Item = Revision> + 'a>>,
+    /// The next revision of each source, with the source's index.
+    heads: BinaryHeap<Reverse<(Revision, usize)>>,
+    visited: usize,
+}
+
+impl<'a> Merge<'a> {
+    fn add(&mut self, mut source: impl Iterator<Item = Revision> + 'a) {
+        self.visited += 1;
+        if let Some(first) = source.next() {
+            self.heads.push(Reverse((first, self.sources.len())));
+            self.sources.push(Box::new(source));
+        }
+    }
+}
+
+impl Iterator for Merge<'_> {
+    type Item = Revision;
+
+    fn next(&mut self) -> Option<Revision> {
+        let Reverse((revision, at)) = self.heads.pop()?;
+        self.heads.extend(self.sources[at].next().map(|next| Reverse((next, at))));
+        Some(revision)
+    }
+}
+
+/// Up to this many events are scanned instead of looked up by room.
+const SCANNED: usize = 16;
+/// Changes indexed in one call.
+const INDEXED_AT_ONCE: usize = 1024;
+/// The length at which a list is cut, for a few rooms.
+const MIN_LISTED: usize = 512;
+/// The same for very many rooms: 128 KiB.
+const MAX_LISTED: usize = 16_384;

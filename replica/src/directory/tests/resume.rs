@@ -1,0 +1,93 @@
+//! The content and cost of resuming a subscription.
+
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use rollcall_shared::id::Revision;
+use rollcall_shared::message::api::Filter;
+
+use super::app::{App, message};
+use crate::directory::pages::VISITS;
+use crate::directory::{Change, Effect, Interest, ResumeIndex};
+use crate::{History, Past};
+
+struct Shard {
+    app: App,
+    history: History,
+    index: ResumeIndex,
+}
+
+impl Shard {
+    fn new(retained: usize) -> Self {
+        let history = History::new(Revision(0), retained, usize::MAX);
+        Self { app: App::new(), history, index: ResumeIndex::default() }
+    }
+
+    fn join_and_publish(&mut self, name: &str) {
+        self.app.join(&format!("c{}", self.history.newest()), name);
+        self.app.publish(message(name));
+        for effect in self.app.effects.drain(..) {
+            if let Effect::Changed(change) = effect {
+                self.history.push(Arc::new(change));
+            }
+        }
+    }
+
+    /// Checks a resume against a full scan, and returns its cost.
+    fn resume(&mut self, since: Revision, filter: &Filter) -> usize {
+        let (history, messages) = (&self.history, self.app.users().messages());
+        let interest =
+            Interest { changes: Some(filter.into()), messages: filter.into(), inbox: None };
+        let (mut listed, mut after, mut cost) = (Vec::new(), since, 0);
+        VISITS.set(0);
+        while after < history.newest() {
+            let (revisions, visited) =
+                self.index.next_revisions(history, messages, after, interest);
+            cost += visited + revisions.len() + VISITS.take();
+            after = *revisions.back().unwrap_or(&after);
+            listed.extend(revisions);
+        }
+        let matches = |past: &Past<'_, Arc<Change>>| match past {
+            Past::Changed(change) => filter.matches(&change.username),
+            Past::Said(said) => filter.matches_message(&said.message),
+        };
+        let found = listed.into_iter().filter_map(|it| history.get(it, messages));
+        assert!(found.filter(matches).eq(history.after(since, messages).filter(matches)));
+        cost
+    }
+}
+
+#[test]
+fn a_resume_costs_the_same_with_a_hundred_times_the_unrelated_events() {
+    let mut shard = Shard::new(usize::MAX);
+    (0..1100).for_each(|room| shard.join_and_publish(&format!("own/{room}/x")));
+    let filters = [
+        Filter::Room("own/7".parse().unwrap()),
+        Filter::Usernames(vec!["own/7/x".parse().unwrap()]),
+        Filter::Prefix("own/".parse().unwrap()),
+    ];
+    let [few, many] = [0..10, 10..1000].map(|rooms| {
+        rooms.for_each(|room| shard.join_and_publish(&format!("other/{room}/x")));
+        // The first resume indexes the new presence events for all later ones.
+        shard.resume(Revision(0), &filters[0]);
+        filters.each_ref().map(|filter| shard.resume(Revision(0), filter))
+    });
+    assert_eq!(few, many);
+    assert!(few[0] < 10 && few[2] < 10 * 1100, "{few:?}");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn resumes_agree_with_a_full_scan_while_the_history_is_evicted(
+        steps in prop::collection::vec(("[a!/]{1,5}", "[a!/]{0,2}", 0..60_u64), 0..120),
+    ) {
+        let mut shard = Shard::new(30);
+        for (name, prefix, offset) in steps {
+            shard.join_and_publish(&name);
+            let since = Revision(shard.history.floor().0 + offset);
+            shard.resume(since, &prefix.parse().map_or(Filter::All, Filter::Prefix));
+        }
+    }
+}
