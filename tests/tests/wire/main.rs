@@ -23,6 +23,7 @@ mod http_api;
 mod large;
 mod limits;
 mod lookup;
+mod memory;
 mod messages;
 mod metrics;
 mod operators;

@@ -35,9 +35,13 @@ impl Certificate {
     }
 
     pub(crate) fn server(&self) -> Server {
+        self.server_with(&[])
+    }
+
+    pub(crate) fn server_with(&self, flags: &[&str]) -> Server {
         let (cert, key) = (self.file("cert.pem"), self.file("key.pem"));
         let [cert, key] = [cert, key].map(|file| file.display().to_string());
-        Server::with(&["--tls-cert", &cert, "--tls-key", &key])
+        Server::with(&[&["--tls-cert", &cert, "--tls-key", &key], flags].concat())
     }
 
     async fn connect(&self, server: &Server) -> Result<Client, rollcall_client::Error> {
