@@ -178,7 +178,7 @@ impl Hub {
             self.service.respond(&link, ticket, Ok(Response::Listing(listing)));
             Feed::Answering
         };
-        link.state().subscriptions.insert(number, Subscription { topic, feed, bytes });
+        link.state().subscriptions.insert(number, Box::new(Subscription { topic, feed, bytes }));
         drop(applied);
         self.count_subscriptions(1, 0);
         self.tell(&link);

@@ -82,7 +82,8 @@ pub(crate) struct State {
     pub(crate) spoke: bool,
     /// Requests that the replica has not answered yet, oldest first.
     pub(crate) pending: VecDeque<Pending>,
-    pub(crate) subscriptions: BTreeMap<SubscriptionId, Subscription>,
+    /// Boxed because the first entry allocates a node for eleven.
+    pub(crate) subscriptions: BTreeMap<SubscriptionId, Box<Subscription>>,
     pub(crate) last_subscription: u64,
     /// Usernames in the filters of the subscriptions.
     pub(crate) subscribed_names: usize,
@@ -299,10 +300,8 @@ impl State {
     /// Removes the oldest queued message.
     pub(crate) fn pop(&mut self) -> Option<Bytes> {
         let Some(message) = self.out.pop_front() else {
-            self.out.shrink_to(IDLE_QUEUE_SLOTS);
-            if self.pending.is_empty() {
-                self.pending.shrink_to(IDLE_QUEUE_SLOTS);
-            }
+            release_if_large(&mut self.out);
+            release_if_large(&mut self.pending);
             return None;
         };
         self.out_bytes -= message.len();
@@ -358,7 +357,8 @@ impl State {
     /// kept anyway.
     pub(crate) fn may_wait(&self, number: SubscriptionId) -> bool {
         let hears = |it: &Subscription| it.topic.hears_messages();
-        self.out_bytes > HIGH_WATER_BYTES && self.subscriptions.get(&number).is_some_and(hears)
+        self.out_bytes > HIGH_WATER_BYTES
+            && self.subscriptions.get(&number).map(Box::as_ref).is_some_and(hears)
     }
 
     /// Whether the next part of a large answer is wanted.
@@ -374,6 +374,13 @@ impl State {
         self.part = None;
         self.catching_up.clear();
         self.missed = VecDeque::new();
+    }
+}
+
+/// Frees an empty queue that a burst has enlarged.
+fn release_if_large<T>(queue: &mut VecDeque<T>) {
+    if queue.is_empty() && queue.capacity() > IDLE_QUEUE_SLOTS {
+        *queue = VecDeque::new();
     }
 }
 

@@ -212,7 +212,7 @@ impl Hub {
         let (mut topic, mut after) = {
             let state = link.state();
             let Some(Subscription { topic, feed: Feed::CatchingUp(after), .. }) =
-                state.subscriptions.get(&number)
+                state.subscriptions.get(&number).map(Box::as_ref)
             else {
                 return 0;
             };

@@ -64,7 +64,9 @@ impl Position<'_> {
             Topic { filter: subscribe.filter, presence, messages, deletions: false, inbox: None };
         let number = account(link, &topic, bytes);
         self.hub.subscriptions.borrow_mut().insert(&topic, number, link);
-        link.state().subscriptions.insert(number, Subscription { topic, feed: Feed::Live, bytes });
+        link.state()
+            .subscriptions
+            .insert(number, Box::new(Subscription { topic, feed: Feed::Live, bytes }));
         self.hub.count_subscriptions(1, 0);
         number
     }
