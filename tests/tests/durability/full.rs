@@ -1,6 +1,7 @@
 //! Disks without room: the server ends and says where room is needed, the others go on, and what was
 //! acknowledged is there once there is room.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, Instant};
 
 use rollcall_tests::{
@@ -9,6 +10,7 @@ use rollcall_tests::{
     roaming::Place,
     server::{Keeps, Server},
     strace::injecting,
+    wire::eventually,
     witness::Witness,
 };
 use tokio::time::sleep;
@@ -89,6 +91,14 @@ async fn the_others_go_on_when_a_followers_disk_is_full() {
     cluster.wait_ready_of(1).await;
     witness.goes_on(&[1, 2, 3]).await;
 
+    // An unfinished spare segment is removed when the disk fills up, which frees space again.
+    eventually("the spare segment is written", async || {
+        match folder.join("spare").metadata().map(|it| it.blocks() * 512) {
+            Ok(bytes) if bytes >= 16 << 20 => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
     disk.fill(64);
     // What the witness writes alone would take its time to fill the rest.
     let pouring = Load::new(LARGE).pour(cluster.places());
