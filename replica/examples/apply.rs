@@ -84,7 +84,12 @@ fn open(directory: &mut Directory, at: usize) -> (ClientId, Generation) {
 fn connect(session: usize, round: usize) -> Write {
     let (username, device) = (name(session), Device::default());
     let port = u16::try_from(1 + round % 1000).expect("at most 1000");
-    Write::Connect { username, device, presence: SocketAddr::from(([10, 0, 0, 1], port)).into() }
+    Write::Connect {
+        username,
+        device,
+        presence: SocketAddr::from(([10, 0, 0, 1], port)).into(),
+        issued_at_s: None,
+    }
 }
 
 fn name(session: usize) -> Username {

@@ -489,6 +489,9 @@ impl Directory {
         {
             return refusal;
         }
+        if self.is_revoked(session.principal(), &write) {
+            return Written::Revoked;
+        }
         let holder = session.holder.clone();
         let Some(result) = self.write_anew(holder, write, effects) else {
             return Written::Full;

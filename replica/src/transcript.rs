@@ -50,7 +50,7 @@ pub(crate) fn parse_write(words: &[&str]) -> Write {
             let address: SocketAddr = address.parse().unwrap();
             let meta = meta.first().map(|json| Meta::new(json).unwrap());
             let presence = Presence { meta, connected_at_ms: at, ..address.into() };
-            Write::Connect { username, device, presence }
+            Write::Connect { username, device, presence, issued_at_s: None }
         }
         ["disconnect", name] => {
             let (username, device) = parse_name(name);
@@ -97,6 +97,7 @@ pub(crate) fn written_text(written: &Written) -> String {
         Written::Reused => "reused".to_owned(),
         Written::NotCurrent => "not current".to_owned(),
         Written::Full => "full".to_owned(),
+        Written::Revoked => "revoked".to_owned(),
         Written::Early => "early".to_owned(),
     }
 }

@@ -136,6 +136,12 @@ impl Grant {
         matches!(self.proof, Proof::Signed { .. })
     }
 
+    /// The `iat` of a JWT, or 0 if it has none. Other credentials cannot be revoked.
+    pub(crate) fn issued_at_s(&self) -> Option<u64> {
+        let Proof::Signed { issued_at_s, .. } = &self.proof else { return None };
+        Some(issued_at_s.unwrap_or(0))
+    }
+
     pub(crate) fn check_revocation(&self, users: &Users) -> Result<(), Rejection> {
         if let (Some(subject), Proof::Signed { issued_at_s, .. }) = (&self.subject, &self.proof)
             && users.revocations().refuses(subject, *issued_at_s, clock::unix_millis())

@@ -287,7 +287,12 @@ impl Server {
                 let note = format!("{{\"note\":\"{}\"}}", "x".repeat(length));
                 let meta = (length > 0).then(|| Meta::new(&note).unwrap());
                 let address = SocketAddr::from(([10, 0, 0, 1], 7000));
-                Write::Connect { username, device, presence: Presence { meta, ..address.into() } }
+                Write::Connect {
+                    username,
+                    device,
+                    presence: Presence { meta, ..address.into() },
+                    issued_at_s: None,
+                }
             }
         }
     }

@@ -9,7 +9,7 @@ use super::revocations::Revocation;
 use super::session::Session;
 use super::{Directory, Effect, MessageBounds};
 use crate::command::{
-    Call, Called, Command, Generation, Idempotency, Principal, Publication, Submitted,
+    Call, Called, Command, Generation, Idempotency, Principal, Publication, Submitted, Write,
 };
 use crate::fault::{Fault, planted};
 
@@ -40,6 +40,15 @@ impl Directory {
                 return calls;
             }
         }
+    }
+
+    /// Whether this is a join whose token was revoked after its server had authorized it (R47).
+    pub(super) fn is_revoked(&self, principal: &Principal, write: &Write) -> bool {
+        let Principal::Subject(subject) = principal else { return false };
+        let Write::Connect { presence, issued_at_s: iat @ Some(_), .. } = write else {
+            return false;
+        };
+        self.users.revocations.refuses(subject, *iat, presence.connected_at_ms.unwrap_or(0))
     }
 
     /// The commands that apply the retention settings and drop what has expired at `date_ms`.

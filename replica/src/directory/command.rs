@@ -100,6 +100,9 @@ pub enum Write {
         /// What everybody may know of it. The leader adds the time.
         #[serde(with = "StoredPresence")]
         presence: Presence,
+        /// The `iat` of the JWT that authorized the write, or 0 if it has none. `None` cannot be revoked.
+        #[serde(with = "Since::<4>")]
+        issued_at_s: Option<u64>,
     },
     /// Ends a registration.
     Disconnect {
@@ -200,10 +203,10 @@ impl Write {
 
     /// Drops the optional fields that `format` cannot store.
     pub(crate) const fn limit_to(&mut self, format: Format) {
-        if let Self::Say { after, .. } = self
-            && format.0 < 4
-        {
-            *after = None;
+        match self {
+            Self::Say { after, .. } if format.0 < 4 => *after = None,
+            Self::Connect { issued_at_s, .. } if format.0 < 4 => *issued_at_s = None,
+            _ => {}
         }
     }
 
@@ -267,6 +270,8 @@ pub enum Written {
     Full,
     /// The request named in `after` has no result yet; not applied and not remembered.
     Early,
+    /// The token was revoked before the write reached the log; not applied and not remembered.
+    Revoked,
 }
 
 /// The remembered result of a write.

@@ -20,7 +20,7 @@ impl Directory {
         effects: &mut Vec<Effect>,
     ) -> Option<Applied> {
         match write {
-            Write::Connect { username, device, presence } => {
+            Write::Connect { username, device, presence, .. } => {
                 let fresh = Registration { presence, revision: Revision(0), holder };
                 self.connect(username, device, fresh, effects)
             }

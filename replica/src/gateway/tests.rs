@@ -195,7 +195,8 @@ impl World {
 
     fn connect(&mut self, gateway: usize, link: u64, request: u64, name: &str) -> Written {
         let (username, device) = (Username::new(name).unwrap(), Default::default());
-        let write = Write::Connect { username, device, presence: Presence::default() };
+        let write =
+            Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
         let (link, request) = (LinkId(link), RequestId(request));
         let told = self.want(gateway, ClientInput::Write { link, request, write });
         match &told[..] {

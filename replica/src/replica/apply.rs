@@ -121,7 +121,7 @@ impl Replica {
         written: &Written,
     ) {
         // These outcomes are not remembered, so a later copy may be applied.
-        let is_temporary = matches!(written, Written::Full | Written::Early);
+        let is_temporary = matches!(written, Written::Full | Written::Early | Written::Revoked);
         let is_known = !is_temporary || self.writes.copies(client, request) <= 1;
         let of_session = is_temporary || *written == Written::NotCurrent;
         let is_meant = |pending: &PendingWrite| {

@@ -36,7 +36,12 @@ fn connect(world: &mut World, id: u32, link: LinkId, request: u64, name: &str) {
 
 fn registration(name: &str, device: &str) -> Write {
     let (username, device) = (name.parse().unwrap(), device.parse().unwrap());
-    Write::Connect { username, device, presence: SocketAddr::from(([10, 0, 0, 1], 1)).into() }
+    Write::Connect {
+        username,
+        device,
+        presence: SocketAddr::from(([10, 0, 0, 1], 1)).into(),
+        issued_at_s: None,
+    }
 }
 
 fn sequence(world: &mut World, id: u32, link: LinkId, request: u64) {

@@ -46,6 +46,7 @@ fn longest_entry() -> Arc<Entry> {
             meta: Some(longest_meta()),
             connected_at_ms: Some(u64::MAX),
         },
+        issued_at_s: Some(u64::MAX),
     };
     let (generation, request) = (Generation(u64::MAX), RequestId(limits::REQUEST_ID));
     let client = longest(limits::CLIENT_ID_BYTES);

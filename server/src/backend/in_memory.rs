@@ -44,7 +44,8 @@ impl InMemory {
             panic!("a session is opened: {opened:?}");
         };
         let (username, device) = (name.parse().unwrap(), "d".parse().unwrap());
-        let write = Write::Connect { username, device, presence: Presence::default() };
+        let write =
+            Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
         let request = RequestId(1);
         let (_, effects) = self.apply(Command::Write { client, generation, request, write });
         let steps = effects.into_iter().filter_map(|effect| match effect {

@@ -94,7 +94,10 @@ impl Adapter<'_> {
     ) -> Result<Revision, Error> {
         limits::permit_to_register(&self.shard.service, self.link, &username, &device)?;
         let presence = Presence { meta, ..Presence::default() };
-        match self.write(vec![Write::Connect { username, device, presence }]).await? {
+        match self
+            .write(vec![Write::Connect { username, device, presence, issued_at_s: None }])
+            .await?
+        {
             Response::Connected(registered) => Ok(registered.revision),
             _ => Err(error_texts::unexpected()),
         }

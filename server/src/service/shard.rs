@@ -99,7 +99,8 @@ impl Shard {
             Request::Hello(hello) => self.hello(link, ticket, hello),
             Request::ConnectUser(connect) => {
                 let (username, device, presence) = connect.presence(link.peer.ip().to_canonical());
-                write(Write::Connect { username, device, presence });
+                let issued_at_s = link.state().grant.as_ref().and_then(Grant::issued_at_s);
+                write(Write::Connect { username, device, presence, issued_at_s });
             }
             Request::DisconnectUser(leave) => {
                 write(Write::Disconnect { username: leave.username, device: leave.device });

@@ -52,6 +52,11 @@ pub(super) fn complete(service: &Service, link: &Link, id: RequestId, written: W
             ErrorCode::RateLimited,
             "the request named in `after` is not applied yet; retry both in order",
         )),
+        // A retry that carries a new token can receive the result of the original request.
+        Written::Revoked => Err(Error::new(
+            ErrorCode::OutcomeUnknown,
+            "a token was revoked during the request; retry the request with a current token",
+        )),
         Written::Reused => Err(Error::in_field(
             "id",
             "this id was used by a request of another type; use a new id",

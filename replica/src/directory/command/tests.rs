@@ -41,7 +41,7 @@ fn any_write() -> impl Strategy<Value = Write> {
         connect.prop_map(|(username, device, address, meta, connected_at_ms)| {
             let (ip, port) = address.unzip();
             let presence = Presence { ip, port, meta, connected_at_ms };
-            Write::Connect { username, device, presence }
+            Write::Connect { username, device, presence, issued_at_s: None }
         }),
         (any_username(), any_device())
             .prop_map(|(username, device)| Write::Disconnect { username, device }),
@@ -142,7 +142,8 @@ fn what_was_never_valid_is_refused() {
     let connect = |json: &str| {
         let (username, device) = ("ann".parse().unwrap(), Device::default());
         let presence = Presence { meta: Some(Meta::trusted(json)), ..Presence::default() };
-        postcard::to_allocvec(&Write::Connect { username, device, presence }).unwrap()
+        postcard::to_allocvec(&Write::Connect { username, device, presence, issued_at_s: None })
+            .unwrap()
     };
     let read = |bytes: &[u8]| postcard::from_bytes::<Write>(bytes).is_ok();
     assert!(read(&connect(r#"{"a":1}"#)));

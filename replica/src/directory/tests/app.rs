@@ -63,7 +63,10 @@ impl App {
 
     pub(super) fn join(&mut self, client: &str, name: &str) {
         let (username, device) = (Username::reserved(name).unwrap(), Device::new(client).unwrap());
-        self.write(client, Write::Connect { username, device, presence: Presence::default() });
+        self.write(
+            client,
+            Write::Connect { username, device, presence: Presence::default(), issued_at_s: None },
+        );
     }
 
     pub(super) fn send_to(&mut self, client: &str, name: &str, to: &str) {

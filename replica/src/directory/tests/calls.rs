@@ -1,12 +1,12 @@
 //! Retries, idempotency keys, revocations and the format gate.
 
 use rollcall_shared::id::{Revision, Subject, Username};
-use rollcall_shared::message::Reason;
+use rollcall_shared::message::{Presence, Reason};
 use rollcall_shared::time::Instant;
 
 use super::app::{App, message};
 use crate::caller::{Attempt, Caller};
-use crate::command::{Call, CallId, Called, Command, Idempotency, Write};
+use crate::command::{Call, CallId, Called, Command, Idempotency, Write, Written};
 use crate::directory::call_results::ORIGINS;
 use crate::directory::keys::SUBJECT_KEYS;
 use crate::directory::{Effect, Outcome};
@@ -125,6 +125,38 @@ fn uncovered_registrations_end_once_after_each_revocation() {
     assert_eq!((calls(&app, "ann").len(), app.users().registrations()), (0, 3));
     app.call(revoke("ann", 2, 900));
     assert_eq!(calls(&app, "ann").len(), 1);
+}
+
+fn join_at(now_ms: u64, issued_at_s: Option<u64>) -> Write {
+    let (username, device) = ("team/ann".parse().unwrap(), "phone".parse().unwrap());
+    let presence = Presence { connected_at_ms: Some(now_ms), ..Presence::default() };
+    Write::Connect { username, device, presence, issued_at_s }
+}
+
+#[test]
+fn a_join_that_follows_the_revocation_of_its_token_in_the_log_is_not_applied() {
+    let cases = [
+        (899, Some(0), true),
+        (899, Some(49), true),
+        (899, Some(50), false),
+        (899, None, false),
+        (900, Some(49), false),
+    ];
+    for (now_ms, issued_at_s, is_refused) in cases {
+        let mut app = App::new();
+        app.call(revoke("ann", 50, 900));
+        let outcome = app.write("ann", join_at(now_ms, issued_at_s));
+        assert_eq!(outcome == Outcome::Written(Written::Revoked), is_refused, "{outcome:?}");
+        assert_eq!(app.users().registrations(), usize::from(!is_refused));
+    }
+}
+
+#[test]
+fn a_join_with_a_token_can_be_stored_in_format_3() {
+    let mut join = join_at(1, Some(50));
+    join.limit_to(Format(3));
+    let bytes = Format(3).write(&join, Vec::new()).unwrap();
+    assert_eq!(Format(3).read::<Write>(&bytes).unwrap().0, join_at(1, None));
 }
 
 #[test]

@@ -318,7 +318,7 @@ fn a_session_holds_so_many_and_all_of_a_subject_ten_times_as_many() {
         let mut connect = |number: &usize| {
             let username = format!("{client}-{number}").parse().unwrap();
             let (device, presence) = (Device::default(), Presence::default());
-            let write = Write::Connect { username, device, presence };
+            let write = Write::Connect { username, device, presence, issued_at_s: None };
             let (client, request) = (client.clone(), RequestId(*number as u64));
             let outcome = apply(Command::Write { client, generation, request, write });
             matches!(outcome, Outcome::Written(Written::Applied(_)))

@@ -348,7 +348,8 @@ fn the_log_says_what_is_new_once_all_servers_know_it() {
     let without_address = |world: &mut World, id| {
         let (link, request) = (world.link(id, "c"), RequestId(1));
         let (username, device) = ("ann".parse().unwrap(), "d".parse().unwrap());
-        let write = Write::Connect { username, device, presence: Presence::default() };
+        let write =
+            Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
         world.tell(id, Input::Client(ClientInput::Write { link, request, write }));
         world.pass(100);
         told(world, id, link)

@@ -128,7 +128,7 @@ fn a_large_backup_is_copied_from_whoever_has_it() {
     for number in 0..500 {
         let (username, device) = (format!("user-{number}").parse().unwrap(), "d".parse().unwrap());
         let presence = Presence { meta: Some(meta.clone()), ..Presence::default() };
-        let write = Write::Connect { username, device, presence };
+        let write = Write::Connect { username, device, presence, issued_at_s: None };
         before.tell(
             1,
             Input::Client(ClientInput::Write { link, request: RequestId(number + 1), write }),

@@ -90,7 +90,7 @@ impl<W: World> Sim<W> {
                 let has_address = known.port % 8 > 0 || !all_are_new;
                 let ip = has_address.then_some([10, 0, 0, 1].into());
                 let presence = Presence { ip, port: Some(known.port), ..Presence::default() };
-                Ask::Write(Write::Connect { username, device, presence })
+                Ask::Write(Write::Connect { username, device, presence, issued_at_s: None })
             }
             6 => Ask::Write(Write::Disconnect { username, device }),
             // In the words of the old version nothing can be said.

@@ -115,7 +115,8 @@ pub(super) fn earlier(random: &mut Random) -> Directory {
         let (username, device) = (client.as_str(), client.as_str());
         let (username, device) = (username.parse().expect("a name"), device.parse().expect("one"));
         let address = SocketAddr::from(([10, 0, 0, 2], 1));
-        let connect = Write::Connect { username, device, presence: address.into() };
+        let connect =
+            Write::Connect { username, device, presence: address.into(), issued_at_s: None };
         for (request, write) in (1..).zip([connect, Write::Sequence { count: 3 }]) {
             let (client, generation) = (client.clone(), Generation(opened.0));
             let request = RequestId(request);

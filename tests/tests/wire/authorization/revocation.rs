@@ -101,11 +101,16 @@ async fn a_server_that_missed_the_revocation_accepts_nothing() {
     app.call("Publish", json!({ "room": "team", "data": 1 })).await;
     let hello = fresh.submit("Hello", json!({ "token": old })).await;
     reader.submit("GetMessages", json!({ "room": "team" })).await;
+    reader.submit("ConnectUser", json!({ "username": "team/ann" })).await;
     cluster.cont(3);
     let reply = fresh.reply_unless_closed(hello).await;
     assert!(reply.as_ref().is_none_or(|it| it["type"] == "Error"), "{reply:?}");
     reader.close_code().await;
     assert_eq!(reader.unread().find(|it| it["type"] != "Error"), None);
+    // A later write through the same server commits after the join.
+    cluster.wait_ready().await;
+    log_in(cluster.server(3), &backend()).await.register("marker", 1).await;
+    assert!(!app.is_online("team/ann").await);
 }
 
 #[tokio::test]

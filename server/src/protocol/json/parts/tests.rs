@@ -40,6 +40,7 @@ fn directory(devices: &[usize]) -> Directory {
                     meta: Some(Meta::new(&format!(r#"{{"m":"{}"}}"#, "x".repeat(1016))).unwrap()),
                     connected_at_ms: Some(u64::MAX),
                 },
+                issued_at_s: None,
             };
             let request = RequestId(request);
             let write = Command::Write { client: client.clone(), generation, request, write };
