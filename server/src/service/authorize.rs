@@ -26,15 +26,18 @@ pub(crate) fn require_token(
 
 /// Checks and logs a request's permissions. Without authentication, only operator requests are refused.
 pub(super) fn check(service: &Service, link: &Link, request: &Request) -> Result<(), Error> {
+    decide(service, link, request).map_err(|it| denied(service, link, request.kind().as_str(), it))
+}
+
+/// Like [`check`], without logging.
+pub(super) fn decide(service: &Service, link: &Link, request: &Request) -> Result<(), Error> {
     require_token(service, link, request.kind())?;
     let result = match &link.state().grant {
         Some(grant) => may(service, grant, request),
         None if request.kind() == RequestKind::EndSession => Err(not_admin()),
         None => Ok(()),
     };
-    let result =
-        result.and_then(|()| service.isolation(link.state().grant.as_ref()).check(request));
-    result.map_err(|error| denied(service, link, request.kind().as_str(), error))
+    result.and_then(|()| service.isolation(link.state().grant.as_ref()).check(request))
 }
 
 /// The same for a revocation, which is no request of the WebSocket protocol.

@@ -3,6 +3,7 @@
 //! A shard never leaves its thread, so nothing here is locked.
 
 mod admission;
+mod denials;
 
 use std::cell::Cell;
 use std::rc::{Rc, Weak};
@@ -22,7 +23,7 @@ use super::outbox::Outbox;
 use super::output::{Notice, Response};
 use super::reads::{Query, Read, Reads};
 use super::sessions::Sessions;
-use super::{Service, authorize, limits, writes};
+use super::{Service, limits, writes};
 use crate::auth::Grant;
 use crate::backend::{Delivery, Follows, State};
 use crate::context::Context;
@@ -35,6 +36,8 @@ pub(crate) struct Shard {
     reads: Reads,
     /// Whether a delivered state has had the reserved prefix.
     is_isolated: Cell<bool>,
+    /// Denials whose warning waits for a token refresh.
+    deferred_denials: Cell<usize>,
     /// For the tasks that the shard spawns.
     this: Weak<Self>,
     /// Whether the backend has stopped responding.
@@ -50,6 +53,7 @@ impl Shard {
             outbox: Outbox::default(),
             reads: Reads::new(Arc::clone(&service), number as u64),
             is_isolated: Cell::new(false),
+            deferred_denials: Cell::new(0),
             stopped: watch::Sender::new(false),
             service,
         })
@@ -84,7 +88,7 @@ impl Shard {
         if let cost @ 1.. = limits::cost(request) {
             limits::charge(&self.service, link, cost, ticket.started)?;
         }
-        authorize::check(&self.service, link, request)?;
+        self.authorize(link, request)?;
         limits::admit(&self.service, link, request, ticket.started)
     }
 

@@ -1,9 +1,13 @@
 //! What members and anonymous listeners receive, and what a renewal changes.
 
-use rollcall_tests::{http::get, server::CONFIG, wire::Client};
+use rollcall_tests::{
+    http::get,
+    server::{CONFIG, Server},
+    wire::Client,
+};
 use serde_json::json;
 
-use super::{STRICT, backend, http, log_in, member, send, strict_server, token};
+use super::{SECRET, STRICT, backend, http, log_in, member, send, strict_server, token};
 
 #[tokio::test]
 async fn a_member_sees_neither_nested_nor_other_rooms() {
@@ -133,4 +137,21 @@ async fn a_token_may_have_32_kib_on_every_transport() {
     assert_eq!(http(&server, &exceeds, "GET /v1/rooms").await.0, 401);
     let mut client = Client::new(&server).await;
     client.refused_field("Hello", json!({ "token": exceeds }), "invalid_argument", "token").await;
+}
+
+#[tokio::test]
+async fn a_denial_is_logged_only_if_no_new_token_resolves_it() {
+    let server = Server::with_auth(STRICT, &[("secret", SECRET)], &["--first-message-ms", "2000"]);
+    for (name, granted) in [("ann", Some("team")), ("bob", Some("other")), ("eve", None)] {
+        let mut client = log_in(&server, &member(name, &[])).await;
+        let join = json!({ "username": format!("team/{name}") });
+        client.refused("ConnectUser", join, "forbidden").await;
+        client.refused("Subscribe", json!({ "room": "team" }), "forbidden").await;
+        if let Some(room) = granted {
+            client.call("Hello", json!({ "token": member(name, &[room]) })).await;
+        }
+    }
+    server.says("permission denied for bob at 127.0.0.1: ConnectUser").await;
+    server.says("permission denied for eve at 127.0.0.1: Subscribe").await;
+    assert!(!server.log().contains("permission denied for ann"), "{}", server.log());
 }

@@ -1,0 +1,54 @@
+//! Delays the warning about a denied join or subscription until the client has had time to refresh its token.
+//!
+//! Clients pick up a newly granted room by retrying a denied request with a new token, which is no fault.
+
+use std::rc::Rc;
+
+use rollcall_shared::message::Error;
+use rollcall_shared::message::api::{Filter, Request};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::Shard;
+use crate::auth::Grant;
+use crate::service::authorize;
+use crate::service::link::Link;
+
+impl Shard {
+    pub(super) fn authorize(&self, link: &Link, request: &Request) -> Result<(), Error> {
+        if !may_be_retried(link, request) || self.deferred_denials.get() >= MAX_DEFERRED {
+            return authorize::check(&self.service, link, request);
+        }
+        authorize::decide(&self.service, link, request).inspect_err(|_| {
+            self.links.with(link.id(), |link| self.warn_later(Rc::clone(link), request.clone()));
+        })
+    }
+
+    fn warn_later(&self, link: Rc<Link>, request: Request) {
+        self.deferred_denials.update(|count| count + 1);
+        let shard = self.shared();
+        spawn_local(async move {
+            // The same time that a new connection has to send its token.
+            sleep(shard.context().config.tuning.first_message).await;
+            shard.deferred_denials.update(|count| count - 1);
+            // Logs the denial only if the latest token lacks the permission too.
+            let _ = authorize::check(&shard.service, &link, &request);
+        });
+    }
+}
+
+/// Whether a client would retry this request with a new token. Lists of usernames are too large to retain.
+fn may_be_retried(link: &Link, request: &Request) -> bool {
+    let is_retried = match request {
+        Request::ConnectUser(_) => true,
+        Request::Subscribe(it) => {
+            !matches!(&it.filter, Filter::Usernames(names) if names.len() > 1)
+        }
+        _ => false,
+    };
+    let is_renewable = |grant: &Grant| grant.is_signed() || grant.is_anonymous();
+    is_retried && link.sink.is_connection() && link.state().grant.as_ref().is_some_and(is_renewable)
+}
+
+/// Further denials on a thread are logged immediately.
+const MAX_DEFERRED: usize = 1024;
