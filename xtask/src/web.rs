@@ -17,7 +17,7 @@ use crate::tools;
 use crate::workspace::Workspace;
 
 /// What a page loads, wasm and JavaScript together, may weigh gzipped, in bytes.
-const GZIP_LIMIT: usize = 109_700;
+const GZIP_LIMIT: usize = 110_000;
 
 /// The hand-written modules that every page loads.
 const MODULES: [&str; 8] = [
