@@ -178,7 +178,8 @@ fn joiners_of_a_large_room_encode_only_what_has_changed() {
     let (client, username) = (ClientId::new("c").unwrap(), name(7));
     let generation = directory.live_session(&client).unwrap().0;
     let device = directory.users().get(&username).unwrap().devices()[0].0.clone();
-    let write = Write::Connect { username, device, presence: Presence::default() };
+    let write =
+        Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
     let update = Command::Write { client, generation, request: RequestId(601), write };
     directory.apply(directory.applied().next(), update, &mut Vec::new());
     assert!((1..1024).contains(&join(&directory)));
