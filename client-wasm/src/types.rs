@@ -452,6 +452,8 @@ export interface Welcome {
   };
   session_grace_ms: number;
   heartbeat_ms: number;
+  /** The heartbeat interval of standby connections. Older servers omit it. */
+  standby_heartbeat_ms?: number;
   /** This client's permissions, as username patterns. Older servers omit them. */
   rights?: {
     register: string[];
