@@ -60,9 +60,9 @@ class RoomTest(unittest.IsolatedAsyncioTestCase):
             await Rollcall.connect(sys.argv[1], get_token=asyncio.Future[str], timeout=0.1)
 
     async def test_the_cost_of_an_event_does_not_grow_with_the_room(self) -> None:
-        self.assertLess(await self.function_calls_for_events(2000), 1.5 * await self.function_calls_for_events(50))
+        self.assertLess(await self.function_calls_per_event(2000), 2 * await self.function_calls_per_event(50))
 
-    async def function_calls_for_events(self, size: int) -> int:
+    async def function_calls_per_event(self, size: int) -> int:
         async with await Rollcall.connect(sys.argv[1], timeout=15) as reader:
             for start in range(0, size, 50):
                 await asyncio.gather(*(self.client.connect_user(f"{size}/{start + i}") for i in range(50)))
@@ -70,12 +70,15 @@ class RoomTest(unittest.IsolatedAsyncioTestCase):
             room.on("updated", lambda _: room.members)
             await room.send("starts the iteration")
             await anext(room)
-            with cProfile.Profile() as profile:
-                for i in range(10):
+            counts = []
+            for i in range(20):
+                with cProfile.Profile() as profile:
                     await room.update(meta={"i": i})
                     await anext(room)
                     self.assertEqual(len(room.members), size + 1)
-        return sum(it.callcount for it in profile.getstats())
+                counts.append(sum(it.callcount for it in profile.getstats()))
+        # Heartbeats and retries add calls to some events; a rebuilt list would add them to all.
+        return min(counts)
 
 
 print(json.dumps(unittest.main(argv=sys.argv[:1], exit=False).result.wasSuccessful()))

@@ -132,6 +132,13 @@ class SessionTest(unittest.TestCase):
         play.answer(home, "GetUserAddress", "UserAddress", {"users": [], "unknown": []})
         return play, sorted(links, key=lambda link: link != home)
 
+    def test_an_answered_request_leaves_no_timer(self) -> None:
+        play, (link, *_) = self.served()
+        play.call("GetUserAddress", {"usernames": ["ann"]})
+        late_at = play.session.deadline()
+        play.answer(link, "GetUserAddress", "UserAddress", {"revision": 1, "users": []})
+        self.assertGreater(play.session.deadline(), late_at)
+
     def test_a_late_answer_is_asked_for_elsewhere_under_the_same_number(self) -> None:
         play, [home, *others] = self.served()
         call = play.call("GetSequenceNumber", {"count": 1})

@@ -177,15 +177,16 @@ class Requests:
         heappush(self._due, (at, request.id))
 
     def take_due(self, now: float) -> Request | None:
-        while self._due and self._due[0][0] <= now:
-            at, number = heappop(self._due)
-            request = self._all.get(number)
-            if request is not None and request.due == at:
-                return request
-        return None
+        return self._all[heappop(self._due)[1]] if self.deadline() <= now else None
 
     def deadline(self) -> float:
-        return self._due[0][0] if self._due else inf
+        """The earliest timer. Discards the timers of requests that were completed or rescheduled."""
+        while self._due:
+            at, number = self._due[0]
+            if number in self._all and self._all[number].due == at:
+                return at
+            heappop(self._due)
+        return inf
 
     def forget_link(self, link: int) -> None:
         """A link is gone: no answer to what was sent on it will come."""
