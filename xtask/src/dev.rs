@@ -10,8 +10,10 @@ use crate::workspace::Workspace;
 use crate::{tools, web};
 
 /// The packages of the one unoptimized build. Cargo unifies features over the selected packages, so
-/// any other selection would compile the dependencies again.
-pub(crate) const PACKAGES: &str = "--locked --workspace --exclude xtask --exclude rollcall-bench";
+/// any other selection would compile the dependencies again. It omits jemalloc, which takes a minute to
+/// compile and is slow when unoptimized.
+pub(crate) const PACKAGES: &str =
+    "--locked --workspace --exclude xtask --exclude rollcall-bench --no-default-features";
 
 pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCode> {
     let is_release = args.extract_if(.., |arg| arg == "--release").count() > 0;
@@ -32,11 +34,10 @@ pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCo
     become_program(&Task::new(binary.display().to_string()).arg("dev").args(args), workspace)
 }
 
-/// Builds the unoptimized `rollcall` binary, without jemalloc, which takes a minute to compile.
+/// Builds the unoptimized `rollcall` binary.
 pub(crate) fn build(workspace: &Workspace) -> Result {
     tools::make(workspace)?;
-    Task::words(&format!("cargo build {PACKAGES} --no-default-features --bin rollcall"))
-        .run(&workspace.root)
+    Task::words(&format!("cargo build {PACKAGES} --bin rollcall")).run(&workspace.root)
 }
 
 /// Builds the `rollcall` binary as users get it.

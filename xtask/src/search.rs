@@ -39,6 +39,6 @@ pub(crate) fn test(name: &str) -> Task {
 /// Fault injection is always compiled in, so that all searches share one build. A fault is inactive
 /// until a test plants it.
 fn cargo(command: &str, packages: &[&str]) -> Task {
-    Task::words(&format!("cargo {command} --locked --profile search --features faults"))
+    Task::words(&format!("cargo {command} --locked --profile search --features faults,mimalloc"))
         .args(packages.iter().flat_map(|package| ["--package", package]))
 }

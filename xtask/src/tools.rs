@@ -4,6 +4,7 @@
 //! It installs into the toolchain, the system's packages or `target/tools`, nowhere else.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::process::{Result, Task, on_path};
 use crate::workspace::Workspace;
@@ -255,7 +256,10 @@ fn there_or_installed(
         )
         .into());
     };
-    Task::words(&format!("{prefix} apt-get update")).run(root)?;
+    if !APT_IS_UPDATED.load(Ordering::Relaxed) {
+        Task::words(&format!("{prefix} apt-get update")).run(root)?;
+        APT_IS_UPDATED.store(true, Ordering::Relaxed);
+    }
     Task::words(&format!("{prefix} env DEBIAN_FRONTEND=noninteractive {install}")).run(root)?;
     if are_there() {
         Ok(())
@@ -263,6 +267,8 @@ fn there_or_installed(
         Err(format!("{by_hand}; apt-get installed its packages without bringing them").into())
     }
 }
+
+static APT_IS_UPDATED: AtomicBool = AtomicBool::new(false);
 
 /// What to put before a command for it to run as root; none where that needs a password.
 pub(crate) fn root_prefix(dir: &Path) -> Option<&'static str> {

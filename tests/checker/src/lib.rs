@@ -18,3 +18,7 @@ pub mod walk;
 
 pub use bounds::Bounds;
 pub use model::{Action, Cluster, State};
+
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -12,3 +12,7 @@ pub mod random;
 pub mod sim;
 
 pub use sim::{Count, Counts, Failure, Kind, Plan, Report, Run, run};
+
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

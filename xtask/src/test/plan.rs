@@ -7,8 +7,8 @@ use crate::dev::PACKAGES;
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::{
-    dist, javascript, lint, macos, npm, packaged, python, search, site, smoke, team_app, tools,
-    types, web,
+    dev, dist, javascript, lint, macos, npm, packaged, python, search, site, smoke, team_app,
+    tools, types, web,
 };
 use Group::{Browser, Clients, Lint, Package, Quick, Search, Storage};
 
@@ -62,6 +62,10 @@ const LOW: u8 = 10;
 /// Nice value of background steps that can use all cores whenever they are free.
 const LOWEST: u8 = 19;
 
+/// [`PACKAGES`] and the benchmarks.
+const WITH_BENCH: &str =
+    "--workspace --exclude xtask --no-default-features --features test-support";
+
 /// All steps in their order.
 pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
     let mut steps = Vec::from(searches().map(|step| step.in_background(LOWEST)));
@@ -73,12 +77,19 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
             .in_background(LOW),
     );
     steps.extend(builds(workspace));
+    steps.extend(lints(workspace).into_iter().map(|step| step.in_background(LOWEST)));
     let mut tests: Vec<_> = workspace.tests.iter().map(|name| integration(name)).collect();
     tests.sort_by_key(|step| step.group.map(|group| group as u8));
     steps.extend(tests);
     steps.extend(with_gateways(workspace));
     steps.push(call(Clients, "dev smoke", &["web"], smoke::run));
-    steps.extend(lints().into_iter().map(|step| step.in_background(LOWEST)));
+    // The only build with jemalloc, on which the memory limits depend.
+    steps.push(call(Package, "wire on release", &["build"], |workspace| {
+        dev::build_release(workspace)?;
+        integration_test(workspace, "wire")
+            .env("ROLLCALL_BIN", workspace.binary("release").display().to_string())
+            .run(&workspace.root)
+    }));
     steps
 }
 
@@ -137,6 +148,7 @@ fn builds(workspace: &Workspace) -> Vec<Step> {
         Task::words(&format!("cargo {command} {PACKAGES}"))
             .env("ROLLCALL_BIN", binary.display().to_string())
     };
+    let bench_units = format!("cargo test --locked {WITH_BENCH} --bin figures --bin peers");
     vec![
         task(Quick, "fmt", &[], Task::words("cargo fmt --all --check")),
         task(Quick, "build", &["make", "web"], cargo("build --lib --bins --examples --tests")),
@@ -151,17 +163,18 @@ fn builds(workspace: &Workspace) -> Vec<Step> {
         call(Browser, "team-app", &["node", "npm"], team_app::build)
             .installing("the dependencies of examples/team-app from npm and PyPI (in target)"),
         call(Clients, "python", &["virtualenv"], python::run),
+        task(Lint, "bench units", &["make", "web"], Task::words(&bench_units)),
+        task(Lint, "xtask", &[], Task::words("cargo test --locked --package xtask")),
     ]
 }
 
-fn lints() -> Vec<Step> {
-    // An incremental cache takes longer to write than it saves in a run that is made once.
-    let cargo = |line: &str| Task::words(&format!("cargo {line}")).env("CARGO_INCREMENTAL", "0");
+fn lints(workspace: &Workspace) -> Vec<Step> {
+    let cargo = |line: &str| workspace.for_lints(Task::words(&format!("cargo {line}")));
     let clippy = |what: &str| cargo(&format!("clippy --locked {what} -- -D warnings"));
     let wasm =
         "--target wasm32-unknown-unknown --package rollcall-shared --package rollcall-client-wasm";
     // The step `macos` lints the product without fault injection.
-    let packages = "--workspace --exclude xtask --features faults";
+    let packages = format!("{WITH_BENCH} --features faults");
     let docs =
         cargo(&format!("doc --locked {packages} --no-deps")).env("RUSTDOCFLAGS", "-D warnings");
     vec![
@@ -175,15 +188,6 @@ fn lints() -> Vec<Step> {
         call(Lint, "lint javascript", &["javascript", "web", "npm"], lint::javascript),
         call(Lint, "licences", &["cargo-deny"], tools::check_dependencies),
         call(Lint, "site", &[], site::run).installing("mdBook (in target/tools)"),
-        task(
-            Lint,
-            "bench units",
-            &["make", "web"],
-            Task::words(
-                "cargo test --locked --workspace --exclude xtask --bin figures --bin peers",
-            ),
-        ),
-        task(Lint, "xtask", &[], Task::words("cargo test --locked --package xtask")),
     ]
 }
 
