@@ -7,12 +7,11 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use flate2::Compression;
-use flate2::write::GzEncoder;
+use libdeflater::{CompressionLvl, Compressor};
 
 /// The file without which there is no browser client.
 const CLIENT_ENTRY: &str = "client/rollcall.js";
@@ -121,9 +120,11 @@ fn embed(out: &Path, index: usize, path: &str, body: &[u8]) -> io::Result<String
 }
 
 fn gzip(body: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
-    encoder.write_all(body)?;
-    encoder.finish()
+    let mut compressor = Compressor::new(CompressionLvl::best());
+    let mut compressed = vec![0; compressor.gzip_compress_bound(body.len())];
+    let length = compressor.gzip_compress(body, &mut compressed).map_err(io::Error::other)?;
+    compressed.truncate(length);
+    Ok(compressed)
 }
 
 /// FNV-1a, 64 bits: tells versions of our own files apart, guards against nobody.

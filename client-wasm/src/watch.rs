@@ -28,7 +28,7 @@ impl Watch {
     pub fn users(&self) -> JsValue {
         let users = self.driver.read(|core| {
             let view = core.session.view(self.id).map(|(view, _)| view);
-            let users: Vec<User> = view.into_iter().flat_map(|view| view.users()).collect();
+            let users: Vec<User> = view.map(|view| view.users().collect()).unwrap_or_default();
             json::text(&users)
         });
         host::json(users.as_deref().unwrap_or("[]"))

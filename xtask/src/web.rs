@@ -1,15 +1,12 @@
-//! `cargo xtask web`: compiles the browser client to WebAssembly, writes its JavaScript side, and
-//! weighs both.
+//! `cargo xtask web`: compiles the browser client to WebAssembly and writes its JavaScript side.
 //!
 //! The entry files written by hand are in `client-wasm/js`; the npm package is `npm`'s.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use flate2::Compression;
-use flate2::write::GzEncoder;
+use libdeflater::{CompressionLvl, Compressor};
 use wasm_bindgen_cli_support::{Bindgen, EncodeInto};
 
 use crate::process::{Result, Task};
@@ -17,7 +14,7 @@ use crate::tools;
 use crate::workspace::Workspace;
 
 /// What a page loads, wasm and JavaScript together, may weigh gzipped, in bytes.
-const GZIP_LIMIT: usize = 110_000;
+const GZIP_LIMIT: usize = 100_000;
 
 /// The hand-written modules that every page loads.
 const MODULES: [&str; 8] = [
@@ -53,11 +50,15 @@ pub(crate) fn read_all(folder: &Path, names: &[&'static str]) -> Result<Files> {
 }
 
 pub(crate) fn run(workspace: &Workspace) -> Result {
-    let files = build(workspace)?;
-    write_folder(&workspace.client(), &files)?;
-    weigh(&files)?;
+    write_folder(&workspace.client(), &build(workspace)?)?;
     eprintln!("wrote the browser client to {}", workspace.client().display());
     Ok(())
+}
+
+/// Enforces the size limit. It is a separate step because the size depends on the compiler version,
+/// which must not stop a user's build.
+pub(crate) fn check_size(workspace: &Workspace) -> Result {
+    weigh(&build(workspace)?)
 }
 
 /// Builds the browser client and returns what is to be served under `/client/`.
@@ -94,7 +95,8 @@ fn compile(workspace: &Workspace) -> Result<PathBuf> {
         task =
             task.arg("--config").arg(format!("target.wasm32-unknown-unknown.rustflags=[{flag:?}]"));
     }
-    task.run(&workspace.root)?;
+    // The client does not recurse. Static data follows the stack, so its addresses get shorter too.
+    task.args(["--", "-Clink-arg=-zstack-size=262144"]).run(&workspace.root)?;
     Ok(workspace.target.join("wasm32-unknown-unknown/wasm/rollcall_client_wasm.wasm"))
 }
 
@@ -121,11 +123,27 @@ fn bindings(module: &Path) -> Result<Files> {
     let types = output.ts().and_then(|types| types.split_once("export type InitInput ="));
     // The entry files load the module, so nobody needs the types of that.
     let (types, _loading) = types.ok_or("wasm-bindgen's types do not end in those of loading")?;
+    let types = types.into();
+    let mut script = minifier::js::minify(output.js())?.to_string();
+    let mut names = BTreeSet::new();
+    for import in output.wasm_mut().imports.iter_mut() {
+        if let Some(short) = short_import(&import.name).filter(|it| names.insert(it.clone())) {
+            script = script.replace(&import.name, &short);
+            import.name = short;
+        }
+    }
     Ok(Files::from([
-        ("rollcall.d.ts", types.into()),
-        ("rollcall_bindings.js", minifier::js::minify(output.js())?.to_string().into_bytes()),
+        ("rollcall.d.ts", types),
+        ("rollcall_bindings.js", script.into_bytes()),
         ("rollcall_bg.wasm", output.wasm_mut().emit_wasm()),
     ]))
+}
+
+/// Shortens an import to the end of its hash, which does not compress. What remains still makes a
+/// module fail to load with a script that lacks the import.
+fn short_import(name: &str) -> Option<String> {
+    let (_, hash) = name.strip_prefix("__wbg_")?.rsplit_once('_')?;
+    (hash.len() == 16).then(|| format!("_{}", &hash[11..]))
 }
 
 /// Makes `folder` hold exactly `files`; one that is right already keeps its time, so that nothing
@@ -167,10 +185,11 @@ fn weigh(files: &Files) -> Result {
     Ok(())
 }
 
+/// The size in which the server sends a file (`server/build.rs`).
 fn gzip_size(content: &[u8]) -> Result<usize> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
-    encoder.write_all(content)?;
-    Ok(encoder.finish()?.len())
+    let mut compressor = Compressor::new(CompressionLvl::best());
+    let mut buffer = vec![0; compressor.gzip_compress_bound(content.len())];
+    Ok(compressor.gzip_compress(content, &mut buffer)?)
 }
 
 #[cfg(test)]
@@ -197,6 +216,13 @@ mod tests {
         names.sort();
         assert_eq!(names, ["a.js", "b.js"]);
         fs::remove_dir_all(&folder).expect("ours to remove");
+    }
+
+    #[test]
+    fn only_hashed_imports_are_shortened() {
+        assert_eq!(short_import("__wbg_set_code_7999ea6b8ee3441b").as_deref(), Some("_3441b"));
+        assert_eq!(short_import("__wbg_watch_new"), None);
+        assert_eq!(short_import("__wbindgen_generic_0000000000000001"), None);
     }
 
     #[test]

@@ -44,12 +44,12 @@ impl<K: Ord, V> Table<K, V> {
 
     /// The entries, in order.
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
-        self.chunks.iter().flatten()
+        flatten(self.chunks.iter())
     }
 
     /// The entries, in order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
-        self.chunks.iter_mut().flatten().map(|(key, value)| (&*key, value))
+        flatten(self.chunks.iter_mut()).map(|(key, value)| (&*key, value))
     }
 
     /// The entry with the least key.
@@ -154,6 +154,20 @@ impl<K: Ord, V> Table<K, V> {
         self.chunks[chunk].insert(at, entry);
         (chunk, at)
     }
+}
+
+/// Like [`Iterator::flatten`], without its specialized loops, which are compiled again for each caller.
+fn flatten<C: IntoIterator<IntoIter: Default>>(
+    mut chunks: impl Iterator<Item = C>,
+) -> impl Iterator<Item = C::Item> {
+    let mut chunk = C::IntoIter::default();
+    std::iter::from_fn(move || {
+        chunk.next().or_else(|| {
+            // No chunk is empty.
+            chunk = chunks.next()?.into_iter();
+            chunk.next()
+        })
+    })
 }
 
 /// Where in so many chunks the entry is that compares equal, or where one would have to be put. It
