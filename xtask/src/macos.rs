@@ -14,10 +14,10 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     tools::rust_target(workspace, TARGET)?;
     let python =
         tools::virtualenv(workspace, "zig", &["cargo-zigbuild==0.24.1", "ziglang==0.15.2"])?;
-    let zigbuild = Path::new(&python).with_file_name("cargo-zigbuild");
-    workspace
-        .for_lints(Task::new(zigbuild.display().to_string()))
-        .args(["clippy", "--locked", "--target", TARGET, "--", "-D", "warnings"])
+    Task::new(Path::new(&python).with_file_name("cargo-zigbuild").display().to_string())
+        .args(["clippy", "--locked", "--package", "rollcall-cli", "--target", TARGET])
+        .args(["--", "-D", "warnings"])
+        .env("CARGO_INCREMENTAL", "0")
         .env("CARGO_ZIGBUILD_PYTHON_PATH", python)
         .run(&workspace.root)
 }

@@ -13,7 +13,6 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     Task::new(&python)
         .args("-m unittest discover --start-directory tests".split(' '))
         .env("PYTHONPATH", "src")
-        .env("PYTHONDONTWRITEBYTECODE", "1")
         .run(&folder)?;
     let wheels = workspace.root.join("target/python").display().to_string();
     Task::new(&python)

@@ -215,7 +215,7 @@ pub(crate) fn virtualenv(workspace: &Workspace, name: &str, packages: &[&str]) -
     there_or_installed(workspace, by_hand, can_make, "python3 python3-venv")?;
     Task::words("python3 -m venv --clear").arg(folder.display().to_string()).run(root)?;
     Task::new(&python)
-        .args("-m pip install --quiet --disable-pip-version-check".split(' '))
+        .args("-m pip install --quiet --no-compile --disable-pip-version-check".split(' '))
         .args(packages.iter().copied())
         .run(root)?;
     std::fs::write(list, wanted)?;

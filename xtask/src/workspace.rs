@@ -43,14 +43,6 @@ impl Workspace {
         let name = format!("rollcall{}", std::env::consts::EXE_SUFFIX);
         self.target.join(profile).join(name)
     }
-
-    /// Gives a cargo command the linters' build directory, so that it does not lock that of the tests.
-    pub(crate) fn for_lints(&self, cargo: Task) -> Task {
-        // An incremental cache takes longer to write than it saves in a run that is made once.
-        cargo
-            .env("CARGO_INCREMENTAL", "0")
-            .env("CARGO_TARGET_DIR", self.target.join("lint").display().to_string())
-    }
 }
 
 fn integration_tests(metadata: &Value) -> Vec<String> {

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use ahash::AHasher;
 use rollcall_replica::command::{Command, Generation, Write};
 use rollcall_replica::consensus::ids::{Epoch, PeerLink};
 use rollcall_replica::consensus::message::Message;
@@ -328,7 +329,7 @@ impl State {
         let (said, closed) = (server.said(), server.closed());
         self.digests[at] = server.digest();
         for (to, message) in said {
-            let mut hasher = DefaultHasher::new();
+            let mut hasher = AHasher::default();
             message.hash(&mut hasher);
             self.wires.entry((id, to)).or_default().push_back((hasher.finish(), message));
         }
@@ -363,7 +364,7 @@ impl Hash for State {
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {
         let digest = |state: &Self| {
-            let mut hasher = DefaultHasher::new();
+            let mut hasher = AHasher::default();
             state.hash(&mut hasher);
             hasher.finish()
         };

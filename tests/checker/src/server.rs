@@ -1,9 +1,10 @@
 //! A server of the model: its process and its disk. It does what it must at once; only messages, and
 //! records where disks are slow, wait.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use ahash::AHasher;
 use rollcall_replica::Format;
 use rollcall_replica::command::Command;
 use rollcall_replica::consensus::config::{Config, Genesis, Members};
@@ -80,7 +81,7 @@ impl Server {
     /// Its state as a number; equal ones need not be explored twice.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        let mut hasher = DefaultHasher::new();
+        let mut hasher = AHasher::default();
         (self.process, self.boot, self.ended, self.waiting.len()).hash(&mut hasher);
         self.core.digest(&mut hasher);
         hasher.finish()

@@ -197,7 +197,6 @@ impl Program {
             .envs(certificate.map(|file| ("SSL_CERT_FILE", file)))
             .env("PYTHONPATH", client().join("src"))
             .env("PYTHONUNBUFFERED", "1")
-            .env("PYTHONDONTWRITEBYTECODE", "1")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)

@@ -251,9 +251,7 @@ async fn the_program_in_python_prints_what_is_said() {
         let server = Server::start();
         let mut python = Command::new(root.join("target/tools/python/bin/python"));
         python.args(["-c", &sample.code.replace("ws://127.0.0.1:7101/ws", &server.url())]);
-        python
-            .env("PYTHONPATH", root.join("client-python/src"))
-            .env("PYTHONDONTWRITEBYTECODE", "1");
+        python.env("PYTHONPATH", root.join("client-python/src"));
         assert_eq!(output(&sample.place, &mut python).await, sample.prints);
     }
 }

@@ -35,7 +35,6 @@ fn javascript_command() -> Command {
 fn python_command() -> Command {
     let mut command = Command::new(root().join("target/tools/python/bin/python"));
     command.arg("tests/tests/scenarios/driver.py").env("PYTHONPATH", "client-python/src");
-    command.env("PYTHONDONTWRITEBYTECODE", "1");
     command
 }
 

@@ -77,7 +77,6 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
             .in_background(LOW),
     );
     steps.extend(builds(workspace));
-    steps.extend(lints(workspace).into_iter().map(|step| step.in_background(LOWEST)));
     let mut tests: Vec<_> = workspace.tests.iter().map(|name| integration(name)).collect();
     tests.sort_by_key(|step| step.group.map(|group| group as u8));
     steps.extend(tests);
@@ -90,6 +89,7 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
             .env("ROLLCALL_BIN", workspace.binary("release").display().to_string())
             .run(&workspace.root)
     }));
+    steps.extend(lints().into_iter().map(|step| step.in_background(LOWEST)));
     steps
 }
 
@@ -169,8 +169,9 @@ fn builds(workspace: &Workspace) -> Vec<Step> {
     ]
 }
 
-fn lints(workspace: &Workspace) -> Vec<Step> {
-    let cargo = |line: &str| workspace.for_lints(Task::words(&format!("cargo {line}")));
+fn lints() -> Vec<Step> {
+    // An incremental cache takes longer to write than it saves in a run that is made once.
+    let cargo = |line: &str| Task::words(&format!("cargo {line}")).env("CARGO_INCREMENTAL", "0");
     let clippy = |what: &str| cargo(&format!("clippy --locked {what} -- -D warnings"));
     let wasm =
         "--target wasm32-unknown-unknown --package rollcall-shared --package rollcall-client-wasm";
