@@ -121,7 +121,8 @@ async fn for_root_a_file_that_the_server_may_not_read_is_a_fault() {
     let key = folder.join("own-key.pem");
     fs::set_permissions(folder, Permissions::from_mode(0o755)).expect("it is ours");
     fs::set_permissions(&key, Permissions::from_mode(0o640)).expect("it is ours");
-    let is_root = chown(folder.join("data"), Some(NOBODY), Some(NOBODY)).is_ok();
+    let is_root = rustix::process::geteuid().is_root()
+        && chown(folder.join("data"), Some(NOBODY), Some(NOBODY)).is_ok();
     let flags = "check-config --data-dir data --tls-cert own.pem --tls-key own-key.pem";
     let flags: Vec<_> = flags.split(' ').collect();
     let refused = run_with(&flags, &[], folder).await;

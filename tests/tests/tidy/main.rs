@@ -310,7 +310,7 @@ fn the_rules_find_what_they_look_for() {
     assert!(attribute("<p onclick=\"x()\">") && attribute("<p style=\"x\">"));
     assert!(!attribute("<p class=\"on\" data-style=\"x\" data-once=\"y\">"));
     assert_eq!(link_targets("[a](b.md#c) [d](https://e.f) [g](#h)"), ["b.md"]);
-    assert!(dependencies("xtask").contains(&"flate2".to_owned()));
+    assert!(dependencies("xtask").contains(&"minifier".to_owned()));
     assert!(dependencies("replica").contains(&"rollcall-shared".to_owned()));
     assert!(dependencies("replica").contains(&"proptest".to_owned()));
 }
