@@ -42,6 +42,38 @@ impl Format {
         self.within(|| postcard::take_from_bytes(bytes))
     }
 
+    /// The format of new files for a log in this format. Format 2 has two layouts on disk, so it is only read.
+    #[must_use]
+    pub const fn for_files(self) -> Self {
+        if self.0 == 2 { Self(3) } else { self }
+    }
+
+    /// Reads all values of one checksummed frame of a file.
+    ///
+    /// Some builds stored registrations in the layout of format 3 under the number 2, and release 4d150c8
+    /// reads those files. That layout is tried if the frame as a whole does not fit format 2.
+    ///
+    /// # Errors
+    /// The bytes are not a sequence of such values.
+    pub fn read_all<'a, T: Deserialize<'a>>(self, frame: &'a [u8]) -> postcard::Result<Vec<T>> {
+        let read = || {
+            let (mut values, mut rest) = (Vec::new(), frame);
+            while !rest.is_empty() {
+                let (value, after) = self.read(rest)?;
+                values.push(value);
+                rest = after;
+            }
+            Ok(values)
+        };
+        let mut values = read();
+        if values.is_err() && self == Self(2) {
+            IS_EXTENDED.set(true);
+            values = read();
+            IS_EXTENDED.set(false);
+        }
+        values
+    }
+
     fn within<T>(self, work: impl FnOnce() -> T) -> T {
         let before = CURRENT.replace(self);
         let done = work();
@@ -65,6 +97,13 @@ impl fmt::Display for Format {
 thread_local! {
     /// The format that is being written or read: serde hands nothing down to the fields of a value.
     static CURRENT: Cell<Format> = const { Cell::new(Format::NEWEST) };
+    /// Whether [`Format::read_all`] is trying the second layout of format 2.
+    static IS_EXTENDED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Reads the part of a value in which the two layouts of format 2 differ.
+pub(crate) fn read_extended<T>(read: impl FnOnce() -> T) -> T {
+    if IS_EXTENDED.get() { Format(3).within(read) } else { read() }
 }
 
 /// A field that came with format `N`: `#[serde(with = "Since::<N>")]`. What is older has its default.

@@ -51,7 +51,7 @@ pub fn encode(
 }
 
 fn encoder(salt: u64, head: &Backup, directory: &Directory) -> Encoder {
-    Encoder::new(FileKind::Backup, Preamble { format: directory.format(), salt }, head)
+    Encoder::new(FileKind::Backup, Preamble { format: directory.format().for_files(), salt }, head)
 }
 
 /// Reads a backup; `name` is its name in errors.

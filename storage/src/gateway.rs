@@ -28,7 +28,7 @@ struct Head {
 fn encoder(salt: u64, directory: ClusterId, state: &State) -> Encoder {
     let State { position, gateways, .. } = state;
     let head = Head { directory, position: *position, gateways: gateways.clone() };
-    let format = state.directory.format();
+    let format = state.directory.format().for_files();
     Encoder::new(FileKind::Gateway, Preamble { format, salt }, &head)
 }
 

@@ -125,7 +125,7 @@ impl<F: Folder> Journal<F> {
         }
         // What was cut off the log since may have needed a newer one.
         let before = anew.back().map(|found| found.format).unwrap_or_default();
-        let format = stored.log.format().max(before);
+        let format = stored.log.format().max(before).for_files();
         let (state, group) = beginning(&stored, !found.is_empty(), &anew, format);
         let (last, previous) = (state.last, found.back().map(|found| found.end));
         let head = SegmentHead { node, number, bytes: 0, previous, state, snapshot: base };
@@ -213,11 +213,11 @@ impl<F: Folder> Journal<F> {
 
     /// Goes over to the format that the log has come to, with all that has gathered: a group has one.
     fn follow_format(&mut self) {
-        let format = self.stored.log.format();
+        let format = self.stored.log.format().for_files();
         if format > self.format {
             let gathered = std::mem::take(&mut self.group);
-            for line in record::lines(self.format, &gathered) {
-                line.expect("it was written here").push(format, &mut self.group);
+            for line in record::lines(self.format, &gathered).expect("it was written here") {
+                line.push(format, &mut self.group);
             }
             self.format = format;
         }

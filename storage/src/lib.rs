@@ -18,7 +18,7 @@
 //! does not fit together anywhere else is [`Damage`], and nothing of the folder is used.
 //!
 //! Each file says its [`Format`](rollcall_replica::Format), which is that of the log it belongs to: so an older
-//! version reads it for as long as the log says nothing that is newer.
+//! version reads it for as long as the log says nothing that is newer. Format 2 is read but not written.
 //!
 //! Owns no file: all goes through [`Folder`], which is a real one in the server and a made-up one,
 //! that loses what was not synced, in the simulator.

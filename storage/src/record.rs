@@ -74,26 +74,8 @@ impl Line {
 }
 
 /// The lines of a group.
-pub(crate) fn lines(
-    format: Format,
-    group: &[u8],
-) -> impl Iterator<Item = Result<Line, &'static str>> + '_ {
-    let mut rest = group;
-    std::iter::from_fn(move || {
-        if rest.is_empty() {
-            return None;
-        }
-        Some(match format.read(rest) {
-            Ok((line, after)) => {
-                rest = after;
-                Ok(line)
-            }
-            Err(_) => {
-                rest = &[];
-                Err("cannot decode a record")
-            }
-        })
-    })
+pub(crate) fn lines(format: Format, group: &[u8]) -> Result<Vec<Line>, &'static str> {
+    format.read_all(group).map_err(|_| "cannot decode a record")
 }
 
 /// What a segment begins with.
@@ -172,9 +154,9 @@ mod tests {
         for line in all() {
             line.push(Format::FIRST, &mut group);
         }
-        let back: Result<Vec<_>, _> = lines(Format::FIRST, &group).collect();
+        let back = lines(Format::FIRST, &group);
         assert_eq!(back.unwrap(), all());
-        let cut: Result<Vec<_>, _> = lines(Format::FIRST, &group[..group.len() - 1]).collect();
+        let cut = lines(Format::FIRST, &group[..group.len() - 1]);
         assert!(cut.is_err());
     }
 

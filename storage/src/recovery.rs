@@ -281,9 +281,9 @@ fn read_segment<F: Folder>(
         };
         match frame.kind {
             FrameKind::Group => {
-                for line in record::lines(format, frame.content) {
-                    lines.push((offset as u64, line.map_err(|what| damage(offset, what))?));
-                }
+                let group =
+                    record::lines(format, frame.content).map_err(|what| damage(offset, what))?;
+                lines.extend(group.into_iter().map(|line| (offset as u64, line)));
             }
             FrameKind::Seal if end.is_none() => sealed = true,
             _ => return Err(damage(offset, "unexpected frame")),

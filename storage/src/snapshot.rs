@@ -59,7 +59,8 @@ impl<F: Folder> SnapshotWriter<F> {
         let SnapshotJob { node, boot, .. } = job;
         let Snapshot { index, epoch, cluster, ref admissions, .. } = *job.snapshot;
         let head = Head { node, boot, cluster, index, epoch, admissions: admissions.clone() };
-        let preamble = Preamble { format: job.snapshot.directory.format(), salt: job.salt };
+        let preamble =
+            Preamble { format: job.snapshot.directory.format().for_files(), salt: job.salt };
         let encoder = Encoder::new(FileKind::Snapshot, preamble, &head);
         let pieces = Pieces::new(file, name, encoder);
         Ok(Self { folder, job, pieces })
@@ -244,8 +245,9 @@ pub(crate) fn read_pieces<H: for<'a> Deserialize<'a>>(
                 head = Some(format.read::<H>(frame.content).map_err(unknown)?.0);
             }
             (FrameKind::Piece, Some(_)) => {
-                let (piece, _) = format.read::<Piece>(frame.content).map_err(unknown)?;
-                builder.push(piece).map_err(|bad| damage(offset, bad.to_string()))?;
+                for piece in format.read_all::<Piece>(frame.content).map_err(unknown)? {
+                    builder.push(piece).map_err(|bad| damage(offset, bad.to_string()))?;
+                }
             }
             (FrameKind::End, Some(_)) if frame.next == bytes.len() => break,
             _ => return Err(damage(offset, "unexpected frame".into())),

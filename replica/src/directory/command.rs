@@ -12,12 +12,12 @@ use rollcall_shared::id::{ClientId, Device, RequestId, Revision, RoomName, Subje
 use rollcall_shared::message::Presence;
 use rollcall_shared::message::api::RequestKind;
 use rollcall_shared::meta::{Data, Meta};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::consensus::member_list::Members;
 use crate::directory::snapshot::Piece;
 use crate::directory::{Bounds, MessageBounds};
-use crate::format::OnlySince;
+use crate::format::{OnlySince, read_extended};
 use crate::{Format, OptionalSince, Since};
 pub use call::{Call, CallId, Called, Idempotency, Submitted};
 pub use publication::{MessageOptions, Publication};
@@ -167,14 +167,27 @@ pub enum Write {
 /// [`Presence`] as it is stored and sent. A new field comes last, and says since which format it is there.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Presence")]
-pub(crate) struct StoredPresence {
-    #[serde(with = "OptionalSince::<2>")]
+struct PresenceFields {
+    #[serde(with = "OptionalSince::<3>")]
     ip: Option<IpAddr>,
-    #[serde(with = "OptionalSince::<2>")]
+    #[serde(with = "OptionalSince::<3>")]
     port: Option<u16>,
     meta: Option<Meta>,
-    #[serde(with = "Since::<2>")]
+    #[serde(with = "Since::<3>")]
     connected_at_ms: Option<u64>,
+}
+
+/// For `#[serde(with)]` on a [`Presence`].
+pub(crate) struct StoredPresence;
+
+impl StoredPresence {
+    pub(crate) fn serialize<S: Serializer>(value: &Presence, to: S) -> Result<S::Ok, S::Error> {
+        PresenceFields::serialize(value, to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Presence, D::Error> {
+        read_extended(|| PresenceFields::deserialize(from))
+    }
 }
 
 impl Write {
@@ -195,8 +208,9 @@ impl Write {
             {
                 Format(4)
             }
-            Self::Connect { presence: Presence { ip: None, .. }, .. } => Format(2),
-            Self::EndSession { .. } | Self::Say { .. } => Format(3),
+            Self::Connect { presence: Presence { ip: None, .. }, .. }
+            | Self::EndSession { .. }
+            | Self::Say { .. } => Format(3),
             _ => Format::FIRST,
         }
     }
@@ -214,7 +228,7 @@ impl Write {
     pub(crate) const fn set_date(&mut self, date_ms: Option<u64>, format: Format) {
         self.limit_to(format);
         match self {
-            Self::Connect { presence, .. } if format.0 >= 2 => presence.connected_at_ms = date_ms,
+            Self::Connect { presence, .. } if format.0 >= 3 => presence.connected_at_ms = date_ms,
             Self::Say { sent_at_ms, .. } | Self::Publish { sent_at_ms, .. }
                 if let Some(date_ms) = date_ms =>
             {

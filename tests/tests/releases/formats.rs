@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 const LASTING: &[&str] = &["--session-grace-ms", "3600000"];
 
 /// Where the data of a format is.
-fn data(format: u32) -> PathBuf {
+fn data(format: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("data/format-{format}"))
 }
 
@@ -44,7 +44,7 @@ fn lay_out(from: &Path, to: &Path) {
 }
 
 /// Starts three servers on copies of a format's data directories.
-async fn cluster_of(format: u32, home: &Path) -> Cluster {
+async fn cluster_of(format: &str, home: &Path) -> Cluster {
     for id in 1..=3 {
         lay_out(&data(format).join(format!("server-{id}")), &home.join(id.to_string()));
     }
@@ -52,7 +52,7 @@ async fn cluster_of(format: u32, home: &Path) -> Cluster {
 }
 
 /// Restores a format's backup of this many users and starts a server on it.
-async fn restored(format: u32, users: u32, home: &Path) -> Server {
+async fn restored(format: &str, users: u32, home: &Path) -> Server {
     let (backup, folder) = (home.join("backup"), home.join("data"));
     fs::write(&backup, unpack(&data(format).join("backup.gz"))).expect("the folder is ours");
     let [backup, into] = [&backup, &folder].map(|path| path.display().to_string());
@@ -62,40 +62,48 @@ async fn restored(format: u32, users: u32, home: &Path) -> Server {
 }
 
 /// Compares all users and messages with those that the release reported.
-async fn assert_state(server: &Server, file: &str) {
-    let expected: Value = serde_json::from_slice(&unpack(&data(3).join(file))).expect("JSON");
+async fn assert_state(server: &Server, format: &str, file: &str) {
+    let expected: Value = serde_json::from_slice(&unpack(&data(format).join(file))).expect("JSON");
     let mut client = Client::new(server).await;
     assert_eq!(client.call("Subscribe", json!({ "all": true })).await["users"], expected["users"]);
     let room = client.call("Subscribe", json!({ "prefix": "chat/", "messages": 100 })).await;
-    assert_eq!(room["messages"], expected["messages"]);
+    assert_eq!(room["messages"], *expected.get("messages").unwrap_or(&json!([])));
     let number = client.call("GetSequenceNumber", json!({})).await["first"].as_u64();
     assert!(number > expected["last_number"].as_u64(), "{number:?} was issued before");
 }
 
 #[tokio::test]
-async fn data_directories_of_format_3_open_whole() {
+async fn data_directories_of_formats_2_and_3_open_whole() {
+    for format in ["2", "2-extended", "3"] {
+        check_directories(format).await;
+    }
+}
+
+async fn check_directories(format: &str) {
     let home = new_directory();
-    let mut cluster = cluster_of(3, home.path()).await;
+    let mut cluster = cluster_of(format, home.path()).await;
     for id in 1..=3 {
-        assert_state(cluster.server(id), "servers.json.gz").await;
+        assert_state(cluster.server(id), format, "servers.json.gz").await;
     }
     // The directories now also hold entries of this build.
     (1..=3).for_each(|id| cluster.kill9(id));
     cluster.restart_all(&[1, 2, 3]).await;
     cluster.wait_ready().await;
-    assert_state(cluster.server(1), "servers.json.gz").await;
+    assert_state(cluster.server(1), format, "servers.json.gz").await;
 }
 
 #[tokio::test]
-async fn a_backup_of_format_3_is_restored() {
-    let home = new_directory();
-    assert_state(&restored(3, 21, home.path()).await, "backup.json.gz").await;
+async fn backups_of_formats_2_and_3_are_restored() {
+    for (format, users) in [("2", 19), ("2-extended", 20), ("3", 21)] {
+        let home = new_directory();
+        assert_state(&restored(format, users, home.path()).await, format, "backup.json.gz").await;
+    }
 }
 
 #[tokio::test]
 async fn a_cluster_goes_on_with_folders_of_format_1() {
     let home = new_directory();
-    let cluster = cluster_of(1, home.path()).await;
+    let cluster = cluster_of("1", home.path()).await;
     for id in 1..=3 {
         let mut client = Client::new(cluster.server(id)).await;
         let all = client.call("Subscribe", json!({ "all": true })).await;
@@ -116,19 +124,18 @@ async fn a_cluster_goes_on_with_folders_of_format_1() {
 #[tokio::test]
 async fn a_backup_of_format_1_is_restored() {
     let home = new_directory();
-    let server = restored(1, 99, home.path()).await;
+    let server = restored("1", 99, home.path()).await;
     let found = Client::new(&server).await.lookup(&["early-0", "early-99", "early-1"]).await;
     assert_eq!(found["unknown"], json!(["early-1"]), "{found}");
 }
 
 #[test]
 fn released_frames_decode_and_encode_unchanged() {
-    check_frames(Format(1));
-    check_frames(Format(3));
+    (1..=3).map(Format).for_each(check_frames);
 }
 
 fn check_frames(format: Format) {
-    let all = unpack(&data(format.0).join("frames.gz"));
+    let all = unpack(&data(&format.to_string()).join("frames.gz"));
     let (mut rest, mut kinds) = (&all[..], BTreeSet::new());
     while let Some((length, more)) = rest.split_first_chunk() {
         let (frame, more) = more.split_at(u32::from_le_bytes(*length) as usize);
@@ -140,5 +147,5 @@ fn check_frames(format: Format) {
         kinds.insert(said.split([' ', '(']).next().unwrap_or_default().to_owned());
         rest = more;
     }
-    assert_eq!(kinds.len(), 18, "{kinds:?}");
+    assert!(kinds.len() >= 18, "{kinds:?}");
 }
