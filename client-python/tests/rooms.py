@@ -60,7 +60,7 @@ class RoomTest(unittest.IsolatedAsyncioTestCase):
             await Rollcall.connect(sys.argv[1], get_token=asyncio.Future[str], timeout=0.1)
 
     async def test_the_cost_of_an_event_does_not_grow_with_the_room(self) -> None:
-        self.assertLess(await self.function_calls_per_event(2000), 2 * await self.function_calls_per_event(50))
+        self.assertLess(await self.function_calls_per_event(2000), 1.5 * await self.function_calls_per_event(50))
 
     async def function_calls_per_event(self, size: int) -> int:
         async with await Rollcall.connect(sys.argv[1], timeout=15) as reader:

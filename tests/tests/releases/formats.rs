@@ -147,5 +147,5 @@ fn check_frames(format: Format) {
         kinds.insert(said.split([' ', '(']).next().unwrap_or_default().to_owned());
         rest = more;
     }
-    assert!(kinds.len() >= 18, "{kinds:?}");
+    assert_eq!(kinds.len(), if format == Format(2) { 19 } else { 18 }, "{kinds:?}");
 }
