@@ -46,6 +46,9 @@ impl Native {
 
 impl Protocol for Native {
     fn receive(&self, shard: &Shard, link: &Rc<Link>, text: &str, cost: u64) {
+        if !shard.still_accepts(link) {
+            return;
+        }
         let (service, started) = (&shard.service, Instant::now());
         link.state().spoke = true;
         let charge = || limits::charge(service, link, cost, started);

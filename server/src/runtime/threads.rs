@@ -186,7 +186,7 @@ async fn serve_shard(
         tokio::select! {
             biased;
             _ = stopped.changed() => break,
-            Ok(()) = access.changed() => shard.sessions().renew_grants(),
+            Ok(()) = access.changed() => shard.apply_reload(),
             // The server must not go on without one of these.
             _ = &mut outbox => panic!("nothing goes to the node any more"),
             _ = &mut inbox => panic!("nothing comes from the node any more"),

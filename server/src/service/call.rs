@@ -36,9 +36,14 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// Opens a link with the caller's current permissions. A reload reaches only open links, and may have
+    /// happened since the token was verified.
     pub(crate) fn open(&self, shard: &Shard, sink: Rc<dyn Sink>) -> Rc<Link> {
         let link = shard.links.open(self.address, self.way, sink);
-        link.state().grant.clone_from(&self.grant);
+        link.state().grant = match &shard.context().access().auth {
+            Some(auth) => self.grant.as_ref().and_then(|grant| auth.renew(grant)),
+            None => self.grant.clone(),
+        };
         link
     }
 

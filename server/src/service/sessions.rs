@@ -183,8 +183,8 @@ impl Sessions<'_> {
         }
     }
 
-    /// Tokens and keys are others now: whose was taken back has to go.
-    pub(crate) fn renew_grants(&self) {
+    /// Gives every link its current permissions, and closes those whose credentials are no longer valid.
+    pub(super) fn renew_grants(&self) {
         let access = self.service.context.access();
         for link in self.links.all() {
             link.sink.reload(&link, &access);

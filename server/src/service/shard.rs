@@ -5,7 +5,7 @@
 mod admission;
 mod denials;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
@@ -24,6 +24,7 @@ use super::output::{Notice, Response};
 use super::reads::{Query, Read, Reads};
 use super::sessions::Sessions;
 use super::{Service, limits, writes};
+use crate::access::Access;
 use crate::auth::Grant;
 use crate::backend::{Delivery, Follows, State};
 use crate::context::Context;
@@ -34,6 +35,8 @@ pub(crate) struct Shard {
     pub(crate) hub: Hub,
     pub(crate) outbox: Outbox,
     reads: Reads,
+    /// Has a change pending until the links have been checked against the latest settings.
+    access: RefCell<watch::Receiver<Arc<Access>>>,
     /// Whether a delivered state has had the reserved prefix.
     is_isolated: Cell<bool>,
     /// Denials whose warning waits for a token refresh.
@@ -52,6 +55,7 @@ impl Shard {
             hub: Hub::new(Arc::clone(&service), follows),
             outbox: Outbox::default(),
             reads: Reads::new(Arc::clone(&service), number as u64),
+            access: RefCell::new(service.context.access_changes()),
             is_isolated: Cell::new(false),
             deferred_denials: Cell::new(0),
             stopped: watch::Sender::new(false),
@@ -66,6 +70,21 @@ impl Shard {
     pub(crate) fn sessions(&self) -> Sessions<'_> {
         let Self { service, links, outbox, hub, .. } = self;
         Sessions { service, links, outbox, hub }
+    }
+
+    /// Checks all links against reloaded settings, if there are any. A reload is reported as soon as it is
+    /// published, so this precedes every request and event instead of waiting for the thread's turn.
+    pub(crate) fn apply_reload(&self) {
+        if self.access.borrow().has_changed().unwrap_or(false) {
+            self.access.borrow_mut().mark_unchanged();
+            self.sessions().renew_grants();
+        }
+    }
+
+    /// Whether a message that was just read from the link may be processed under the current settings.
+    pub(crate) fn still_accepts(&self, link: &Link) -> bool {
+        self.apply_reload();
+        link.state().closing.is_none()
     }
 
     /// Authorizes, limits and executes a request. The link's sink receives the result, now or later.
@@ -195,6 +214,7 @@ impl Shard {
 
     fn take(&self, delivery: Delivery) {
         let Delivery { state, steps, outputs, over } = delivery;
+        self.apply_reload();
         self.expel_revoked(&outputs, &state.users);
         self.isolate(&state.users);
         self.hub.enqueue(steps, &state);

@@ -119,6 +119,9 @@ impl Socket {
 
 impl Protocol for Socket {
     fn receive(&self, shard: &Shard, link: &Rc<Link>, text: &str, cost: u64) {
+        if !shard.still_accepts(link) {
+            return;
+        }
         // Above the rate limit reading pauses, which bounds the frames that are still executed.
         let charged = charge(&shard.service, link, cost, Instant::now());
         let command = match (frames::decode(&self.app.borrow(), self.id.as_str(), text), charged) {

@@ -1,5 +1,7 @@
 //! A shard alone, without sockets, before a backend in memory.
 
+mod reloads;
+
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -33,8 +35,12 @@ impl Shard {
 
 /// A shard before a backend that answers lookups at once, or does not, and a link.
 fn shard(is_readable: bool) -> (Arc<InMemory>, Rc<Shard>, Rc<Link>) {
+    configured_shard(Config::default(), is_readable)
+}
+
+fn configured_shard(config: Config, is_readable: bool) -> (Arc<InMemory>, Rc<Shard>, Rc<Link>) {
     let backend = InMemory::new(is_readable);
-    let context = Arc::new(Context::new(Config::default(), Vec::new()).unwrap());
+    let context = Arc::new(Context::new(config, Vec::new()).unwrap());
     let service = Service::new(context, Arc::<InMemory>::clone(&backend));
     let shard = Shard::new(service, 2, Follows::default());
     let address = "127.0.0.1:1".parse().unwrap();
