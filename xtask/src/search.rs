@@ -28,6 +28,7 @@ pub(crate) fn check_seeds(root: &Path, target: &Path) -> Result {
     cargo("build", &PACKAGES).args(["--bin", "simulate"]).run(root)?;
     Task::new(target.join("search/simulate").display().to_string())
         .args(["--seeds", "4000", "--twice"])
+        .env("GLIBC_TUNABLES", VECTOR_COPIES)
         .run(root)
 }
 
@@ -41,4 +42,9 @@ pub(crate) fn test(name: &str) -> Task {
 fn cargo(command: &str, packages: &[&str]) -> Task {
     Task::words(&format!("cargo {command} --locked --profile search --features faults,mimalloc"))
         .args(packages.iter().flat_map(|package| ["--package", package]))
+        .env("GLIBC_TUNABLES", VECTOR_COPIES)
 }
+
+/// The checker copies a server of a few KiB at each step. For that size, glibc can pick `rep movsb`, which is
+/// many times slower than vector instructions on some AMD processors.
+const VECTOR_COPIES: &str = "glibc.cpu.x86_rep_movsb_threshold=1048576";
