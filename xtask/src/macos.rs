@@ -5,8 +5,8 @@
 use std::path::Path;
 
 use crate::process::{Result, Task};
-use crate::tools;
 use crate::workspace::Workspace;
+use crate::{dev, tools};
 
 const TARGET: &str = "aarch64-apple-darwin";
 
@@ -15,7 +15,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     let python =
         tools::virtualenv(workspace, "zig", &["cargo-zigbuild==0.24.1", "ziglang==0.15.2"])?;
     Task::new(Path::new(&python).with_file_name("cargo-zigbuild").display().to_string())
-        .args(["clippy", "--locked", "--package", "rollcall-cli", "--target", TARGET])
+        .args(["clippy", "--bin", "rollcall", "--target", TARGET])
+        // The selection of the development build, whose compiled macros are then reused.
+        .args(dev::PACKAGES.split(' '))
         .args(["--", "-D", "warnings"])
         .env("CARGO_INCREMENTAL", "0")
         .env("CARGO_ZIGBUILD_PYTHON_PATH", python)

@@ -84,20 +84,25 @@ pub(crate) fn build(workspace: &Workspace) -> Result<Files> {
 fn compile(workspace: &Workspace) -> Result<PathBuf> {
     // Only the crate type that browsers get: beside an `rlib`, cargo links without LTO, and the
     // module is twice as large.
-    let mut task = Task::words(
-        "cargo rustc --locked --package rollcall-client-wasm --lib --crate-type cdylib \
-         --target wasm32-unknown-unknown --profile wasm",
-    );
-    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
-    if let Some(home) = home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))) {
-        // Panic messages name files: not in this machine's folders, so that the module is the same everywhere.
-        let flag = format!("--remap-path-prefix={}=crates", home.join("registry/src").display());
-        task =
-            task.arg("--config").arg(format!("target.wasm32-unknown-unknown.rustflags=[{flag:?}]"));
-    }
-    // The client does not recurse. Static data follows the stack, so its addresses get shorter too.
-    task.args(["--", "-Clink-arg=-zstack-size=262144"]).run(&workspace.root)?;
+    cargo("rustc --lib --crate-type cdylib")
+        // The client does not recurse. Static data follows the stack, so its addresses get shorter too.
+        .args(["--", "-Clink-arg=-zstack-size=262144"])
+        .run(&workspace.root)?;
     Ok(workspace.target.join("wasm32-unknown-unknown/wasm/rollcall_client_wasm.wasm"))
+}
+
+/// A cargo command on the browser client. Commands with the same settings share their compiled macros.
+pub(crate) fn cargo(command: &str) -> Task {
+    let task = Task::words(&format!(
+        "cargo {command} --locked --package rollcall-client-wasm --target wasm32-unknown-unknown --profile wasm"
+    ));
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+    let Some(home) = home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))) else {
+        return task;
+    };
+    // Panic messages name files: not in this machine's folders, so that the module is the same everywhere.
+    let flag = format!("--remap-path-prefix={}=crates", home.join("registry/src").display());
+    task.arg("--config").arg(format!("target.wasm32-unknown-unknown.rustflags=[{flag:?}]"))
 }
 
 /// What wasm-bindgen makes of a module: the final one, its JavaScript side and the types.

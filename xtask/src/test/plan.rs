@@ -46,8 +46,8 @@ pub(super) struct Step {
 }
 
 impl Step {
-    /// Lets a CPU-bound step use the time that other tests spend waiting for servers. It must not
-    /// compile in the `dev` profile while later steps run, because cargo locks the build directory.
+    /// Lets a CPU-bound step use the time that other tests spend waiting for servers. If it
+    /// compiles in the `dev` profile, later steps wait for cargo's lock on the build directory.
     pub(super) fn in_background(self, nice: u8) -> Self {
         Self { background: Some(nice), ..self }
     }
@@ -82,6 +82,8 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
     steps.extend(tests);
     steps.extend(with_gateways(workspace));
     steps.push(call(Clients, "dev smoke", &["web"], smoke::run));
+    // Linters lock the `dev` build directory, so they start late, while the release build ends on one core.
+    steps.extend(lints().into_iter().map(|step| step.in_background(LOW)));
     // The only build with jemalloc, on which the memory limits depend.
     steps.push(call(Package, "wire on release", &["build"], |workspace| {
         dev::build_release(workspace)?;
@@ -89,7 +91,6 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
             .env("ROLLCALL_BIN", workspace.binary("release").display().to_string())
             .run(&workspace.root)
     }));
-    steps.extend(lints().into_iter().map(|step| step.in_background(LOWEST)));
     steps
 }
 
@@ -173,8 +174,7 @@ fn lints() -> Vec<Step> {
     // An incremental cache takes longer to write than it saves in a run that is made once.
     let cargo = |line: &str| Task::words(&format!("cargo {line}")).env("CARGO_INCREMENTAL", "0");
     let clippy = |what: &str| cargo(&format!("clippy --locked {what} -- -D warnings"));
-    let wasm =
-        "--target wasm32-unknown-unknown --package rollcall-shared --package rollcall-client-wasm";
+    let wasm = web::cargo("clippy --package rollcall-shared").args(["--", "-D", "warnings"]);
     // The step `macos` lints the product without fault injection.
     let packages = format!("{WITH_BENCH} --features faults");
     let docs =
@@ -182,7 +182,7 @@ fn lints() -> Vec<Step> {
     vec![
         task(Lint, "clippy", &["make"], clippy(&format!("{packages} --all-targets"))),
         task(Lint, "clippy xtask", &[], clippy("--package xtask --all-targets")),
-        task(Lint, "clippy wasm", &["wasm target"], clippy(wasm)),
+        task(Lint, "clippy wasm", &["wasm target"], wasm),
         call(Lint, "macos", &[], macos::run)
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
         task(Lint, "docs", &["make"], docs),
