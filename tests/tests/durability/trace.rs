@@ -196,8 +196,9 @@ impl Call {
     fn timed(mut self) -> Self {
         if let Some((text, took)) = self.text.rsplit_once(" <")
             && let Some(took) = took.strip_suffix('>')
+            // A call that was interrupted by the kill ends in `<unavailable>` or the like.
+            && let Ok(took) = took.replace('.', "").parse::<u64>()
         {
-            let took: u64 = took.replace('.', "").parse().expect("seconds and microseconds");
             self.done.us = self.done.us.max(self.begun.us + took);
             self.text.truncate(text.len());
             let end = self.text.trim_end_matches(" (DELAYED)").len();
@@ -300,4 +301,8 @@ fn a_reply_before_its_sync_is_found() {
     assert!(
         check(&good.replace("= 0 (DELAYED)", "= -1 EIO (Input/output error) (INJECTED)")).is_err()
     );
+    // The server was killed during the sync.
+    for end in [") = ? <unavailable>", " <unfinished ...>) = ?", " <detached ...>"] {
+        assert!(check(&good.replace(") = 0 (DELAYED) <0.015002>", end)).is_err(), "{end}");
+    }
 }
