@@ -141,7 +141,8 @@ pub(crate) fn without_tests(text: &str) -> String {
 /// The code of the server without its tests in files of their own.
 fn server_files() -> Vec<File> {
     let is_code = |file: &File| {
-        file.is("rs") && file.within(&["server/src"]) && !file.path.ends_with("tests.rs")
+        let is_test = file.path.iter().any(|part| part == "tests" || part == "tests.rs");
+        file.is("rs") && file.within(&["server/src"]) && !is_test
     };
     let files: Vec<_> = project_files().into_iter().filter(is_code).collect();
     assert!(files.len() > 30, "only {} files of the server were found", files.len());
