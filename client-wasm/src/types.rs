@@ -90,7 +90,7 @@ pub(crate) const EVENTS: [&str; 8] = [
 // An option that may be left out may also be `undefined`, whatever `exactOptionalPropertyTypes` says:
 // that is how it is read. What comes back has no property where there is nothing to say. The
 // references are for what wasm-bindgen and `for await` take for granted.
-#[cfg_attr(not(test), expect(dead_code, reason = "wasm-bindgen's use of it is not seen as one"))]
+#[expect(dead_code, reason = "wasm-bindgen's use of it is not seen as one")]
 const TYPES: &str = r#"
 /// <reference lib="es2018.asynciterable" />
 /// <reference lib="esnext.disposable" />
@@ -531,43 +531,3 @@ export interface Watch {
 
 #[wasm_bindgen(typescript_custom_section)]
 const SECTION: &str = TYPES;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rollcall_shared::message::ErrorCode;
-
-    /// The texts of a union of texts, sorted.
-    fn union(name: &str) -> Vec<&'static str> {
-        let start = format!("export type {name} =");
-        let (_, rest) = TYPES.split_once(&start).expect("the type is there");
-        let (body, _) = rest.split_once(';').expect("it ends");
-        let mut texts: Vec<_> = body.split('"').skip(1).step_by(2).collect();
-        texts.sort_unstable();
-        texts
-    }
-
-    #[test]
-    fn the_codes_are_those_that_calls_fail_with() {
-        let codes = ErrorCode::ALL.into_iter().map(Code::Refused);
-        let codes = codes.chain([Code::Timeout, Code::Closed, Code::Unreachable]);
-        let mut codes: Vec<_> = codes.map(Code::as_str).collect();
-        codes.sort_unstable();
-        assert_eq!(union("ErrorCode"), codes);
-    }
-
-    #[test]
-    fn the_events_are_those_with_a_type() {
-        let (_, rest) = TYPES.split_once("interface RollcallEvents {").expect("the type is there");
-        let (body, _) = rest.split_once("\n}").expect("it ends");
-        let lines = body.lines().map(str::trim).filter(|line| !line.starts_with('/'));
-        let names: Vec<_> = lines.filter_map(|line| Some(line.split_once(": ")?.0)).collect();
-        assert_eq!(names, EVENTS);
-    }
-
-    #[test]
-    fn the_states_are_those_a_session_has() {
-        let states = [State::Closed, State::Connected, State::Connecting, State::Disconnected];
-        assert_eq!(union("State"), states.map(State::as_str));
-    }
-}

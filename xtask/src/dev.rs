@@ -12,8 +12,8 @@ use crate::{tools, web};
 /// The packages of the one unoptimized build. Cargo unifies features over the selected packages, so
 /// any other selection would compile the dependencies again. It omits jemalloc, which takes a minute to
 /// compile and is slow when unoptimized.
-pub(crate) const PACKAGES: &str =
-    "--locked --workspace --exclude xtask --exclude rollcall-bench --no-default-features";
+pub(crate) const PACKAGES: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
+    --exclude rollcall-bench --no-default-features";
 
 pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCode> {
     let is_release = args.extract_if(.., |arg| arg == "--release").count() > 0;

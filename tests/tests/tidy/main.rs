@@ -4,6 +4,7 @@
 //! It reads text only; what the compiler and clippy can check is left to them.
 
 mod console;
+mod declarations;
 mod imports;
 mod project;
 mod shell;

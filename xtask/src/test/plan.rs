@@ -63,8 +63,8 @@ const LOW: u8 = 10;
 const LOWEST: u8 = 19;
 
 /// [`PACKAGES`] and the benchmarks.
-const WITH_BENCH: &str =
-    "--workspace --exclude xtask --no-default-features --features test-support";
+const WITH_BENCH: &str = "--workspace --exclude xtask --exclude rollcall-client-wasm \
+    --no-default-features --features test-support";
 
 /// All steps in their order.
 pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
@@ -175,17 +175,17 @@ fn lints() -> Vec<Step> {
     let cargo = |line: &str| Task::words(&format!("cargo {line}")).env("CARGO_INCREMENTAL", "0");
     let clippy = |what: &str| cargo(&format!("clippy --locked {what} -- -D warnings"));
     let wasm = web::cargo("clippy --package rollcall-shared").args(["--", "-D", "warnings"]);
+    let docs = |task: Task| task.arg("--no-deps").env("RUSTDOCFLAGS", "-D warnings");
     // The step `macos` lints the product without fault injection.
     let packages = format!("{WITH_BENCH} --features faults");
-    let docs =
-        cargo(&format!("doc --locked {packages} --no-deps")).env("RUSTDOCFLAGS", "-D warnings");
     vec![
         task(Lint, "clippy", &["make"], clippy(&format!("{packages} --all-targets"))),
         task(Lint, "clippy xtask", &[], clippy("--package xtask --all-targets")),
         task(Lint, "clippy wasm", &["wasm target"], wasm),
         call(Lint, "macos", &[], macos::run)
             .installing("the macOS target (rustup); Zig from PyPI (in target/tools)"),
-        task(Lint, "docs", &["make"], docs),
+        task(Lint, "docs", &["make"], docs(cargo(&format!("doc --locked {packages}")))),
+        task(Lint, "docs wasm", &["wasm target"], docs(web::cargo("doc"))),
         call(Lint, "lint python", &["virtualenv"], lint::python),
         call(Lint, "lint javascript", &["javascript", "web", "npm"], lint::javascript),
         call(Lint, "licences", &["cargo-deny"], tools::check_dependencies),
