@@ -14,6 +14,7 @@ use crate::{
     etcd::{CERTIFICATE, KEY},
     foreign::Process,
     server::{free_port, new_directory},
+    wire::eventually,
 };
 
 /// One server with an empty database. It ends with this.
@@ -21,7 +22,7 @@ use crate::{
 pub struct Postgres(Process);
 
 impl Postgres {
-    /// Starts it, and waits until it takes connections.
+    /// Starts it, and waits until it accepts logins.
     ///
     /// # Panics
     /// Where PostgreSQL is not installed.
@@ -74,8 +75,12 @@ impl Postgres {
         copy.args(["--host=127.0.0.1", &format!("--port={}", self.0.address().port())]);
         done(copy.arg("--pgdata").arg(folder.path().join("data")).current_dir(folder.path()));
         let copy = Self::run(folder, port, &[]).await;
-        self.execute("ALTER SYSTEM SET synchronous_standby_names = '*'");
-        self.execute("SELECT pg_reload_conf()");
+        self.configure("synchronous_standby_names", "*").await;
+        self.returns(
+            "SELECT sync_state FROM pg_stat_replication WHERE application_name = 'walreceiver'",
+            "sync",
+        )
+        .await;
         copy
     }
 
@@ -88,8 +93,9 @@ impl Postgres {
             command.arg("-D").arg(data).args(flags);
             command
         });
-        server.listens().await;
-        Self(server)
+        let server = Self(server);
+        server.accepts_logins().await;
+        server
     }
 
     /// How Rollcall is told of it.
@@ -107,18 +113,35 @@ impl Postgres {
         self.0.address().to_string()
     }
 
-    /// Does something to what is in it.
-    pub fn execute(&self, statement: &str) {
+    /// Changes a setting, and waits for the reload, which is asynchronous.
+    pub async fn configure(&self, setting: &str, value: &str) {
+        self.execute(&format!("ALTER SYSTEM SET {setting} = '{value}'"));
+        self.execute("SELECT pg_reload_conf()");
+        self.returns(&format!("SHOW {setting}"), value).await;
+    }
+
+    /// Waits until a query returns this single value.
+    async fn returns(&self, query: &str, expected: &str) {
+        eventually(query, async || match self.execute(query) {
+            found if found.trim() == expected => Ok(()),
+            found => Err(found),
+        })
+        .await;
+    }
+
+    /// Runs SQL and returns the resulting rows, one per line.
+    pub fn execute(&self, statement: &str) -> String {
         let port = self.0.address().port().to_string();
         let mut command = program("psql");
         command.args(["-X", "-h", "127.0.0.1", "-p", &port, "-U", "rollcall", "-d", "postgres"]);
-        done(command.args(["-v", "ON_ERROR_STOP=1", "-c", statement]).current_dir("/"));
+        done(command.args(["-At", "-v", "ON_ERROR_STOP=1", "-c", statement]).current_dir("/"))
     }
 
-    /// Waits until startup and recovery have finished.
-    pub async fn accepts_logins(&self) {
+    /// Waits until startup and recovery have finished. The port opens earlier, and refuses logins until then.
+    async fn accepts_logins(&self) {
+        self.0.listens().await;
         let port = self.0.address().port().to_string();
-        crate::wire::eventually("PostgreSQL is ready", async || {
+        eventually("PostgreSQL is ready", async || {
             let mut probe = program("pg_isready");
             probe.args(["-h", "127.0.0.1", "-p", &port, "-U", "rollcall"]).current_dir("/");
             let output = probe.output().expect("PostgreSQL is installed");
@@ -135,14 +158,15 @@ impl Postgres {
     /// Starts it again after that.
     pub async fn start_again(&mut self) {
         self.0.start_again();
-        self.0.listens().await;
+        self.accepts_logins().await;
     }
 }
 
-/// Runs a command to its end.
-fn done(command: &mut Command) {
+/// Runs a command and returns its output.
+fn done(command: &mut Command) -> String {
     let done = command.output().expect("PostgreSQL is installed");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    String::from_utf8_lossy(&done.stdout).into_owned()
 }
 
 /// Lets the server have a file or a folder, which root's are not.

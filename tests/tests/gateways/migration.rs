@@ -37,7 +37,6 @@ fn data_directory(kind: &str) -> (TempDir, Keeps) {
 
 async fn released_postgres() -> Postgres {
     let postgres = Postgres::start().await;
-    postgres.accepts_logins().await;
     postgres.execute(str::from_utf8(&unpack("postgres/store.sql")).unwrap());
     // The recorded gateway's port may belong to another process here.
     postgres.execute("UPDATE rollcall.gateway SET about = ''");

@@ -67,8 +67,7 @@ async fn failover_to_a_lagging_standby_halts_old_and_new_gateways() {
     }
     register(&gateways[0], "bob").await;
     standby.crash();
-    primary.execute("ALTER SYSTEM RESET synchronous_standby_names");
-    primary.execute("SELECT pg_reload_conf()");
+    primary.configure("synchronous_standby_names", "").await;
     register(&gateways[0], "ann").await;
     let issued = take_numbers(&gateways[1], 1).await;
     assert!(is_online(&gateways[2], "ann").await);
@@ -78,7 +77,6 @@ async fn failover_to_a_lagging_standby_halts_old_and_new_gateways() {
         client.submit("GetSequenceNumber", json!({})).await;
     }
     standby.start_again().await;
-    standby.accepts_logins().await;
     standby.execute("SELECT pg_promote()");
     let fourth = is_refused(&store, Keeps::Memory).await;
     futures::future::join_all(gateways.iter().map(halts)).await;
@@ -103,7 +101,6 @@ async fn a_primary_restart_without_its_synchronous_standby_is_detected_after_fai
     assert!(is_online(&gateway, "ann").await);
     primary.crash();
     standby.start_again().await;
-    standby.accepts_logins().await;
     standby.execute("SELECT pg_promote()");
     halts(&gateway).await;
 }

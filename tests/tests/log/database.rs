@@ -43,7 +43,6 @@ impl Database {
         }
         flags.push("--ssl=on".to_owned());
         let server = Postgres::start_with("trust", &flags).await;
-        server.accepts_logins().await;
         server.execute(&format!(
             "CREATE USER app SUPERUSER PASSWORD '{PASSWORD}'; CREATE USER plain SUPERUSER; \
              CREATE USER encrypted SUPERUSER; CREATE USER certified SUPERUSER"

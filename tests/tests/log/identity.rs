@@ -138,7 +138,6 @@ async fn writes_stop_when_the_previous_record_is_lost(keeper: &impl Keeper) {
 #[tokio::test]
 async fn postgresql_may_deny_the_wal_functions() {
     let postgres = Postgres::start().await;
-    postgres.accepts_logins().await;
     postgres.execute("CREATE ROLE app LOGIN; GRANT CREATE ON DATABASE postgres TO app");
     for function in ["pg_current_wal_lsn", "pg_control_checkpoint"] {
         postgres.execute(&format!("REVOKE EXECUTE ON FUNCTION {function} FROM PUBLIC"));

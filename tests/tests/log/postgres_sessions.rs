@@ -20,8 +20,7 @@ use crate::{
 async fn acknowledged_writes_survive_a_crash_with_synchronous_commit_off() {
     let mut database = Database::start().await;
     let server = &mut database.server;
-    server.execute("ALTER SYSTEM SET wal_writer_delay = '10s'");
-    server.execute("SELECT pg_reload_conf()");
+    server.configure("wal_writer_delay", "10s").await;
     server.execute("ALTER DATABASE postgres SET synchronous_commit = off");
     let (mut gateway, _) = Gateway::join(settings(server, "it"), "ann").await;
     for number in 1..=20 {
@@ -29,7 +28,6 @@ async fn acknowledged_writes_survive_a_crash_with_synchronous_commit_off() {
     }
     server.crash();
     server.start_again().await;
-    server.accepts_logins().await;
     Gateway::follow(settings(server, "it")).await.hears("the last write", is_batch("20")).await;
 }
 

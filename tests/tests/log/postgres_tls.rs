@@ -122,7 +122,6 @@ async fn serve(database: &mut Database, chain: &[&str]) {
     fs::write(database.path().join("key.pem"), read(format!("{}.key", chain[0]))).unwrap();
     database.server.crash();
     database.server.start_again().await;
-    database.server.accepts_logins().await;
 }
 
 fn self_sign(database: &Database, file: &str, name: &str, key: &str) {
