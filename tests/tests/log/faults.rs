@@ -175,3 +175,16 @@ fn check(entries: &[(u64, Entry)], points: &[Vec<u64>]) {
         assert_eq!(behind, 0, "read points of {who} behind what it had appended before");
     }
 }
+
+/// Other tests run SQL right after a start, which fails while recovery is in progress.
+#[tokio::test]
+async fn the_postgresql_fixture_waits_for_a_slow_recovery() {
+    let primary = Postgres::start().await;
+    // The standby inherits this command, and runs it before it accepts logins.
+    primary.configure("restore_command", "sleep 0.3; false").await;
+    let mut standby = primary.copy().await;
+    assert_eq!(primary.execute("SELECT sync_state FROM pg_stat_replication"), "sync\n");
+    standby.crash();
+    standby.start_again().await;
+    assert_eq!(standby.execute("SELECT pg_is_in_recovery()"), "t\n");
+}
