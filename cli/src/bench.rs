@@ -1,7 +1,7 @@
 //! `rollcall bench`: closed-loop load against running servers, and how they bear it.
 //!
 //! Owns the command's flags and the order of a run: find servers, open links, preload, measure,
-//! report. The load itself is made by `rollcall-load`, over bare WebSockets: the client library is not what is
+//! report. The load itself is made by `rollcall-loadgen`, over bare WebSockets: the client library is not what is
 //! measured.
 
 mod link;
@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use rollcall_client::port_of;
-use rollcall_load::websocket::WebSocket;
-use rollcall_load::{FanOut, Outcome, ask_all, ask_for, fan_out, listening};
+use rollcall_loadgen::websocket::WebSocket;
+use rollcall_loadgen::{FanOut, Outcome, ask_all, ask_for, fan_out, listening};
 use rollcall_server::config::leads_here;
 use rollcall_shared::message::RequestKind;
 use serde_json::{Value, json};

@@ -68,7 +68,7 @@ impl Roots {
             return Ok(Arc::clone(config));
         }
         let certificates = match &self.0.file {
-            Some(file) => rollcall_files::pem::certificates(file)
+            Some(file) => rollcall_config_files::pem::certificates(file)
                 .map_err(|why| io::Error::other(format!("{}: {why}", file.display())))?,
             None => rustls_native_certs::load_native_certs().certs,
         };

@@ -199,7 +199,7 @@ impl Auth {
     /// # Errors
     /// All that is wrong with them.
     pub(crate) fn load(file: &Path) -> Result<Self, Vec<AuthError>> {
-        let text = rollcall_files::read_text(file).map_err(|error| vec![error.to_string()]);
+        let text = rollcall_config_files::read_text(file).map_err(|error| vec![error.to_string()]);
         text.and_then(|text| Self::parse(&text)).map_err(|faults| {
             faults
                 .into_iter()

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 pub use ipnet::IpNet;
-pub use rollcall_log::Address;
+pub use rollcall_log_store::Address;
 pub use rollcall_replica::consensus::config::MAX_MEMBERS;
 use rollcall_shared::id::NodeId;
 use tokio_tungstenite::tungstenite::http::Uri;

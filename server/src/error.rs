@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use rollcall_log::OpenError as OpenLogError;
+use rollcall_log_store::OpenError as OpenLogError;
 use rollcall_shared::id::NodeId;
 use rollcall_storage::{OpenError, Refused};
 

@@ -30,7 +30,7 @@ pub fn resident_kib(pid: u32) -> u64 {
 
 /// How long processors have worked for it.
 pub fn worked(pid: u32) -> Duration {
-    rollcall_load::worked(pid).expect("the process runs")
+    rollcall_loadgen::worked(pid).expect("the process runs")
 }
 
 /// How often the threads whose name begins so have gone to sleep.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rollcall_client::Roots;
-use rollcall_load::{Link, websocket};
+use rollcall_loadgen::{Link, websocket};
 use rollcall_shared::codec::{Incoming, envelope};
 use rollcall_shared::id::RequestId;
 use rollcall_shared::message::{self, Error, RequestKind, tag};

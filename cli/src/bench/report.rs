@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rollcall_load::Outcome;
+use rollcall_loadgen::Outcome;
 use serde::Serialize;
 
 use super::Plan;

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::ValueEnum;
-use rollcall_load::{Heard, Protocol};
+use rollcall_loadgen::{Heard, Protocol};
 use rollcall_shared::codec::Incoming;
 use rollcall_shared::message::{Error, RequestKind, tag};
 use serde::Serialize;

@@ -23,7 +23,7 @@ pub(super) struct Entry {
 /// Reads a configuration file, as far as it is right.
 pub(super) fn read(path: &Path, settings: &[Setting], faults: &mut Vec<String>) -> Vec<Entry> {
     let name = path.display().to_string();
-    match rollcall_files::read_text(path) {
+    match rollcall_config_files::read_text(path) {
         Ok(text) => parse(&name, &text, settings, faults),
         Err(error) => {
             faults.push(format!("the configuration file {name} cannot be read: {error}"));

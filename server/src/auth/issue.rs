@@ -76,7 +76,7 @@ impl SigningKey {
             write_new(file, 0o600, &key.serialize_pem())?;
         }
         let unfit = |_| io::Error::other("expected an ES256 private key in PEM format (PKCS #8)");
-        let PrivateKeyDer::Pkcs8(der) = rollcall_files::pem::private_key(file)? else {
+        let PrivateKeyDer::Pkcs8(der) = rollcall_config_files::pem::private_key(file)? else {
             return Err(io::Error::other(
                 "the signing key must be a P-256 key in PKCS #8 format; convert it with `openssl pkey -in FILE -out NEW_FILE`",
             ));
@@ -93,7 +93,7 @@ impl SigningKey {
     /// # Errors
     /// The file holds something else, or cannot be written.
     pub fn publish(&self, file: &Path) -> io::Result<bool> {
-        let mut set = match rollcall_files::read_text(file) {
+        let mut set = match rollcall_config_files::read_text(file) {
             Ok(text) => super::keys::parse_key_set(&text).map_err(io::Error::other)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => JwkSet { keys: Vec::new() },
             Err(error) => return Err(error),

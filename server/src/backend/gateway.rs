@@ -21,7 +21,7 @@ use axum::body::Body;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use hyper::Request;
-use rollcall_log::{Entry as Said, Event, Log, Request as ToLog};
+use rollcall_log_store::{Entry as Said, Event, Log, Request as ToLog};
 use rollcall_replica::Directory;
 use rollcall_replica::Format;
 use rollcall_replica::consensus::ids::Position;
@@ -82,7 +82,7 @@ impl Place {
         let proposed = Base::new(config, restored.as_ref())?.encode();
         let settings = beginning::settings(log, folder.as_ref())?;
         loop {
-            let log = rollcall_log::open(settings.clone(), proposed.clone())
+            let log = rollcall_log_store::open(settings.clone(), proposed.clone())
                 .await
                 .map_err(LogError::Open)?;
             let joining = Self::join(log, config, urls, folder.clone(), restored.as_ref());

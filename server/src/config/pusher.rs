@@ -112,9 +112,9 @@ fn secret_file(value: &DeValue<'_>) -> Result<String, String> {
     let path = string(value)?;
     // A bare word that names no file may be the secret itself.
     let shown = if path.contains(['/', '.']) { quote(path) + " " } else { String::new() };
-    let text = rollcall_files::read_text(Path::new(path))
+    let text = rollcall_config_files::read_text(Path::new(path))
         .map_err(|error| format!("{shown}cannot be read: {error}"))?;
-    match &rollcall_files::secret_lines(&text)[..] {
+    match &rollcall_config_files::secret_lines(&text)[..] {
         [(_, secret)] => Ok((*secret).to_owned()),
         lines => Err(format!("{path:?} has {} secrets but needs exactly one", lines.len())),
     }

@@ -19,7 +19,7 @@ pub(crate) fn read<T>(
         let reason = format!("in {}{error}", file.display());
         StartError::Config(InvalidConfig { key, reason })
     };
-    let text = rollcall_files::read_text(file)
+    let text = rollcall_config_files::read_text(file)
         .map_err(|error| vec![invalid(format!(" cannot be read: {error}"))])?;
     let mut reader = Reader { text: &text, errors: Vec::new() };
     let parsed = match DeTable::parse(&text) {

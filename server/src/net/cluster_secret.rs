@@ -57,15 +57,17 @@ impl ClusterSecret {
     pub(crate) fn load(file: Option<&Path>) -> Result<Option<Self>, SecretError> {
         let Some(file) = file else { return Ok(None) };
         let fault = |why: String| SecretError(Some(file.to_owned()), why);
-        let bytes = rollcall_files::read_bytes(file).map_err(|error| match error.kind() {
-            // It may be the secret itself, which is not for everybody to read.
-            io::ErrorKind::NotFound => SecretError(
-                None,
-                "file not found; give the path of a file, not the secret itself".into(),
-            ),
-            _ => fault(error.to_string()),
-        })?;
-        let text = rollcall_files::decode(&bytes).map_err(|error| fault(error.to_string()))?;
+        let bytes =
+            rollcall_config_files::read_bytes(file).map_err(|error| match error.kind() {
+                // It may be the secret itself, which is not for everybody to read.
+                io::ErrorKind::NotFound => SecretError(
+                    None,
+                    "file not found; give the path of a file, not the secret itself".into(),
+                ),
+                _ => fault(error.to_string()),
+            })?;
+        let text =
+            rollcall_config_files::decode(&bytes).map_err(|error| fault(error.to_string()))?;
         let mut lines = secrets(&text).map_err(fault)?;
         if lines[0].starts_with('#') && text.trim().starts_with(lines[0]) {
             tracing::warn!(
@@ -133,7 +135,7 @@ impl ClusterSecret {
 
 /// Extracts the one or two secrets from the text of a file.
 fn secrets(text: &str) -> Result<Vec<&str>, String> {
-    let lines = rollcall_files::secret_lines(text);
+    let lines = rollcall_config_files::secret_lines(text);
     if lines.is_empty() {
         return Err("no secret found (lines that start with # are comments)".to_owned());
     }

@@ -130,9 +130,9 @@ fn prefix(value: &DeValue<'_>) -> Result<Option<Prefix>, String> {
 fn secret_file(value: &DeValue<'_>) -> Result<Vec<Secret>, String> {
     let path = string(value)?;
     let file = quote(path);
-    let text = rollcall_files::read_text(Path::new(path))
+    let text = rollcall_config_files::read_text(Path::new(path))
         .map_err(|error| format!("{file} cannot be read: {error}"))?;
-    let lines = rollcall_files::secret_lines(&text);
+    let lines = rollcall_config_files::secret_lines(&text);
     if !(1..=2).contains(&lines.len()) {
         return Err(format!(
             "{file} has {} secrets but needs one, or two during a rotation",

@@ -1,5 +1,5 @@
 //! Just enough of the format of the files to damage them on purpose: where frames begin, and what a
-//! newer version would say. The format is described in `storage/src/frame.rs`.
+//! newer version would say. The format is described in `crates/storage/src/frame.rs`.
 
 use std::{fs, path::Path};
 

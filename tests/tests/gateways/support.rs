@@ -1,6 +1,6 @@
 //! Single gateways, and direct access to their store.
 
-use rollcall_log::{Log, Settings, open_existing};
+use rollcall_log_store::{Log, Settings, open_existing};
 use rollcall_tests::{
     command::{Finished, run},
     http::{self, Metrics},

@@ -4,7 +4,7 @@ use std::{fs, net::SocketAddr};
 
 use hyper::{Request, body::Incoming, client, server, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use rollcall_log::Settings;
+use rollcall_log_store::Settings;
 use rollcall_tests::{
     command::run,
     etcd::Etcd,

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, collections::BTreeMap};
 
-use rollcall_log::{Entry, Event, Request, Settings};
+use rollcall_log_store::{Entry, Event, Request, Settings};
 use rollcall_tests::{etcd::Etcd, postgres::Postgres, rounds, wire::eventually};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use rollcall_log::{Entry, Event, Log, Request, Settings, open};
+use rollcall_log_store::{Entry, Event, Log, Request, Settings, open};
 use rollcall_shared::id::NodeId;
 use rollcall_tests::wire::within;
 use tokio::sync::{mpsc, watch};

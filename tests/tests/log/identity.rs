@@ -1,6 +1,6 @@
 //! Entry identity: a log that was rolled back and refilled is told apart from the original by every kind of request.
 
-use rollcall_log::{Entry, Event, Evidence, Log, Request, Settings, open};
+use rollcall_log_store::{Entry, Event, Evidence, Log, Request, Settings, open};
 use rollcall_tests::{etcd::Etcd, for_both, keeper::Keeper, postgres::Postgres, wire::within};
 use serde_json::json;
 

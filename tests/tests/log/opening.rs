@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 
-use rollcall_log::{OpenError, Settings, open};
+use rollcall_log_store::{OpenError, Settings, open};
 use rollcall_tests::{
     etcd::{CERTIFICATE, Etcd, KEY, certificates, launch},
     postgres::Postgres,

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use rollcall_log::{BATCH_BYTES_MAX, Entry, Event, Gateway as Known, Request, Settings, open};
+use rollcall_log_store::{
+    BATCH_BYTES_MAX, Entry, Event, Gateway as Known, Request, Settings, open,
+};
 use rollcall_shared::id::NodeId;
 use rollcall_tests::{for_both, keeper::Keeper, wire::eventually};
 

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use rollcall_log::{Settings, open};
+use rollcall_log_store::{Settings, open};
 use rollcall_tests::{
     foreign::Process,
     postgres::{give_to_nobody, unprivileged},

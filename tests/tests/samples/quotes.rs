@@ -2,8 +2,16 @@
 
 use std::{fs, path::Path};
 
-const CRATES: [&str; 8] =
-    ["cli", "client", "files", "log", "replica", "server", "shared", "storage"];
+const CRATES: [&str; 8] = [
+    "cli",
+    "client",
+    "crates/config-files",
+    "crates/log-store",
+    "crates/replica",
+    "crates/storage",
+    "server",
+    "shared",
+];
 
 #[test]
 fn troubleshooting_quotes_current_messages() {

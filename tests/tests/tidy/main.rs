@@ -17,30 +17,30 @@ const LINES_LIMIT: usize = 600;
 /// Which of our crates each of our crates may depend on.
 const EDGES: [(&str, &[&str]); 16] = [
     ("shared", &[]),
-    ("replica", &["rollcall-shared"]),
-    ("client", &["rollcall-shared", "rollcall-files"]),
+    ("crates/replica", &["rollcall-shared"]),
+    ("client", &["rollcall-shared", "rollcall-config-files"]),
     ("client-wasm", &["rollcall-shared"]),
-    ("storage", &["rollcall-shared", "rollcall-replica"]),
+    ("crates/storage", &["rollcall-shared", "rollcall-replica"]),
     (
         "server",
         &[
             "rollcall-shared",
-            "rollcall-files",
+            "rollcall-config-files",
             "rollcall-replica",
             "rollcall-storage",
-            "rollcall-log",
+            "rollcall-log-store",
         ],
     ),
-    ("files", &[]),
-    ("load", &[]),
-    ("log", &["rollcall-shared", "rollcall-files"]),
+    ("crates/config-files", &[]),
+    ("crates/loadgen", &[]),
+    ("crates/log-store", &["rollcall-shared", "rollcall-config-files"]),
     (
         "cli",
         &[
             "rollcall-shared",
-            "rollcall-files",
+            "rollcall-config-files",
             "rollcall-client",
-            "rollcall-load",
+            "rollcall-loadgen",
             "rollcall-server",
         ],
     ),
@@ -51,8 +51,8 @@ const EDGES: [(&str, &[&str]); 16] = [
             "rollcall-replica",
             "rollcall-client",
             "rollcall-client-wasm",
-            "rollcall-load",
-            "rollcall-log",
+            "rollcall-loadgen",
+            "rollcall-log-store",
             "rollcall-server",
         ],
     ),
@@ -63,7 +63,7 @@ const EDGES: [(&str, &[&str]); 16] = [
         "bench",
         &[
             "rollcall-client",
-            "rollcall-load",
+            "rollcall-loadgen",
             "rollcall-replica",
             "rollcall-shared",
             "rollcall-storage",
@@ -130,7 +130,9 @@ fn the_pure_crates_do_no_io_and_read_no_clock() {
         "println!",
     ];
     check("is in a pure crate: no I/O, thread, clock or chance there", |file| {
-        if !(file.is("rs") && file.within(&["shared/src", "replica/src", "storage/src"])) {
+        if !(file.is("rs")
+            && file.within(&["shared/src", "crates/replica/src", "crates/storage/src"]))
+        {
             return vec![];
         }
         file.lines_where(|line| {
@@ -166,7 +168,7 @@ fn our_crates_depend_one_way() {
 #[test]
 fn the_pure_crates_pull_in_no_runtime() {
     let banned = ["tokio", "rand", "getrandom", "mio", "async-std", "smol", "tokio-tungstenite"];
-    for folder in ["shared", "replica", "storage"] {
+    for folder in ["shared", "crates/replica", "crates/storage"] {
         for name in dependencies(folder) {
             assert!(!banned.contains(&name.as_str()), "{folder}/Cargo.toml depends on {name}");
         }
@@ -312,6 +314,6 @@ fn the_rules_find_what_they_look_for() {
     assert!(!attribute("<p class=\"on\" data-style=\"x\" data-once=\"y\">"));
     assert_eq!(link_targets("[a](b.md#c) [d](https://e.f) [g](#h)"), ["b.md"]);
     assert!(dependencies("xtask").contains(&"minifier".to_owned()));
-    assert!(dependencies("replica").contains(&"rollcall-shared".to_owned()));
-    assert!(dependencies("replica").contains(&"proptest".to_owned()));
+    assert!(dependencies("crates/replica").contains(&"rollcall-shared".to_owned()));
+    assert!(dependencies("crates/replica").contains(&"proptest".to_owned()));
 }

@@ -25,7 +25,7 @@ fn imports_run_from_transport_to_backend() {
         "Replica",
         "replica::handshake",
         "rollcall_storage",
-        "rollcall_log",
+        "rollcall_log_store",
     ];
     let client_json = ["shared::codec", "message::tag", "tag::"];
     let rules: [(&str, &[&[&str]]); 5] = [

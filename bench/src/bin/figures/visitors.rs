@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use rollcall_load::{
+use rollcall_loadgen::{
     Heard, Link, Outcome, Protocol, ask_all, ask_for,
     websocket::{WebSocket, ask, upgrade},
 };

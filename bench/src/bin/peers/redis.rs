@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, io, io::Write as _, ops::Range};
 
-use rollcall_load::{Heard, Protocol};
+use rollcall_loadgen::{Heard, Protocol};
 
 use crate::plan::Operation;
 

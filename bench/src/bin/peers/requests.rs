@@ -1,8 +1,8 @@
-//! Request workloads, driven by the closed loop of `rollcall-load`: through `rollcall bench`, or directly for Redis.
+//! Request workloads, driven by the closed loop of `rollcall-loadgen`: through `rollcall bench`, or directly for Redis.
 
 use std::{net::Ipv4Addr, time::Duration};
 
-use rollcall_load::{Link, ask_all, ask_for};
+use rollcall_loadgen::{Link, ask_all, ask_for};
 use serde_json::Value;
 use tokio::net::TcpStream;
 

@@ -39,7 +39,7 @@ impl Reading {
         });
         Self {
             threads_ns: times.collect(),
-            process: rollcall_load::worked(pid).unwrap_or_default(),
+            process: rollcall_loadgen::worked(pid).unwrap_or_default(),
         }
     }
 

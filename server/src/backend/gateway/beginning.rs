@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use rollcall_log::{Secret, Settings};
+use rollcall_log_store::{Secret, Settings};
 use rollcall_replica::Format;
 use rollcall_replica::command::Command;
 use rollcall_replica::consensus::ids::{ClusterId, Index, Position};
@@ -65,7 +65,7 @@ impl Base {
     }
 
     /// Reads the base of a log.
-    pub(super) fn of(log: &rollcall_log::Log) -> Result<Self, LogError> {
+    pub(super) fn of(log: &rollcall_log_store::Log) -> Result<Self, LogError> {
         let base = serde_json::from_slice::<Self>(&log.base).ok();
         base.filter(|base| Format(base.format) <= Format::NEWEST).ok_or(LogError::Unreadable)
     }

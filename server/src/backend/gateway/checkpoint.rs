@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 
-use rollcall_log::{Evidence, Log};
+use rollcall_log_store::{Evidence, Log};
 use rollcall_replica::gateway::state::State as Agreed;
 use serde::{Deserialize, Serialize};
 

@@ -18,7 +18,7 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::http::uri::Uri;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use rollcall_log::{Evidence, Log};
+use rollcall_log_store::{Evidence, Log};
 use rollcall_replica::consensus::ids::{ClusterId, Index, Position};
 use rollcall_replica::gateway::entry::About;
 use rollcall_replica::gateway::state::State as Agreed;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{FusedFuture as _, FutureExt as _};
-use rollcall_log::{Event, Log, Request as ToLog};
+use rollcall_log_store::{Event, Log, Request as ToLog};
 use rollcall_replica::consensus::ids::{Index, Position};
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::gateway::state::State as Agreed;

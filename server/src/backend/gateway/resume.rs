@@ -5,7 +5,7 @@
 use std::io;
 use std::time::Duration;
 
-use rollcall_log::{Event, Log, Records, Request};
+use rollcall_log_store::{Event, Log, Records, Request};
 use rollcall_replica::consensus::ids::Position;
 use rollcall_replica::gateway::state::State as Agreed;
 use tokio::sync::mpsc;
@@ -31,7 +31,7 @@ pub async fn resume_store(
     force: bool,
 ) -> io::Result<Restored> {
     let settings = beginning::settings(store, None).map_err(io::Error::other)?;
-    let log = rollcall_log::open_existing(settings).await.map_err(io::Error::other)?;
+    let log = rollcall_log_store::open_existing(settings).await.map_err(io::Error::other)?;
     let log = log.ok_or_else(|| {
         io::Error::other(format!(
             "no directory found at {}; check --store, or start a gateway first",

@@ -6,7 +6,7 @@
 use std::io;
 use std::time::Duration;
 
-use rollcall_log::{Log, Records};
+use rollcall_log_store::{Log, Records};
 use tokio::time::sleep;
 
 use super::beginning::Base;

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use rollcall_log::{Evidence, Log, Records};
+use rollcall_log_store::{Evidence, Log, Records};
 use rollcall_replica::consensus::ids::Position;
 use rollcall_replica::gateway::state::State as Agreed;
 use rollcall_replica::gateway::trimmer::{Finished, Stored, Task};

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use rollcall_files::pem;
+use rollcall_config_files::pem;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::{address::Address, error::OpenError, secret::Secret};

@@ -22,6 +22,8 @@
 //!
 //! Owns no file: all goes through [`Folder`], which is a real one in the server and a made-up one,
 //! that loses what was not synced, in the simulator.
+//!
+//! This crate is internal to Rollcall and has no stable API.
 
 #![warn(missing_docs)]
 

@@ -5,6 +5,8 @@
 //! other servers, and the time. [`History`] keeps the last changes for subscriptions that resume.
 //!
 //! Owns no socket, clock, thread, file or randomness; `rollcall-server` has those.
+//!
+//! This crate is internal to Rollcall and has no stable API.
 
 #![warn(missing_docs)]
 

@@ -1,6 +1,8 @@
 //! Reads the files that operators write, so that the editor or shell that saved one does not change its meaning.
 //!
 //! Errors name the cause and the fix. They never quote the content, and callers add the path.
+//!
+//! This crate is internal to Rollcall and has no stable API.
 
 #![warn(missing_docs)]
 

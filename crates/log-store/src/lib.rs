@@ -4,6 +4,8 @@
 //! of them count: a batch may come twice, or after its gateway is gone.
 //!
 //! A *position* is a number: one order for batches, gateways that join and gateways that are gone.
+//!
+//! This crate is internal to Rollcall and has no stable API.
 
 #![warn(missing_docs)]
 

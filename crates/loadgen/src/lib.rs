@@ -3,6 +3,8 @@
 //! The loop is the same for every protocol and knows none: a [`Protocol`] writes requests into a buffer and finds
 //! replies among the bytes that come, with as little reading as it takes. So whatever is measured pays the same for
 //! being measured, and [`Outcome`] says how much that was. Who is asked for what is the caller's.
+//!
+//! This crate is internal to Rollcall and has no stable API.
 
 mod fan_out;
 mod link;

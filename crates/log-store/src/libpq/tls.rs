@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use rollcall_files::pem;
+use rollcall_config_files::pem;
 use tokio_rustls::rustls::{
     ClientConfig, RootCertStore,
     crypto::ring,
