@@ -19,7 +19,7 @@ impl Format {
     pub const FIRST: Self = Self(1);
     /// The one that this version adds to. Once a version that writes it is released (`tests/data` has
     /// what it wrote), the next addition needs the next number.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
 
     /// All that this version knows, the newest first.
     pub fn known() -> impl Iterator<Item = Self> {
