@@ -74,4 +74,4 @@ pub(crate) fn build_earlier(workspace: &Workspace, commit: &str) -> Result<PathB
 }
 
 /// The latest release.
-pub(crate) const RELEASED: &str = "4d150c8";
+pub(crate) const RELEASED: &str = "6aee268";
