@@ -3,9 +3,7 @@
 //! [`Service`] is shared by all threads, and each thread has a [`shard::Shard`]. Nothing here parses or
 //! encodes, and all replicated state is behind [`crate::backend`].
 
-pub(crate) mod adapter;
 pub(crate) mod authorize;
-pub(crate) mod call;
 pub(crate) mod error_texts;
 pub(crate) mod heartbeat;
 pub(crate) mod hub;
@@ -15,6 +13,7 @@ pub(crate) mod links;
 pub(crate) mod listing;
 pub(crate) mod login;
 mod metrics;
+pub(crate) mod ops;
 mod outbox;
 pub(crate) mod output;
 pub(crate) mod reads;
@@ -25,7 +24,6 @@ mod status;
 mod topic;
 pub(crate) mod url_choice;
 mod visible;
-mod writes;
 
 pub(crate) use url_choice::url_at;
 

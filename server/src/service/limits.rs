@@ -1,76 +1,52 @@
 //! Applies rate limits and quotas to requests.
 
-use std::net::IpAddr;
-
 use std::time::Instant;
 
 use rollcall_replica::User;
-use rollcall_shared::id::{Device, Subject, Username};
-use rollcall_shared::message::api::{
-    Filter, GetMessages, GetRooms, Publish, Request, SendMessage, page_size,
-};
-use rollcall_shared::message::{ConnectUser, Error, ErrorCode};
+use rollcall_replica::command::Write;
+use rollcall_shared::id::{Device, Username};
+use rollcall_shared::message::api::{Filter, GetMessages, GetRooms, Request, page_size};
+use rollcall_shared::message::{Error, ErrorCode};
 
 use super::link::Link;
-use super::{Service, error_texts, visible};
+use super::{Service, error_texts};
 
-/// Applies the limits that are specific to an authorized request's type.
-pub(super) fn admit(
+/// Applies the limits of each type of write. Publications are charged together, so that a batch is
+/// admitted or refused as a whole.
+pub(super) fn charge_writes<'a>(
     service: &Service,
     link: &Link,
-    request: &Request,
+    writes: impl Iterator<Item = &'a Write>,
     now: Instant,
 ) -> Result<(), Error> {
-    match request {
-        Request::ConnectUser(ConnectUser { username, device, .. }) => {
-            check_visible("username", username.as_str())?;
-            check_visible("device", device.as_str())?;
-            permit_to_register(service, link, username, device)
+    let mut published = 0;
+    for write in writes {
+        match write {
+            Write::Connect { username, device, .. } => {
+                permit_to_register(service, link, username, device)?;
+            }
+            Write::Say { data, options, .. } => {
+                permit_to_speak(service, link, data.as_str().len(), options.transient, now)?;
+            }
+            Write::Publish { .. } => published += 1,
+            _ => {}
         }
-        Request::SendMessage(message) => permit_to_speak(service, link, message, now),
-        Request::Publish(publish) => {
-            check_sender(publish)?;
-            charge_publish(service, link, 1)
-        }
-        _ => Ok(()),
     }
+    if published == 0 { Ok(()) } else { charge_publish(service, link, published) }
 }
 
-/// A published message's sender follows the same rules as a member's name.
-pub(super) fn check_sender(Publish { room, from, .. }: &Publish) -> Result<(), Error> {
-    room.as_ref().map_or(Ok(()), |room| check_visible("room", room.as_str()))?;
-    from.as_ref().map_or(Ok(()), |from| check_visible("from", from.as_str()))
-}
-
-fn check_visible(field: &str, name: &str) -> Result<(), Error> {
-    visible::hidden(name).map_or(Ok(()), |it| Err(Error::in_field(field, error_texts::hidden(it))))
-}
-
-pub(super) fn charge_publish(service: &Service, link: &Link, count: usize) -> Result<(), Error> {
-    let state = link.state();
-    let subject = state.grant.as_ref().and_then(|grant| grant.subject.as_ref());
-    service.charge_publish(subject, link.peer.ip(), count)
-}
-
-impl Service {
-    /// Charges published messages to the subject, or else to the address.
-    pub(crate) fn charge_publish(
-        &self,
-        subject: Option<&Subject>,
-        from: IpAddr,
-        count: usize,
-    ) -> Result<(), Error> {
-        self.quotas.publish(subject, from, count as u64).map_err(|wait| {
-            self.context.metrics.limited("publish");
-            error_texts::rate_limited("publish_messages_s", wait)
-        })
-    }
+/// Charges published messages to the subject, or else to the address.
+fn charge_publish(service: &Service, link: &Link, count: u64) -> Result<(), Error> {
+    service.quotas.publish(link.state().subject(), link.peer.ip(), count).map_err(|wait| {
+        service.context.metrics.limited("publish");
+        error_texts::rate_limited("publish_messages_s", wait)
+    })
 }
 
 /// A subject has so many registrations, with those that are on their way a few more. And whoever has many client ids
 /// could take all there are: when half of them are taken, one address gets further
 /// ones slowly, so that there are some for others.
-pub(super) fn permit_to_register(
+fn permit_to_register(
     service: &Service,
     link: &Link,
     username: &Username,
@@ -94,15 +70,15 @@ pub(super) fn permit_to_register(
     })
 }
 
-pub(super) fn permit_to_speak(
+fn permit_to_speak(
     service: &Service,
     link: &Link,
-    message: &SendMessage,
+    bytes: usize,
+    is_transient: bool,
     now: Instant,
 ) -> Result<(), Error> {
     let client = link.state().client.clone();
     if let Some(client) = client {
-        let is_transient = message.store == Some(false);
         service.quotas.say(&client, is_transient).map_err(|wait| {
             service.context.metrics.limited("messages");
             let setting = if is_transient { "session_transient_s" } else { "session_messages_s" };
@@ -110,7 +86,7 @@ pub(super) fn permit_to_speak(
         })?;
     }
     let messages_s = service.context.config.tuning.session_messages_s;
-    link.said(message.data.as_str().len(), messages_s, now);
+    link.said(bytes, messages_s, now);
     Ok(())
 }
 

@@ -16,7 +16,7 @@ use rollcall_replica::command::Principal;
 use rollcall_replica::{LinkId, Said, Users};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{
-    ClientId, Device, RequestId, Revision, SessionNumber, SubscriptionId, Username,
+    ClientId, Device, RequestId, Revision, SessionNumber, Subject, SubscriptionId, Username,
 };
 use rollcall_shared::limits;
 use rollcall_shared::message::api::RequestKind;
@@ -63,6 +63,8 @@ pub(crate) struct State {
     pub(crate) principal: Option<Principal>,
     /// What it may do, where that is not the same for all.
     pub(crate) grant: Option<Grant>,
+    /// The Pusher app that signed an HTTP request, as a subject.
+    pub(crate) app: Option<Subject>,
     /// Whether a `Hello` is waiting for keys or a read point.
     pub(crate) is_logging_in: bool,
     /// Whether an adapter has as much unprocessed input as it accepts.
@@ -297,6 +299,11 @@ impl Link {
 }
 
 impl State {
+    /// The subject whose limits apply.
+    pub(crate) fn subject(&self) -> Option<&Subject> {
+        self.app.as_ref().or_else(|| self.grant.as_ref()?.subject.as_ref())
+    }
+
     /// Removes the oldest queued message.
     pub(crate) fn pop(&mut self) -> Option<Bytes> {
         let Some(message) = self.out.pop_front() else {

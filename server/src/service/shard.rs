@@ -3,29 +3,28 @@
 //! A shard never leaves its thread, so nothing here is locked.
 
 mod admission;
-mod denials;
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use rollcall_replica::command::{MessageOptions, Publication, Write};
 use rollcall_replica::{ClientInput, ClientOutput};
 use rollcall_shared::close::CloseCode;
-use rollcall_shared::message::api::{DeleteMessage, Request, SendMessage};
-use rollcall_shared::message::{EndSession, Error, SessionReplaced};
+use rollcall_shared::message::api::Request;
+use rollcall_shared::message::{Error, SessionReplaced};
 use tokio::sync::{mpsc, watch};
 
 use super::hub::Hub;
 use super::link::{Closing, Link, Ticket};
 use super::links::Links;
+use super::ops::admit::Admission;
+use super::ops::{results, session};
 use super::outbox::Outbox;
 use super::output::{Notice, Response};
 use super::reads::{Query, Read, Reads};
 use super::sessions::Sessions;
-use super::{Service, limits, writes};
+use super::{Service, error_texts};
 use crate::access::Access;
-use crate::auth::Grant;
 use crate::backend::{Delivery, Follows, State};
 use crate::context::Context;
 
@@ -34,13 +33,12 @@ pub(crate) struct Shard {
     pub(crate) links: Links,
     pub(crate) hub: Hub,
     pub(crate) outbox: Outbox,
+    pub(super) admission: Admission,
     reads: Reads,
     /// Has a change pending until the links have been checked against the latest settings.
     access: RefCell<watch::Receiver<Arc<Access>>>,
     /// Whether a delivered state has had the reserved prefix.
     is_isolated: Cell<bool>,
-    /// Denials whose warning waits for a token refresh.
-    deferred_denials: Cell<usize>,
     /// For the tasks that the shard spawns.
     this: Weak<Self>,
     /// Whether the backend has stopped responding.
@@ -57,7 +55,7 @@ impl Shard {
             reads: Reads::new(Arc::clone(&service), number as u64),
             access: RefCell::new(service.context.access_changes()),
             is_isolated: Cell::new(false),
-            deferred_denials: Cell::new(0),
+            admission: Admission::new(Arc::clone(&service)),
             stopped: watch::Sender::new(false),
             service,
         })
@@ -90,68 +88,23 @@ impl Shard {
     /// Authorizes, limits and executes a request. The link's sink receives the result, now or later.
     /// Returns whether the request passed the checks.
     pub(crate) fn handle(&self, link: &Rc<Link>, ticket: Ticket, request: Request) -> bool {
-        if let Err(error) = self.admit(link, ticket, &request) {
-            self.service.respond(link, ticket, Err(error));
-            return false;
-        }
-        self.execute(link, ticket, request);
-        true
+        let admitted = if request.kind().is_write() {
+            session::write(&self.admission, &self.sessions(), link, ticket, request)
+        } else {
+            self.execute(link, ticket, request)
+        };
+        admitted.map_err(|error| self.service.respond(link, ticket, Err(error))).is_ok()
     }
 
-    pub(super) fn admit(
-        &self,
-        link: &Link,
-        ticket: Ticket,
-        request: &Request,
-    ) -> Result<(), Error> {
-        if let cost @ 1.. = limits::cost(request) {
-            limits::charge(&self.service, link, cost, ticket.started)?;
-        }
-        self.authorize(link, request)?;
-        limits::admit(&self.service, link, request, ticket.started)
-    }
-
-    fn execute(&self, link: &Rc<Link>, ticket: Ticket, request: Request) {
+    /// Admits and starts a request that writes nothing.
+    fn execute(&self, link: &Rc<Link>, ticket: Ticket, request: Request) -> Result<(), Error> {
+        self.admission.admit_read(link, &request, ticket.started)?;
         let respond = |result| self.service.respond(link, ticket, result);
         let read = |query| self.read(link, ticket, query);
-        let write = |write| {
-            self.sessions().announce_link(link);
-            writes::submit(&self.outbox, link, ticket, write);
-        };
         match request {
             Request::Hello(hello) => self.hello(link, ticket, hello),
-            Request::ConnectUser(connect) => {
-                let (username, device, presence) = connect.presence(link.peer.ip().to_canonical());
-                let issued_at_s = link.state().grant.as_ref().and_then(Grant::issued_at_s);
-                write(Write::Connect { username, device, presence, issued_at_s });
-            }
-            Request::DisconnectUser(leave) => {
-                write(Write::Disconnect { username: leave.username, device: leave.device });
-            }
-            Request::GetSequenceNumber(take) => {
-                write(Write::Sequence { count: take.count.unwrap_or(1) });
-            }
-            Request::SendMessage(SendMessage { username, device, data, to, event, store }) => {
-                let (after, options) = (ticket.after, MessageOptions::new(event, store));
-                write(Write::Say { username, device, to, data, sent_at_ms: 0, after, options });
-            }
-            Request::Publish(publish) => match Publication::try_from(publish) {
-                Ok(publication) => {
-                    write(Write::Publish { publication, sent_at_ms: 0, after: ticket.after })
-                }
-                Err(error) => respond(Err(error)),
-            },
-            Request::DeleteMessage(DeleteMessage { room, revision }) => {
-                write(Write::Delete { room, revision })
-            }
             Request::GetMessages(page) => read(Query::Messages(page)),
             Request::GetRooms(page) => read(Query::Rooms(page)),
-            Request::EndSession(EndSession { username, device }) => {
-                let who = link.state().grant.as_ref().map_or("operator", Grant::name).to_owned();
-                let ip = link.peer.ip();
-                tracing::info!("{who} at {ip} requested termination of the session of {username}");
-                write(Write::EndSession { username, device });
-            }
             Request::GetUserAddress(lookup) => read(Query::Users(lookup.usernames)),
             Request::Subscribe(subscribe) => read(Query::Subscribe(subscribe)),
             Request::Unsubscribe(payload) => respond(self.hub.unsubscribe(link, payload)),
@@ -160,7 +113,9 @@ impl Shard {
                 respond(Ok(Response::Status(Box::new(self.service.status(link.way, whole)))));
             }
             Request::Ping => respond(Ok(Response::Pong)),
+            _ => return Err(error_texts::unexpected()),
         }
+        Ok(())
     }
 
     pub(super) fn read(&self, link: &Rc<Link>, ticket: Ticket, query: Query) {
@@ -233,10 +188,10 @@ impl Shard {
                 links.with(link, |link| self.sessions().welcome(link, request, session, next_id));
             }
             ClientOutput::Written { link, request, written } => {
-                links.with(link, |link| writes::complete(service, link, request, written));
+                links.with(link, |link| results::complete(service, link, request, written));
             }
             ClientOutput::Refused { link, request, why } => {
-                links.with(link, |link| writes::refuse(service, link, request, why));
+                links.with(link, |link| results::refuse(service, link, request, why));
             }
             ClientOutput::Replaced { link, username, device } => {
                 let notice = Notice::Replaced(SessionReplaced { username, device });

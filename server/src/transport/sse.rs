@@ -20,8 +20,8 @@ use super::writer;
 use crate::limits::quotas::Share;
 use crate::net::metered_stream::Metered;
 use crate::protocol::sse::{HEARTBEAT, Sse};
-use crate::service::call::{Caller, first_ticket};
 use crate::service::link::{Closing, Link};
+use crate::service::ops::caller::{Caller, first_ticket};
 use crate::service::shard::Shard;
 
 /// An accepted request for a stream.

@@ -24,7 +24,7 @@ pub(crate) trait Sink: Any {
         None
     }
 
-    /// Whether the protocol uses [`crate::service::adapter`]. Its subscriptions are never fed from the
+    /// Whether the protocol uses [`crate::service::ops::adapter`]. Its subscriptions are never fed from the
     /// history, and its frames do not depend on the subscription number.
     fn is_adapter(&self) -> bool {
         false

@@ -19,7 +19,7 @@ use crate::net::PeerEndpoint;
 use crate::net::remote::Remote;
 use crate::net::reply::{Reply, in_json};
 use crate::service::Service;
-use crate::service::call::Caller;
+use crate::service::ops::caller::Caller;
 use crate::service::output::Response;
 use crate::service::shard::Shard;
 use crate::transport::placement::FirstShard;

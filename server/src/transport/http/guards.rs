@@ -16,7 +16,7 @@ use super::exchange::{Api, Exchange, Operator};
 use super::operators::{self, Asks};
 use crate::auth::{Cause, Grant};
 use crate::net::reply::Reply;
-use crate::service::call::Caller;
+use crate::service::ops::caller::Caller;
 use crate::service::url_choice::UrlChoice;
 use crate::service::{Service, error_texts, login};
 
@@ -136,7 +136,7 @@ async fn authenticate(
         return Err(Error::new(ErrorCode::Forbidden, error_texts::OTHER_HOST));
     }
     let way = UrlChoice::new(remote.local, &service.context, headers);
-    Ok(Caller { address: SocketAddr::new(from, remote.peer.port()), way, grant })
+    Ok(Caller { address: SocketAddr::new(from, remote.peer.port()), way, grant, app: None })
 }
 
 /// The liveness check, which has a rate limit of its own.

@@ -44,7 +44,7 @@ async fn apply(uri: &Uri, who: &str, service: &Service) -> Reply {
         let message = format!("cannot connect to {url}; start server {id} there first\n");
         return text(StatusCode::CONFLICT, message);
     }
-    let Some(changed) = service.backend.change_members(change.clone()).await else {
+    let Some(changed) = service.change_members(change.clone()).await else {
         let message = "gateways have no member list; start or stop a gateway instead\n";
         return text(StatusCode::CONFLICT, message);
     };

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -11,14 +11,11 @@ use hyper::StatusCode;
 use hyper::header::{ALLOW, CONTENT_TYPE, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use percent_encoding::percent_decode_str;
-use rollcall_replica::command::{Call, Publication};
-use rollcall_replica::{Refused, Users};
+use rollcall_replica::Users;
 use rollcall_shared::id::Subject;
-use rollcall_shared::limits::MESSAGE_BYTES;
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::message::Error;
 use send_wrapper::SendWrapper;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
 
 use super::error::{ApiError, wrong_method};
 use super::exchange::Exchange;
@@ -28,7 +25,7 @@ use crate::protocol::pusher::apps::App;
 use crate::protocol::pusher::names::{PREFIX, UserId};
 use crate::protocol::pusher::rest::{self, ChannelList, ChannelQuery, Route, Signed, Trigger};
 use crate::runtime::clock;
-use crate::service::error_texts;
+use crate::service::ops::caller::Caller;
 use crate::service::url_choice::UrlChoice;
 
 pub(super) async fn serve(exchange: Exchange, request: Request) -> Reply {
@@ -112,29 +109,15 @@ impl<'a> AppRequest<'a> {
     }
 
     async fn trigger(&self, mut trigger: Trigger) -> Result<Value, Error> {
-        let service = self.exchange.service();
-        let subject = Subject::new(&[PREFIX, &self.app.id].concat()).ok();
-        service.charge_publish(subject.as_ref(), self.from.ip(), trigger.messages.len())?;
-        let mut is_started = false;
-        while !trigger.messages.is_empty() {
-            let call = Call::Publish { messages: take_entry(&mut trigger.messages), key: None };
-            service.backend.calls().call(call).await.map_err(|why| {
-                if is_started || why == Refused::OutcomeUnknown {
-                    return Error::new(ErrorCode::OutcomeUnknown, PARTLY_DELIVERED);
-                }
-                let (code, message) = error_texts::not_done(why);
-                Error::new(code, message)
-            })?;
-            is_started = true;
-        }
-        Ok(trigger.response(&self.app, &service.backend.state().users))
+        let (caller, events) = (self.caller(), std::mem::take(&mut trigger.messages));
+        let published = SendWrapper::new(caller.trigger(&self.exchange.host.shard, events));
+        Ok(trigger.response(&self.app, &published.await?))
     }
 
     async fn terminate(&self, user: &str) -> Result<Value, Error> {
-        let Self { exchange, head, from, app, .. } = self;
-        let name = UserId::new(user).map_err(rest::invalid)?.sign_in_name(&app.id);
-        let way = UrlChoice::new(exchange.remote.local, &exchange.service().context, &head.headers);
-        let ended = SendWrapper::new(exchange.host.shard.end_sessions(*from, way, &name));
+        let name = UserId::new(user).map_err(rest::invalid)?.sign_in_name(&self.app.id);
+        let caller = self.caller();
+        let ended = SendWrapper::new(caller.terminate(&self.exchange.host.shard, name));
         ended.await.map(|()| json!({}))
     }
 
@@ -142,34 +125,16 @@ impl<'a> AppRequest<'a> {
         Ok(query.answer(&self.app, &self.read().await?, clock::unix_millis()))
     }
 
-    /// A state with every write that was acknowledged before the request. Waits out an election.
-    async fn read(&self) -> Result<Users, Error> {
-        let readable = async {
-            while !self.exchange.is_readable().await {
-                sleep(READ_RETRY).await;
-            }
-        };
-        let no_quorum = |_| Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE);
-        timeout(READ_DEADLINE, readable).await.map_err(no_quorum)?;
-        Ok(self.exchange.service().backend.state().users.clone())
+    fn read(&self) -> impl Future<Output = Result<Users, Error>> + Send {
+        SendWrapper::new(self.exchange.host.shard.current_users())
+    }
+
+    fn caller(&self) -> Caller {
+        let Self { exchange, head, from, app, .. } = self;
+        let way = UrlChoice::new(exchange.remote.local, &exchange.service().context, &head.headers);
+        let app = Subject::new(&[PREFIX, &app.id].concat()).ok();
+        Caller { address: *from, way, grant: None, app }
     }
 }
 
-/// Removes the messages for one log entry, which is no larger than that of a native batch.
-fn take_entry(messages: &mut Vec<Publication>) -> Vec<Publication> {
-    let mut bytes = 0;
-    let fits = |message: &&Publication| {
-        bytes += message.data.as_str().len() + ENVELOPE_BYTES;
-        bytes <= MESSAGE_BYTES
-    };
-    let count = messages.iter().take_while(fits).count();
-    messages.drain(..count).collect()
-}
-
 const JSON: &str = "application/json";
-const PARTLY_DELIVERED: &str = "the cluster stopped confirming writes, so some events may have been \
-    delivered; a retry would deliver those again";
-/// An upper bound for the names and options of a message.
-const ENVELOPE_BYTES: usize = 1024;
-const READ_DEADLINE: Duration = Duration::from_secs(3);
-const READ_RETRY: Duration = Duration::from_millis(50);

@@ -19,9 +19,10 @@ use crate::protocol::pusher::frames::{ClientEvent, Member, Request, SignIn, WATC
 use crate::protocol::pusher::names::{Channel, Kind};
 use crate::protocol::pusher::replies::{self, Refusal};
 use crate::runtime::clock;
-use crate::service::adapter::Adapter;
 use crate::service::hub::Position;
 use crate::service::link::{Closing, Link};
+use crate::service::ops::Admitted;
+use crate::service::ops::adapter::Adapter;
 
 pub(super) struct Worker<'a> {
     pub(super) socket: &'a Socket,
@@ -220,10 +221,7 @@ impl Worker<'_> {
     }
 
     /// The error is the frame to respond with.
-    fn admit(
-        &self,
-        ClientEvent { channel, event, data }: ClientEvent,
-    ) -> Result<SendMessage, String> {
+    fn admit(&self, ClientEvent { channel, event, data }: ClientEvent) -> Result<Admitted, String> {
         let index = self.socket.position(&channel).ok();
         let name = index.and_then(|index| self.socket.channels.borrow()[index].name.clone());
         let username = name.ok_or_else(|| {
@@ -234,10 +232,8 @@ impl Worker<'_> {
         })?;
         let (device, event) = (self.socket.id.clone(), Some(event));
         let message = SendMessage { username, device, data, to: None, event, store: Some(false) };
-        match self.adapter.admit(&message) {
-            Ok(()) => Ok(message),
-            Err(error) => Err(replies::error(Some(replies::RATE_LIMITED), &error.message)),
-        }
+        let admitted = self.adapter.admit_message(message);
+        admitted.map_err(|error| replies::error(Some(replies::RATE_LIMITED), &error.message))
     }
 
     fn app(&self) -> Arc<App> {

@@ -7,7 +7,7 @@ use tempfile::NamedTempFile;
 use super::*;
 use crate::access::Access;
 use crate::protocol::pusher::socket::Socket;
-use crate::service::call::Caller;
+use crate::service::ops::caller::Caller;
 
 const WATCH_ALL: &str = r#"{ watch = ["*"] }"#;
 
@@ -102,7 +102,7 @@ async fn a_socket_of_a_removed_pusher_app_is_not_served() {
 async fn an_http_caller_that_logged_in_before_the_reload_has_the_new_permissions() {
     let it = Fixture::new();
     let grant = it.link.state().grant.clone();
-    let caller = Caller { address: it.link.peer, way: it.link.way, grant };
+    let caller = Caller { address: it.link.peer, way: it.link.way, grant, app: None };
     for (tokens, refusal) in [
         (token(WATCH_ALL), None),
         (token("{ watch = [] }"), Some(ErrorCode::Forbidden)),

@@ -3,7 +3,6 @@
 //! The adapter authorizes its clients and confines them to reserved names. Rate limits and quotas apply as usual.
 
 use std::cell::{Cell, RefCell};
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -17,15 +16,15 @@ use rollcall_shared::message::{Error, ErrorCode, Presence, Unsubscribe};
 use rollcall_shared::meta::Meta;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::call::Unlink;
-use super::hub::Position;
-use super::link::{Closing, Link, Sink, Ticket};
-use super::output::Response;
-use super::shard::Shard;
-use super::url_choice::UrlChoice;
-use super::{error_texts, limits, writes};
+use super::admit::{Admitted, Input};
+use super::{session, wait};
+use crate::service::error_texts;
+use crate::service::hub::Position;
+use crate::service::link::{Closing, Link, Sink, Ticket};
+use crate::service::output::Response;
+use crate::service::shard::Shard;
 
 /// The operations of one link. They run one at a time.
 pub(crate) struct Adapter<'a> {
@@ -55,11 +54,9 @@ impl Adapter<'_> {
 
     /// Waits for a revision that includes every acknowledged write.
     pub(crate) async fn read_point(&self) -> Result<Revision, Error> {
-        within(DEADLINE, async {
-            while !self.shard.is_readable().await {
-                self.pause().await?;
-            }
-            Ok(self.shard.service.backend.state().users.revision())
+        self.retry(|| async {
+            let is_readable = self.shard.is_readable().await;
+            is_readable.then(|| Ok(self.shard.service.backend.state().users.revision()))
         })
         .await
     }
@@ -92,49 +89,34 @@ impl Adapter<'_> {
         device: Device,
         meta: Option<Meta>,
     ) -> Result<Revision, Error> {
-        limits::permit_to_register(&self.shard.service, self.link, &username, &device)?;
         let presence = Presence { meta, ..Presence::default() };
-        match self
-            .write(vec![Write::Connect { username, device, presence, issued_at_s: None }])
-            .await?
-        {
+        match self.write(Write::Connect { username, device, presence, issued_at_s: None }).await? {
             Response::Connected(registered) => Ok(registered.revision),
             _ => Err(error_texts::unexpected()),
         }
     }
 
     pub(crate) async fn unregister(&self, username: Username, device: Device) -> Result<(), Error> {
-        self.write(vec![Write::Disconnect { username, device }]).await.map(drop)
+        self.write(Write::Disconnect { username, device }).await.map(drop)
     }
 
-    /// Charges a message to the session's rate limit.
-    pub(crate) fn admit(&self, message: &SendMessage) -> Result<(), Error> {
-        limits::permit_to_speak(&self.shard.service, self.link, message, Instant::now())
+    /// Admits a message to all subscribers except its own device.
+    pub(crate) fn admit_message(&self, message: SendMessage) -> Result<Admitted, Error> {
+        let SendMessage { username, device, data, to, event, store } = message;
+        let options =
+            MessageOptions { except: Some(device.clone()), ..MessageOptions::new(event, store) };
+        self.admit(Write::Say { username, device, to, data, sent_at_ms: 0, after: None, options })
     }
 
-    /// Sends up to [`WINDOW`] admitted messages in order, each to all subscribers except its own device.
-    pub(crate) async fn send(&self, messages: Vec<SendMessage>) -> Result<(), Error> {
-        if messages.is_empty() {
-            return Ok(());
-        }
-        let previous_ids = self.requests.last_id.get()..;
-        let writes =
-            messages.into_iter().zip(previous_ids).enumerate().map(|(index, (it, previous))| {
-                let SendMessage { username, device, data, to, event, store } = it;
-                let options = MessageOptions {
-                    except: Some(device.clone()),
-                    ..MessageOptions::new(event, store)
-                };
-                let after = (index > 0).then_some(RequestId(previous));
-                Write::Say { username, device, to, data, sent_at_ms: 0, after, options }
-            });
-        self.write(writes.collect()).await.map(drop)
+    /// Sends up to [`WINDOW`] messages in order.
+    pub(crate) async fn send(&self, messages: Vec<Admitted>) -> Result<(), Error> {
+        if messages.is_empty() { Ok(()) } else { self.apply(messages).await.map(drop) }
     }
 
     /// Ends the link's session, if it has one. After a failure the session expires instead.
     pub(crate) async fn close_session(&self) {
         if self.link.state().linked {
-            let _ = self.write(vec![Write::Close]).await;
+            let _ = self.write(Write::Close).await;
         }
     }
 
@@ -143,27 +125,39 @@ impl Adapter<'_> {
         !matches!(self.link.state().closing, None | Some(Closing::AfterQueue(CloseCode::Shutdown)))
     }
 
+    pub(super) async fn write(&self, write: Write) -> Outcome {
+        self.apply(vec![self.admit(write)?]).await
+    }
+
+    fn admit(&self, write: Write) -> Result<Admitted, Error> {
+        Ok(self.shard.admission.admit(self.link, [Input::Adapted(write)], Instant::now())?)
+    }
+
     /// Applies writes at most once, retrying through an election. Returns the result of the last one.
-    async fn write(&self, all: Vec<Write>) -> Outcome {
+    async fn apply(&self, admitted: Vec<Admitted>) -> Outcome {
+        let mut all: Vec<_> = admitted.into_iter().flat_map(Admitted::into_writes).collect();
         assert!((1..=WINDOW).contains(&all.len()), "the session must remember every retried write");
         self.shard.sessions().bind(self.link, None)?;
-        self.shard.sessions().announce_link(self.link);
         let first_id = self.requests.last_id.get() + 1;
         self.requests.last_id.update(|id| id + all.len() as u64);
-        let attempts = async {
-            loop {
-                let results = (first_id..).zip(&all).map(|(id, it)| self.submit(RequestId(id), it));
-                // Each write follows the previous one, so the last result stands for all.
-                match join_all(results).await.pop().and_then(Result::ok).ok_or_else(unavailable)? {
-                    Err(error) if error.message == error_texts::NO_ROOM => {
-                        return Err(Error { retry: false, ..error });
-                    }
-                    Err(error) if error.retry => self.pause().await?,
-                    result => return result,
+        for (previous_id, write) in (first_id..).zip(&mut all[1..]) {
+            if let Write::Say { after, .. } = write {
+                *after = Some(RequestId(previous_id));
+            }
+        }
+        let attempt = || async {
+            let results = (first_id..).zip(&all).map(|(id, it)| self.submit(RequestId(id), it));
+            // Each write follows the previous one, so the last result stands for all.
+            match join_all(results).await.pop().and_then(Result::ok) {
+                None => Some(Err(unavailable())),
+                Some(Err(error)) if error.message == error_texts::NO_ROOM => {
+                    Some(Err(Error { retry: false, ..error }))
                 }
+                Some(Err(error)) if error.retry => None,
+                result => result,
             }
         };
-        let result = within(DEADLINE, attempts).await;
+        let result = self.retry(attempt).await;
         self.requests.waiting.take();
         result
     }
@@ -172,14 +166,21 @@ impl Adapter<'_> {
         let (sender, result) = oneshot::channel();
         self.requests.waiting.borrow_mut().push((id, sender));
         let ticket = Ticket { id, kind: write.kind(), after: None, started: Instant::now() };
-        writes::submit(&self.shard.outbox, self.link, ticket, write.clone());
+        session::submit(&self.shard.sessions(), self.link, ticket, write.clone());
         result
     }
 
-    /// Waits before a retry, and fails if the link is closing.
-    async fn pause(&self) -> Result<(), Error> {
-        sleep(RETRY_DELAY).await;
-        if self.link.state().closing.is_some() { Err(unavailable()) } else { Ok(()) }
+    /// Repeats `attempt` until it has a result, the link is closing or [`DEADLINE`] has passed.
+    async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Option<Result<T, Error>>>,
+    {
+        let attempt = &attempt;
+        let unless_closing = |is_retry| async move {
+            let is_closing = is_retry && self.link.state().closing.is_some();
+            if is_closing { Some(Err(unavailable())) } else { attempt().await }
+        };
+        wait::for_leader(DEADLINE, unless_closing).await.unwrap_or_else(|| Err(unavailable()))
     }
 }
 
@@ -214,25 +215,6 @@ impl Shard {
             }
         });
     }
-
-    /// Ends the sessions that hold a device of this name, if there are any.
-    pub(crate) async fn end_sessions(
-        &self,
-        peer: SocketAddr,
-        way: UrlChoice,
-        name: &Username,
-    ) -> Result<(), Error> {
-        let requests = Rc::new(Requests::default());
-        let link = self.links.open(peer, way, Rc::<Requests>::clone(&requests));
-        let _unlink = Unlink(self, &link);
-        let adapter = Adapter { shard: self, link: &link, requests: &requests };
-        // The session that this write opens holds nothing, and expires.
-        match adapter.write(vec![Write::EndSession { username: name.clone(), device: None }]).await
-        {
-            Err(error) if error.code != ErrorCode::NotFound => Err(error),
-            _ => Ok(()),
-        }
-    }
 }
 
 async fn within<T>(
@@ -249,5 +231,3 @@ fn unavailable() -> Error {
 
 /// How long an operation is retried.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The pause between its attempts.
-const RETRY_DELAY: Duration = Duration::from_millis(50);

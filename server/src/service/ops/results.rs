@@ -1,36 +1,22 @@
-//! Submits writes to the backend and turns their outcomes into responses.
+//! Turns the outcomes of session writes and calls into responses and errors.
 
-use rollcall_replica::command::{Applied, Refusal, Write, Written};
-use rollcall_replica::{ClientInput, NoSession, Refused};
-use rollcall_shared::id::{Device, RequestId};
+use rollcall_replica::command::{Applied, Called, Refusal, Written};
+use rollcall_replica::{NoSession, Refused};
+use rollcall_shared::id::{RequestId, Revision};
 use rollcall_shared::message::api::{Deleted, Published, RequestKind};
 use rollcall_shared::message::{Error, ErrorCode, Registered, Sent, SequenceNumber, SessionEnded};
 
-use super::link::{Link, Pending, Ticket};
-use super::outbox::Outbox;
-use super::output::Response;
-use super::{Service, authorize, error_texts};
-
-pub(super) fn submit(outbox: &Outbox, link: &Link, ticket: Ticket, write: Write) {
-    let about = match &write {
-        Write::Connect { username, device, .. } | Write::Disconnect { username, device } => {
-            Some((username.clone(), device.clone()))
-        }
-        Write::EndSession { username, device } => {
-            Some((username.clone(), device.clone().unwrap_or_default()))
-        }
-        Write::Say { username, device, to, .. } => {
-            let to = to.as_ref().map(|to| (to.clone(), Device::default()));
-            Some(to.unwrap_or_else(|| (username.clone(), device.clone())))
-        }
-        _ => None,
-    };
-    link.state().pending.push_back(Pending { ticket, named: None, about });
-    outbox.submit(ClientInput::Write { link: link.id(), request: ticket.id, write });
-}
+use crate::service::link::{Link, Pending};
+use crate::service::output::Response;
+use crate::service::{Service, authorize, error_texts};
 
 /// Responds to a write that reached the replicated state.
-pub(super) fn complete(service: &Service, link: &Link, id: RequestId, written: Written) {
+pub(in crate::service) fn complete(
+    service: &Service,
+    link: &Link,
+    id: RequestId,
+    written: Written,
+) {
     let Some(pending) = link.state().take_pending(|it| it.id == id && it.kind.is_write()) else {
         return;
     };
@@ -74,7 +60,7 @@ pub(super) fn complete(service: &Service, link: &Link, id: RequestId, written: W
 }
 
 /// Responds to a write or `Hello` that the backend could not complete.
-pub(super) fn refuse(service: &Service, link: &Link, id: RequestId, why: Refused) {
+pub(in crate::service) fn refuse(service: &Service, link: &Link, id: RequestId, why: Refused) {
     let hello = link.state().take_pending(|it| it.id == id && it.kind == RequestKind::Hello);
     let Some(pending) = hello.or_else(|| link.state().take_pending(|it| it.id == id)) else {
         return;
@@ -84,6 +70,61 @@ pub(super) fn refuse(service: &Service, link: &Link, id: RequestId, why: Refused
     }
     let (code, message) = error_texts::not_done(why);
     service.respond(link, pending.ticket, Err(Error::new(code, message)));
+}
+
+/// The response to a call that stands for one request.
+pub(super) fn called(called: Called) -> Result<Response, Error> {
+    match called {
+        Called::Numbers { first, count } => {
+            Ok(Response::SequenceNumber(SequenceNumber { first, count }))
+        }
+        Called::Deleted { revision } => Ok(Response::Deleted(Deleted { revision })),
+        Called::NotFound => Err(error_texts::no_such_message()),
+        _ => Err(error_texts::unexpected()),
+    }
+}
+
+/// The revisions of a published batch, or `None` if its key was used for other content.
+pub(super) fn published(called: Called) -> Result<Option<Vec<Revision>>, Error> {
+    match called {
+        Called::Published { first, count } => {
+            Ok(Some((first.0..).take(count as usize).map(Revision).collect()))
+        }
+        Called::Conflict => Ok(None),
+        Called::Full => Err(Error::new(
+            ErrorCode::Overloaded,
+            "too many idempotency keys in the last 10 minutes; request not applied, retry later or \
+             publish in batches",
+        )),
+        _ => Err(error_texts::unexpected()),
+    }
+}
+
+pub(super) fn revoked(called: Called) -> Result<(), Error> {
+    match called {
+        Called::Done => Ok(()),
+        Called::Full => Err(Error::new(
+            ErrorCode::Overloaded,
+            "too many revoked subjects; request not applied, retry when some have expired, and use \
+             a shorter ttl_s",
+        )),
+        _ => Err(error_texts::unexpected()),
+    }
+}
+
+/// The error of a call without a result.
+pub(super) fn call_refused(why: Refused) -> Error {
+    let (code, message) = error_texts::not_done(why);
+    let unknown = "lost contact with the leader, so the request may have been applied; a publish is \
+                   safe to retry if it has an Idempotency-Key";
+    Error::new(code, if why == Refused::OutcomeUnknown { unknown } else { message })
+}
+
+/// The error of a Pusher trigger of which some part may have been applied.
+pub(super) fn partly_delivered() -> Error {
+    let message = "the cluster stopped confirming writes, so some events may have been delivered; a \
+                   retry would deliver those again";
+    Error::new(ErrorCode::OutcomeUnknown, message)
 }
 
 fn response(applied: Applied, pending: &Pending) -> Result<Response, Error> {

@@ -3,36 +3,40 @@
 //! Clients pick up a newly granted room by retrying a denied request with a new token, which is no fault.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use rollcall_shared::message::Error;
 use rollcall_shared::message::api::{Filter, Request};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use super::Shard;
+use super::Admission;
 use crate::auth::Grant;
 use crate::service::authorize;
 use crate::service::link::Link;
 
-impl Shard {
-    pub(super) fn authorize(&self, link: &Link, request: &Request) -> Result<(), Error> {
+impl Admission {
+    pub(super) fn authorize_request(
+        &self,
+        link: &Rc<Link>,
+        request: &Request,
+    ) -> Result<(), Error> {
         if !may_be_retried(link, request) || self.deferred_denials.get() >= MAX_DEFERRED {
             return authorize::check(&self.service, link, request);
         }
-        authorize::decide(&self.service, link, request).inspect_err(|_| {
-            self.links.with(link.id(), |link| self.warn_later(Rc::clone(link), request.clone()));
-        })
+        authorize::decide(&self.service, link, request)
+            .inspect_err(|_| self.warn_later(Rc::clone(link), request.clone()))
     }
 
     fn warn_later(&self, link: Rc<Link>, request: Request) {
         self.deferred_denials.update(|count| count + 1);
-        let shard = self.shared();
+        let (service, deferred) = (Arc::clone(&self.service), Rc::clone(&self.deferred_denials));
         spawn_local(async move {
             // The same time that a new connection has to send its token.
-            sleep(shard.context().config.tuning.first_message).await;
-            shard.deferred_denials.update(|count| count - 1);
+            sleep(service.context.config.tuning.first_message).await;
+            deferred.update(|count| count - 1);
             // Logs the denial only if the latest token lacks the permission too.
-            let _ = authorize::check(&shard.service, &link, &request);
+            let _ = authorize::check(&service, &link, &request);
         });
     }
 }

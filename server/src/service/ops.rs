@@ -1,0 +1,26 @@
+//! The only code that submits a client's write to the backend.
+//!
+//! Every write passes [`admit`]. A [`session`] then submits it under the client's request id, or a [`caller`]
+//! as a call, and [`results`] turns the outcome into a response. Clients that do not retry [`wait`] for a leader.
+
+pub(crate) mod adapter;
+pub(super) mod admit;
+pub(crate) mod caller;
+pub(super) mod results;
+pub(super) mod session;
+mod wait;
+
+use rollcall_replica::{MemberChange, Unchanged};
+
+use super::Service;
+pub(crate) use admit::Admitted;
+
+impl Service {
+    /// Starts an operator's membership change. Returns whether it is complete, or `None` on a gateway.
+    pub(crate) async fn change_members(
+        &self,
+        change: MemberChange,
+    ) -> Option<Result<bool, Unchanged>> {
+        self.backend.change_members(change).await
+    }
+}

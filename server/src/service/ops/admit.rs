@@ -1,0 +1,190 @@
+//! Authorizes, validates and limits requests, for every transport and protocol.
+//!
+//! Only [`Admission::admit`] creates an [`Admitted`], and only that can be submitted to the backend.
+
+mod denials;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use rollcall_replica::command::{Call, Idempotency, MessageOptions, Publication, Write};
+use rollcall_shared::id::RequestId;
+use rollcall_shared::limits::{DEFAULT_REVOCATION_S, REVOCATION_S};
+use rollcall_shared::message::api::{DeleteMessage, Request, Revoke, SendMessage};
+use rollcall_shared::message::{EndSession, Error};
+
+use crate::auth::Grant;
+use crate::runtime::clock;
+use crate::service::link::Link;
+use crate::service::{Service, authorize, error_texts, limits, visible};
+
+/// The checks of one shard.
+pub(in crate::service) struct Admission {
+    service: Arc<Service>,
+    /// Denials whose warning waits for a token refresh.
+    deferred_denials: Rc<Cell<usize>>,
+}
+
+/// A write as its protocol has decoded it.
+pub(super) enum Input {
+    /// A write request, and the earlier request of its session that it follows.
+    Request(Request, Option<RequestId>),
+    /// A revocation, which only HTTP offers.
+    Revoke(Revoke),
+    /// A write that a protocol adapter has built for a client whose signature it has verified.
+    Adapted(Write),
+}
+
+/// Writes that have passed every check.
+pub(crate) struct Admitted {
+    operations: Vec<Operation>,
+}
+
+/// A failed check. The index is that of the input at fault, unless the limit applies to all of them.
+pub(super) struct Rejected(pub(super) Option<usize>, pub(super) Error);
+
+enum Operation {
+    Write(Write),
+    Call(Call),
+}
+
+impl Admission {
+    pub(in crate::service) fn new(service: Arc<Service>) -> Self {
+        Self { service, deferred_denials: Rc::default() }
+    }
+
+    /// Admits all of the writes or none. Only valid, authorized writes count against a limit.
+    pub(super) fn admit(
+        &self,
+        link: &Rc<Link>,
+        inputs: impl IntoIterator<Item = Input>,
+        now: Instant,
+    ) -> Result<Admitted, Rejected> {
+        let mut operations = Vec::new();
+        for (index, input) in inputs.into_iter().enumerate() {
+            let operation = self.authorize(link, &input).and_then(|()| validate(link, input));
+            operations.push(operation.map_err(|error| Rejected(Some(index), error))?);
+        }
+        let writes = operations.iter().filter_map(|operation| match operation {
+            Operation::Write(write) => Some(write),
+            Operation::Call(_) => None,
+        });
+        limits::charge_writes(&self.service, link, writes, now).map_err(|it| Rejected(None, it))?;
+        Ok(Admitted { operations })
+    }
+
+    /// Limits and authorizes a request that writes nothing.
+    pub(in crate::service) fn admit_read(
+        &self,
+        link: &Rc<Link>,
+        request: &Request,
+        now: Instant,
+    ) -> Result<(), Error> {
+        if let cost @ 1.. = limits::cost(request) {
+            limits::charge(&self.service, link, cost, now)?;
+        }
+        self.authorize_request(link, request)
+    }
+
+    fn authorize(&self, link: &Rc<Link>, input: &Input) -> Result<(), Error> {
+        match input {
+            Input::Request(request, _) => self.authorize_request(link, request),
+            Input::Revoke(revoke) => authorize::check_revoke(&self.service, link, &revoke.sub),
+            // An adapter builds every name from the app that its client has signed for.
+            Input::Adapted(_) => Ok(()),
+        }
+    }
+}
+
+impl Admitted {
+    /// The writes as requests of a session.
+    pub(super) fn into_writes(self) -> impl Iterator<Item = Write> {
+        self.operations.into_iter().map(|operation| match operation {
+            Operation::Write(write) => write,
+            Operation::Call(_) => unreachable!("no session protocol decodes a revocation"),
+        })
+    }
+
+    /// The writes as one call. Only publications can be several, or have a key.
+    pub(super) fn into_call(self, key: Option<Idempotency>) -> Result<Call, Error> {
+        let mut messages = Vec::with_capacity(self.operations.len());
+        for operation in self.operations {
+            match operation {
+                Operation::Write(Write::Publish { publication, .. }) => messages.push(publication),
+                Operation::Write(Write::Sequence { count }) => return Ok(Call::Sequence { count }),
+                Operation::Write(Write::Delete { room, revision }) => {
+                    return Ok(Call::Delete { room, revision });
+                }
+                Operation::Write(_) => return Err(error_texts::unexpected()),
+                Operation::Call(call) => return Ok(call),
+            }
+        }
+        Ok(Call::Publish { messages, key })
+    }
+}
+
+impl From<Rejected> for Error {
+    fn from(Rejected(_, error): Rejected) -> Self {
+        error
+    }
+}
+
+/// Applies the rules that decoding does not, and converts the input to the form that the log stores.
+fn validate(link: &Link, input: Input) -> Result<Operation, Error> {
+    match input {
+        Input::Request(request, after) => to_write(link, request, after).map(Operation::Write),
+        Input::Revoke(revoke) => to_revocation(revoke).map(Operation::Call),
+        Input::Adapted(write) => Ok(Operation::Write(write)),
+    }
+}
+
+fn to_write(link: &Link, request: Request, after: Option<RequestId>) -> Result<Write, Error> {
+    Ok(match request {
+        Request::ConnectUser(connect) => {
+            check_visible("username", connect.username.as_str())?;
+            check_visible("device", connect.device.as_str())?;
+            let (username, device, presence) = connect.presence(link.peer.ip().to_canonical());
+            let issued_at_s = link.state().grant.as_ref().and_then(Grant::issued_at_s);
+            Write::Connect { username, device, presence, issued_at_s }
+        }
+        Request::DisconnectUser(leave) => {
+            Write::Disconnect { username: leave.username, device: leave.device }
+        }
+        Request::GetSequenceNumber(take) => Write::Sequence { count: take.count.unwrap_or(1) },
+        Request::SendMessage(SendMessage { username, device, data, to, event, store }) => {
+            let options = MessageOptions::new(event, store);
+            Write::Say { username, device, to, data, sent_at_ms: 0, after, options }
+        }
+        Request::Publish(publish) => {
+            // The sender follows the same rules as a member's name.
+            publish.room.iter().try_for_each(|room| check_visible("room", room.as_str()))?;
+            publish.from.iter().try_for_each(|from| check_visible("from", from.as_str()))?;
+            Write::Publish { publication: Publication::try_from(publish)?, sent_at_ms: 0, after }
+        }
+        Request::DeleteMessage(DeleteMessage { room, revision }) => {
+            Write::Delete { room, revision }
+        }
+        Request::EndSession(EndSession { username, device }) => {
+            Write::EndSession { username, device }
+        }
+        _ => return Err(error_texts::unexpected()),
+    })
+}
+
+fn to_revocation(revoke: Revoke) -> Result<Call, Error> {
+    let ttl_s = revoke.ttl_s.unwrap_or(DEFAULT_REVOCATION_S);
+    if !(1..=REVOCATION_S).contains(&ttl_s) {
+        let message = format!("ttl_s must be 1 to {REVOCATION_S} seconds, got {ttl_s}");
+        return Err(Error::in_field("ttl_s", message));
+    }
+    // `iat` has whole seconds, so a replacement token differs from a revoked one only from the next one on.
+    let issued_before = clock::unix_millis() / 1000 + 1;
+    let until_ms = (issued_before + ttl_s) * 1000;
+    Ok(Call::Revoke { subject: revoke.sub, issued_before, until_ms })
+}
+
+fn check_visible(field: &str, name: &str) -> Result<(), Error> {
+    visible::hidden(name).map_or(Ok(()), |it| Err(Error::in_field(field, error_texts::hidden(it))))
+}

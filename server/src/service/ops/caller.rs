@@ -1,0 +1,231 @@
+//! Requests without a connection: those of the HTTP API and of Pusher's HTTP API.
+//!
+//! Each runs on a short-lived link, so it passes the same checks as a request on a WebSocket.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use rollcall_replica::Users;
+use rollcall_replica::command::{Call, Called, Idempotency, Publication, Write};
+use rollcall_shared::id::{RequestId, Revision, Subject, Username};
+use rollcall_shared::limits::MESSAGE_BYTES;
+use rollcall_shared::message::api::{Filter, Publish, Request, RequestKind, Revoke, Revoked};
+use rollcall_shared::message::{Error, ErrorCode};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::adapter::{Adapter, Requests};
+use super::admit::{Admitted, Input, Rejected};
+use super::{results, wait};
+use crate::auth::Grant;
+use crate::runtime::clock;
+use crate::service::error_texts;
+use crate::service::link::{Link, Sink, Ticket};
+use crate::service::output::Response;
+use crate::service::reads::{GetMembers, Query};
+use crate::service::shard::Shard;
+use crate::service::url_choice::UrlChoice;
+
+/// A client whose token or signature, if one is required, has been verified.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) address: SocketAddr,
+    pub(crate) way: UrlChoice,
+    pub(crate) grant: Option<Grant>,
+    /// The Pusher app that signed the request, as a subject.
+    pub(crate) app: Option<Subject>,
+}
+
+impl Caller {
+    /// Opens a link with the caller's current permissions. A reload reaches only open links, and may have
+    /// happened since the token was verified.
+    pub(crate) fn open(&self, shard: &Shard, sink: Rc<dyn Sink>) -> Rc<Link> {
+        let link = shard.links.open(self.address, self.way, sink);
+        link.state().grant = match &shard.context().access().auth {
+            Some(auth) => self.grant.as_ref().and_then(|grant| auth.renew(grant)),
+            None => self.grant.clone(),
+        };
+        link.state().app.clone_from(&self.app);
+        link
+    }
+
+    /// Executes a read, or a write that needs no session.
+    pub(crate) async fn call(&self, shard: &Shard, request: Request) -> Result<Response, Error> {
+        let ticket = first_ticket(request.kind());
+        if !ticket.kind.is_write() {
+            return self.read(shard, |link| _ = shard.handle(link, ticket, request.clone())).await;
+        }
+        let call = self.admit(shard, [Input::Request(request, None)])?.into_call(None)?;
+        results::called(commit(shard, call).await?)
+    }
+
+    /// Reads a page of members, which needs the permission to subscribe to them.
+    pub(crate) async fn members(&self, shard: &Shard, page: GetMembers) -> Result<Response, Error> {
+        let request = Request::Subscribe(Filter::Room(page.room.clone()).into());
+        let ticket = first_ticket(request.kind());
+        self.check(shard, |link| shard.admission.admit_read(link, &request, ticket.started))?;
+        self.read(shard, |link| shard.read(link, ticket, Query::Members(page.clone()))).await
+    }
+
+    /// Publishes all messages or none. Returns their revisions, or `None` if the key was used for other
+    /// content. `locate` adds a message's index to its error.
+    pub(crate) async fn publish(
+        &self,
+        shard: &Shard,
+        messages: Vec<Publish>,
+        key: Option<Idempotency>,
+        locate: fn(usize, Error) -> Error,
+    ) -> Result<Option<Vec<Revision>>, Error> {
+        let inputs = messages.into_iter().map(|it| Input::Request(Request::Publish(it), None));
+        let admitted = self.admit(shard, inputs).map_err(|rejected| match rejected {
+            Rejected(Some(index), error) => locate(index, error),
+            Rejected(None, error) => error,
+        })?;
+        results::published(commit(shard, admitted.into_call(key)?).await?)
+    }
+
+    pub(crate) async fn revoke(&self, shard: &Shard, revoke: Revoke) -> Result<Revoked, Error> {
+        let call = self.admit(shard, [Input::Revoke(revoke)])?.into_call(None)?;
+        let Call::Revoke { subject, issued_before, until_ms } = call.clone() else {
+            return Err(error_texts::unexpected());
+        };
+        // A token that is issued after the response must be valid.
+        let wait_ms = (issued_before * 1000).saturating_sub(clock::unix_millis());
+        sleep(Duration::from_millis(wait_ms.min(1000))).await;
+        results::revoked(commit(shard, call).await?)?;
+        let (by, address) = (self.grant.as_ref().map(Grant::name), self.address.ip());
+        let ttl_s = until_ms / 1000 - issued_before;
+        tracing::info!(subject = subject.as_str(), issued_before, ttl_s, by, %address, "tokens revoked");
+        Ok(Revoked { issued_before })
+    }
+
+    /// Publishes an app's events, in several log entries if they are large. Returns a state that includes them.
+    pub(crate) async fn trigger(
+        &self,
+        shard: &Shard,
+        events: Vec<Publication>,
+    ) -> Result<Users, Error> {
+        let publish = |publication| Write::Publish { publication, sent_at_ms: 0, after: None };
+        let admitted = self.admit(shard, events.into_iter().map(publish).map(Input::Adapted))?;
+        let Call::Publish { mut messages, .. } = admitted.into_call(None)? else {
+            return Err(error_texts::unexpected());
+        };
+        let mut is_started = false;
+        while !messages.is_empty() {
+            let call = Call::Publish { messages: take_entry(&mut messages), key: None };
+            commit(shard, call).await.map_err(|error| {
+                let is_unknown = is_started || error.code == ErrorCode::OutcomeUnknown;
+                if is_unknown { results::partly_delivered() } else { error }
+            })?;
+            is_started = true;
+        }
+        Ok(shard.service.backend.state().users.clone())
+    }
+
+    /// Ends the sessions that hold a device of an app's user, if there are any.
+    pub(crate) async fn terminate(&self, shard: &Shard, username: Username) -> Result<(), Error> {
+        let requests = Rc::new(Requests::default());
+        let link = self.open(shard, Rc::<Requests>::clone(&requests));
+        let _unlink = Unlink(shard, &link);
+        let adapter = Adapter { shard, link: &link, requests: &requests };
+        // The session that this write opens holds nothing, and expires.
+        match adapter.write(Write::EndSession { username, device: None }).await {
+            Err(error) if error.code != ErrorCode::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn admit(
+        &self,
+        shard: &Shard,
+        inputs: impl IntoIterator<Item = Input>,
+    ) -> Result<Admitted, Rejected> {
+        self.check(shard, |link| shard.admission.admit(link, inputs, Instant::now()))
+    }
+
+    fn check<T>(&self, shard: &Shard, check: impl FnOnce(&Rc<Link>) -> T) -> T {
+        let link = self.open(shard, Rc::new(Once(Cell::new(None))));
+        let _unlink = Unlink(shard, &link);
+        check(&link)
+    }
+
+    /// Repeats a read while the cluster has no leader, up to [`DEADLINE`].
+    async fn read(&self, shard: &Shard, start: impl Fn(&Rc<Link>)) -> Result<Response, Error> {
+        let attempt = |_| async {
+            let (sender, result) = oneshot::channel();
+            let link = self.open(shard, Rc::new(Once(Cell::new(Some(sender)))));
+            let _unlink = Unlink(shard, &link);
+            start(&link);
+            match result.await.expect("the link holds the sender") {
+                Err(error) if error.code == ErrorCode::NoQuorum => None,
+                result => Some(result),
+            }
+        };
+        wait::for_leader(DEADLINE, attempt).await.unwrap_or_else(|| Err(not_readable()))
+    }
+}
+
+impl Shard {
+    /// A state with every write that was acknowledged before now. Waits out an election.
+    pub(crate) async fn current_users(&self) -> Result<Users, Error> {
+        let attempt = |_| async { self.is_readable().await.then_some(()) };
+        wait::for_leader(DEADLINE, attempt).await.ok_or_else(not_readable)?;
+        Ok(self.service.backend.state().users.clone())
+    }
+}
+
+/// The ticket of a link's only request.
+pub(crate) fn first_ticket(kind: RequestKind) -> Ticket {
+    Ticket { id: RequestId(1), kind, after: None, started: Instant::now() }
+}
+
+/// Applies a write at most once. The backend retries it through an election.
+async fn commit(shard: &Shard, call: Call) -> Result<Called, Error> {
+    shard.service.backend.calls().call(call).await.map_err(results::call_refused)
+}
+
+/// Removes the messages for one log entry, which is no larger than that of a native batch.
+fn take_entry(messages: &mut Vec<Publication>) -> Vec<Publication> {
+    let mut bytes = 0;
+    let fits = |message: &&Publication| {
+        bytes += message.data.as_str().len() + ENVELOPE_BYTES;
+        bytes <= MESSAGE_BYTES
+    };
+    let count = messages.iter().take_while(fits).count();
+    messages.drain(..count).collect()
+}
+
+fn not_readable() -> Error {
+    Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE)
+}
+
+/// Passes one result on without encoding it.
+struct Once(Cell<Option<oneshot::Sender<Result<Response, Error>>>>);
+
+impl Sink for Once {
+    fn respond(&self, _: &Link, _: RequestId, result: Result<Response, Error>) {
+        if let Some(sender) = self.0.take() {
+            let _ = sender.send(result);
+        }
+    }
+
+    fn is_connection(&self) -> bool {
+        false
+    }
+}
+
+/// Removes the link even if the call is cancelled.
+struct Unlink<'a>(&'a Shard, &'a Link);
+
+impl Drop for Unlink<'_> {
+    fn drop(&mut self) {
+        self.0.unlink(self.1);
+    }
+}
+
+/// How long a read waits for a leader.
+const DEADLINE: Duration = Duration::from_secs(3);
+/// An upper bound for the names and options of a message.
+const ENVELOPE_BYTES: usize = 1024;

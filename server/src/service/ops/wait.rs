@@ -1,0 +1,29 @@
+//! The one loop that waits for a leader, for clients that do not retry their requests.
+//!
+//! A call needs no loop here: the state machine repeats it, because only it can deduplicate the attempts.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+/// Repeats `attempt` until it returns a value, or returns `None` at the deadline. Its argument is
+/// whether this is a retry.
+pub(super) async fn for_leader<T, F: Future<Output = Option<T>>>(
+    deadline: Duration,
+    mut attempt: impl FnMut(bool) -> F,
+) -> Option<T> {
+    let attempts = async {
+        let mut is_retry = false;
+        loop {
+            if let Some(value) = attempt(is_retry).await {
+                return value;
+            }
+            is_retry = true;
+            sleep(RETRY_DELAY).await;
+        }
+    };
+    timeout(deadline, attempts).await.ok()
+}
+
+/// The pause between two attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
