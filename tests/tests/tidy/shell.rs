@@ -55,6 +55,44 @@ fn imports_run_from_transport_to_backend() {
 }
 
 #[test]
+fn only_the_service_writes_to_the_backend() {
+    for file in server_files() {
+        let path = file.path.display().to_string();
+        let found = forbidden_writes(&path, &without_tests(&file.text));
+        assert!(found.is_empty(), "{path} uses {found:?}; submit writes through service/ops");
+    }
+}
+
+#[test]
+fn a_write_that_bypasses_admission_is_found() {
+    // From `transport/http/pusher.rs` of release 6aee268.
+    let trigger = "
+        let call = Call::Publish { messages: take_entry(&mut trigger.messages), key: None };
+        service.backend.calls().call(call).await.map_err(|why| {";
+    for path in ["transport/http/pusher.rs", "protocol/pusher/rest.rs", "service/shard.rs"] {
+        let found = forbidden_writes(&format!("server/src/{path}"), trigger);
+        assert_eq!(found, ["Call::", ".calls()"], "{path}");
+    }
+    let wrapped = "service\n    .backend\n    .change_members(change)";
+    assert!(!forbidden_writes("server/src/transport/http/members.rs", wrapped).is_empty());
+    assert!(forbidden_writes("server/src/service/ops/caller.rs", trigger).is_empty());
+}
+
+/// The ways to write to the backend that this file uses but must not.
+fn forbidden_writes(path: &str, code: &str) -> Vec<&'static str> {
+    let writes = ["Call::", ".calls()", "ClientInput::Write", "backend.change_members("];
+    let is_within =
+        |places: &[&str]| places.iter().any(|it| path.starts_with(&format!("server/src/{it}")));
+    // The last two write on the server's own behalf: they reserve a prefix and enforce a revocation.
+    let may_write = ["service/ops", "service/reserved.rs", "service/shard/admission.rs"];
+    if !is_within(&["transport", "protocol", "service"]) || is_within(&may_write) {
+        return Vec::new();
+    }
+    let code: String = code.split_whitespace().collect();
+    writes.into_iter().filter(|write| code.contains(write)).collect()
+}
+
+#[test]
 fn the_server_names_nothing_of_the_protocol() {
     for file in server_files() {
         let code = without_tests(&file.text);
