@@ -9,8 +9,15 @@ mod interfaces;
 #[path = "../../releases/4d150c8/program.rs"]
 mod program;
 #[allow(deprecated)]
+#[path = "../../releases/6aee268/program.rs"]
+mod program_6aee268;
+#[allow(deprecated)]
 #[path = "../../releases/4d150c8/types.rs"]
 mod types;
+#[allow(warnings, clippy::all, reason = "generated, and only compiled")]
+#[rustfmt::skip]
+#[path = "../../releases/6aee268/types/mod.rs"]
+mod types_6aee268;
 
 use std::{fs, path::Path};
 
@@ -21,6 +28,11 @@ use rollcall_tests::{server::Server, wire::within};
 async fn the_rust_program_works() {
     let server = Server::start();
     within("the program", program::run(server.url())).await.expect("the program succeeds");
+}
+
+#[tokio::test]
+async fn the_rust_program_with_an_embedded_server_works() {
+    within("the program", program_6aee268::run()).await.expect("the program succeeds");
 }
 
 #[test]
