@@ -24,7 +24,7 @@ use rollcall_shared::limits::TOKEN_BYTES;
 
 use crate::runtime::clock;
 use claims::{Claims, Rules};
-pub(crate) use jwks::refresh_keys;
+use jwks::RemoteKeys;
 use jwt::Verifier;
 use rights::Defaults;
 pub(crate) use rights::{Permissions, may_watch, names};
@@ -216,6 +216,11 @@ impl Auth {
             cached.invalidate();
             *remote = Arc::clone(cached);
         }
+    }
+
+    /// The key cache of the JWKS URL, if one is configured.
+    pub(crate) fn remote_keys(&self) -> Option<Arc<RemoteKeys>> {
+        self.verifier.remote.clone()
     }
 
     /// Requests a fetch of the JWKS URL, within its rate limit. Returns whether one is in flight.

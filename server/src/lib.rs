@@ -13,6 +13,7 @@ pub mod config;
 mod context;
 mod error;
 pub mod health;
+mod key_refresh;
 mod limits;
 mod net;
 pub mod operator_key;

@@ -249,7 +249,7 @@ impl Server {
             // Before the threads, some of which end because of it.
             over = &mut over => Some(over.expect("the node says why it stops")),
             never = accept(&listeners, &slots, &newcomers, &context) => match never {},
-            never = crate::auth::refresh_keys(&context) => match never {},
+            never = crate::key_refresh::run(&context) => match never {},
             never = follow_files(&context) => match never {},
             never = context.throttled_log.sum_up() => match never {},
             () = leave => None,

@@ -20,6 +20,7 @@ pub mod handshake;
 pub mod history;
 mod replica;
 mod requests;
+pub mod resume;
 pub mod sessions;
 #[cfg(test)]
 mod test_cluster;

@@ -10,12 +10,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::keys::KeySet;
-use crate::access::Access;
-use crate::context::Context;
 use crate::net::http_client::{HttpClient, Url};
 
 /// The keys of one URL. They outlive configuration reloads that keep the URL.
-pub(super) struct RemoteKeys {
+pub(crate) struct RemoteKeys {
     pub(super) url: Url,
     state: watch::Sender<State>,
 }
@@ -90,6 +88,11 @@ impl RemoteKeys {
         !is_kept
     }
 
+    /// Fetches the keys periodically and on demand. Calls `on_removal` when a key in use may be gone.
+    pub(crate) async fn refresh(&self, on_removal: impl Fn()) -> Infallible {
+        self.keep_fresh(|| fetch_logged(self), on_removal).await
+    }
+
     async fn keep_fresh<F: Future<Output = Option<KeySet>>>(
         &self,
         fetch: impl Fn() -> F,
@@ -118,25 +121,6 @@ impl RemoteKeys {
     async fn wait_until(&self, is_fetching: bool, limit: Duration) {
         let mut state = self.state.subscribe();
         let _ = timeout(limit, state.wait_for(|state| state.is_fetching == is_fetching)).await;
-    }
-}
-
-/// Keeps the keys of the configured URL fresh, and follows that setting across reloads.
-pub(crate) async fn refresh_keys(context: &Context) -> Infallible {
-    let remote_of = |access: &Access| access.auth.as_ref()?.verifier.remote.clone();
-    let mut changes = context.access_changes();
-    loop {
-        let Some(remote) = remote_of(&context.access()) else {
-            let _ = changes.changed().await;
-            continue;
-        };
-        let is_replaced =
-            |access: &Arc<Access>| !remote_of(access).is_some_and(|it| Arc::ptr_eq(&it, &remote));
-        let fresh = remote.keep_fresh(|| fetch_logged(&remote), || context.recheck_grants());
-        tokio::select! {
-            never = fresh => match never {},
-            _ = changes.wait_for(is_replaced) => {}
-        }
     }
 }
 

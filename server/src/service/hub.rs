@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rollcall_replica::Said;
-use rollcall_replica::directory::ResumeIndex;
+use rollcall_replica::resume::ResumeIndex;
 use rollcall_shared::id::{Revision, SubscriptionId, Username};
 use rollcall_shared::message::api::{Filter, Subscribe};
 use rollcall_shared::message::{Error, ErrorCode, Subscribed, Unsubscribe};

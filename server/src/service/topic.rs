@@ -1,6 +1,6 @@
 //! What a subscription is about: who comes and goes, what they say, and what is said to a name.
 
-use rollcall_replica::directory::Interest;
+use rollcall_replica::resume::Interest;
 use rollcall_replica::{Change, Event, Messages, Said};
 use rollcall_shared::id::{Revision, Username};
 use rollcall_shared::limits::RESERVED_PREFIX;

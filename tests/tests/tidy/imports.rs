@@ -1,16 +1,17 @@
-//! That imports run one way: of two files of a crate only one needs the other. A module and what is within it
-//! are one concept, and may need each other.
+//! Forbids import cycles between the files of a crate. A module and its submodules may import each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::project::{File, project_files};
 use crate::shell::without_tests;
 
-/// A module's place in its crate: `["front", "shard"]`.
+/// A module's path in its crate, such as `["service", "shard"]`.
 type Module = Vec<String>;
+/// The modules that each module imports.
+type Graph<'a> = BTreeMap<&'a Module, BTreeSet<&'a Module>>;
 
 #[test]
-fn no_file_needs_one_that_needs_it() {
+fn imports_have_no_cycles() {
     let mut crates: BTreeMap<String, BTreeMap<Module, String>> = BTreeMap::new();
     for File { path, text } in project_files() {
         let path = path.display().to_string();
@@ -19,69 +20,96 @@ fn no_file_needs_one_that_needs_it() {
         else {
             continue;
         };
-        let mut module: Module = module.split('/').map(str::to_owned).collect();
-        if name.starts_with("tests") || name == "bench" || module.iter().any(|part| part == "tests")
-        {
-            continue;
+        let module: Module = module.split('/').map(str::to_owned).collect();
+        let is_test = name.starts_with("tests") || module.iter().any(|part| part == "tests");
+        // A crate root only re-exports or dispatches.
+        if !is_test && name != "bench" && module != ["lib"] && module != ["main"] {
+            crates.entry(name.to_owned()).or_default().insert(module, without_tests(&text));
         }
-        if module.last().is_some_and(|last| last == "lib" || last == "main") {
-            module.pop();
-        }
-        let code = without_tests(&text);
-        crates.entry(name.to_owned()).or_default().insert(module, code);
     }
     assert!(crates.len() > 7, "only {} crates were found", crates.len());
-    let mut circles = Vec::new();
     for (name, files) in &crates {
-        let needs: BTreeMap<&Module, BTreeSet<Module>> =
-            files.iter().map(|(module, code)| (module, needed(module, code, files))).collect();
-        for module in files.keys() {
-            let mut seen = BTreeSet::new();
-            let mut next: Vec<&Module> = needs[module].iter().collect();
-            while let Some(other) = next.pop() {
-                if seen.insert(other) {
-                    next.extend(&needs[other]);
-                }
-            }
-            if seen.contains(module) {
-                circles.push(format!("{name}: {}", module.join("::")));
-            }
-        }
+        let found = in_cycles(files);
+        assert!(found.is_empty(), "these modules of {name} import each other: {found:?}");
     }
-    assert!(circles.is_empty(), "these files need each other in a circle:\n{}", circles.join("\n"));
 }
 
-/// The other files of its crate that a module names; not those that it is within, or that are within it.
-fn needed(module: &Module, code: &str, files: &BTreeMap<Module, String>) -> BTreeSet<Module> {
-    let code: Vec<&str> =
-        code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+#[test]
+fn cycles_through_submodules_and_inline_paths_are_found() {
+    let check = |files: &[(&str, &str)]| {
+        let module = |path: &str| path.split('/').map(str::to_owned).collect();
+        in_cycles(&files.iter().map(|(path, code)| (module(path), (*code).to_owned())).collect())
+    };
+    let (parent, importer) = (("auth", "use jwks::Keys;"), ("access", "use crate::auth::Auth;"));
+    assert_eq!(check(&[parent, importer, ("auth/jwks", "use super::Auth;")]), [""; 0]);
+    for code in ["use crate::{access::Access, other};", "fn f(_: &crate::access::Access) {}"] {
+        assert_eq!(
+            check(&[parent, importer, ("auth/jwks", code)]),
+            ["access", "auth", "auth::jwks"]
+        );
+    }
+    let siblings = [("auth/jwks", "use super::jwt::A;"), ("auth/jwt", "use super::{B, jwks::C};")];
+    assert_eq!(check(&[parent, siblings[0], siblings[1]]), ["auth::jwks", "auth::jwt"]);
+}
+
+/// The modules in a cycle that either leaves a module's subtree, or passes through no parent or child.
+fn in_cycles(files: &BTreeMap<Module, String>) -> Vec<String> {
+    let all: Graph<'_> = files.keys().map(|module| (module, imported(module, files))).collect();
+    let mut lateral = all.clone();
+    for (module, others) in &mut lateral {
+        others.retain(|other| !other.starts_with(module) && !module.starts_with(other));
+    }
+    let reachable: Graph<'_> = files.keys().map(|module| (module, reach(&all, module))).collect();
+    let is_in_cycle = |module: &&Module| {
+        let cycle = || reachable[module].iter().filter(|other| reachable[*other].contains(module));
+        // A module sorts before its submodules.
+        let leaves_subtree =
+            cycle().next().is_some_and(|top| cycle().any(|it| !it.starts_with(top)));
+        leaves_subtree || reach(&lateral, module).contains(module)
+    };
+    files.keys().filter(is_in_cycle).map(|module| module.join("::")).collect()
+}
+
+fn reach<'a>(graph: &Graph<'a>, start: &Module) -> BTreeSet<&'a Module> {
+    let (mut seen, mut next) = (BTreeSet::new(), Vec::from_iter(graph[start].iter().copied()));
+    while let Some(module) = next.pop() {
+        if seen.insert(module) {
+            next.extend(&graph[module]);
+        }
+    }
+    seen
+}
+
+/// The modules of the same crate that `module` names in `use` declarations or in inline paths.
+fn imported<'a>(module: &Module, files: &'a BTreeMap<Module, String>) -> BTreeSet<&'a Module> {
+    let lines = files[module].lines().filter(|line| !line.trim_start().starts_with("//"));
+    let code = lines.collect::<Vec<_>>().join("\n");
     let mut paths = Vec::new();
-    for statement in code.join("\n").split("use ").skip(1).filter_map(|rest| rest.split_once(';')) {
-        spell_out(Vec::new(), statement.0, &mut paths);
+    for (tree, _) in code.split("use ").skip(1).filter_map(|rest| rest.split_once(';')) {
+        expand(Vec::new(), tree, &mut paths);
     }
-    let mut found = BTreeSet::new();
-    for path in paths {
+    for word in code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':') {
+        if word.contains("::") && !word.ends_with("::") {
+            expand(Vec::new(), word, &mut paths);
+        }
+    }
+    let resolve = |path: Module| {
         let ups = path.iter().take_while(|part| *part == "super").count();
-        let mut full = match path.first().map(String::as_str) {
+        let full = match path.first().map(String::as_str) {
             Some("crate") => path[1..].to_vec(),
-            Some("super") => [&module[..module.len().saturating_sub(ups)], &path[ups..]].concat(),
-            _ => [&module[..], &path[..]].concat(),
+            _ => [&module[..module.len().saturating_sub(ups)], &path[ups..]].concat(),
         };
-        while !full.is_empty() && !files.contains_key(&full) {
-            full.pop();
-        }
-        if !full.starts_with(module) && !module.starts_with(&full) {
-            found.insert(full);
-        }
-    }
-    found
+        (1..=full.len()).rev().find_map(|length| Some(files.get_key_value(&full[..length])?.0))
+    };
+    paths.into_iter().filter_map(resolve).filter(|other| *other != module).collect()
 }
 
-/// The paths of `a::{b, c::{d, e}}`, each in its parts.
-fn spell_out(mut before: Module, tree: &str, paths: &mut Vec<Module>) {
+/// Appends each path of a tree such as `a::{b, c::{d, e}}`.
+fn expand(mut before: Module, tree: &str, paths: &mut Vec<Module>) {
     let tree = tree.trim();
     let Some((head, list)) = tree.strip_suffix('}').and_then(|tree| tree.split_once('{')) else {
-        before.extend(tree.split("::").map(|part| part.trim().to_owned()));
+        let path = tree.split(" as ").next().unwrap_or_default();
+        before.extend(path.split("::").map(|part| part.trim().to_owned()));
         return paths.push(before);
     };
     before
@@ -92,7 +120,7 @@ fn spell_out(mut before: Module, tree: &str, paths: &mut Vec<Module>) {
             '{' => depth += 1,
             '}' => depth -= 1,
             ',' if depth == 0 => {
-                spell_out(before.clone(), &list[start..at], paths);
+                expand(before.clone(), &list[start..at], paths);
                 start = at + 1;
             }
             _ => {}

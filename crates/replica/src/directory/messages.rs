@@ -18,7 +18,7 @@ use super::pages::count_visit;
 use crate::command::{Command, MessageOptions, Principal, Publication};
 use crate::{Format, Since};
 pub use scope::Scope;
-pub(super) use scope::room_of;
+pub(crate) use scope::room_of;
 use scope::subject_key;
 
 /// Something that was said.
@@ -216,7 +216,7 @@ impl Messages {
     }
 
     /// The revisions after `since` in each history that the scope and the inbox cover.
-    pub(super) fn revisions_by_room(
+    pub(crate) fn revisions_by_room(
         &self,
         since: Revision,
         scope: Scope<'_>,

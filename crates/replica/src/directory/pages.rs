@@ -73,7 +73,7 @@ fn take_page<T: Json>(items: impl Iterator<Item = T>, limit: usize) -> (Vec<T>, 
     not(test),
     allow(clippy::missing_const_for_fn, reason = "the body is not empty in tests")
 )]
-pub(super) fn count_visit<T>(_: &T) {
+pub(crate) fn count_visit<T>(_: &T) {
     #[cfg(test)]
     VISITS.set(VISITS.get() + 1);
 }

@@ -8,7 +8,8 @@ use rollcall_shared::message::api::Filter;
 
 use super::app::{App, message};
 use crate::directory::pages::VISITS;
-use crate::directory::{Change, Effect, Interest, ResumeIndex};
+use crate::directory::{Change, Effect};
+use crate::resume::{Interest, ResumeIndex};
 use crate::{History, Past};
 
 struct Shard {

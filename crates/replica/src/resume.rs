@@ -9,8 +9,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use rollcall_shared::id::{Revision, Username};
 
-use super::messages::{Messages, Scope, room_of};
-use super::pages::count_visit;
+use crate::directory::{Messages, Scope, count_visit, room_of};
 use crate::history::{History, Kept};
 
 /// The rooms that a subscription reads.
