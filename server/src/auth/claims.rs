@@ -26,6 +26,10 @@ pub(super) struct Claims {
 impl Rules {
     pub(super) fn check(&self, all: &Map<String, Value>, now_ms: u64) -> Result<Claims, Rejection> {
         let claim = |name| Claim { name, value: all.get(name).filter(|value| !value.is_null()) };
+        // RFC 7519, section 4.1.1: unlike `aud`, `iss` is a single string.
+        if claim("iss").value.is_some_and(Value::is_array) {
+            return Err(claim("iss").expected("a string, not a list").into());
+        }
         if self.issuer.is_some() {
             claim("iss").one_of(self.issuer.as_slice(), "issuer")?;
         }

@@ -6,8 +6,8 @@ mod pem;
 
 use std::path::Path;
 
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, ThumbprintHash};
-use jsonwebtoken::{Algorithm, DecodingKey, Header, crypto};
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, ThumbprintHash};
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, Header, crypto};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -89,6 +89,11 @@ impl Key {
         if key.try_get_as_bytes().is_ok_and(|bytes| bytes.len() < MIN_KEY_BYTES) {
             return Err(format!("is too short; use at least {MIN_KEY_BYTES} bytes"));
         }
+        if let DecodingKeyKind::RsaModulusExponent { n, .. } = key.kind()
+            && n.iter().skip_while(|byte| **byte == 0).count() * 8 < MIN_RSA_BITS
+        {
+            return Err(format!("is too short; use an RSA key of at least {MIN_RSA_BITS} bits"));
+        }
         // Detects a key that does not suit its algorithm before the first client does.
         crypto::verify("", b"", &key, algorithms[0])
             .map_err(|_| format!("is not a valid {:?} key", algorithms[0]))?;
@@ -111,6 +116,12 @@ impl Key {
     fn from_jwk(jwk: &Value) -> Result<Self, String> {
         const INVALID: &str = "has a missing or invalid field";
         let jwk = &Jwk::deserialize(jwk).map_err(|_| INVALID)?;
+        if jwk.common.key_operations.as_ref().is_some_and(|it| !it.contains(&KeyOperations::Verify))
+        {
+            return Err(
+                "must not verify signatures, because its `key_ops` lack \"verify\"".to_owned()
+            );
+        }
         let algorithm = match (jwk.common.key_algorithm, &jwk.algorithm) {
             (Some(algorithm), _) => Algorithm::try_from(algorithm).ok(),
             (None, AlgorithmParameters::RSA(_)) => Some(Algorithm::RS256),
@@ -213,9 +224,13 @@ fn is_supported(jwk: &Value) -> bool {
 const MAX_KEYS: usize = 100;
 /// RFC 7518, section 3.2: an HS256 key is at least as long as the hash.
 const MIN_KEY_BYTES: usize = 32;
+/// RFC 7518, section 3.3.
+const MIN_RSA_BITS: usize = 2048;
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
     use serde_json::json;
 
     use super::*;
@@ -236,6 +251,33 @@ mod tests {
         assert!(parse(&[&json!({ "kty": "RSA", "use": "enc", "n": "AQAB" })]).is_err());
         let published = KeySet::from_response(good.to_string().as_bytes());
         assert!(published.err().unwrap().contains("not secret"));
+    }
+
+    #[test]
+    fn a_jwk_must_be_long_enough_and_allow_verifying() {
+        let rsa = |zeros: usize, bytes: usize| {
+            let modulus = URL_SAFE_NO_PAD.encode([vec![0; zeros], vec![0xff; bytes]].concat());
+            json!({ "kty": "RSA", "n": modulus, "e": "AQAB" })
+        };
+        let with_operations = |operations: Value| {
+            let mut key = rsa(0, 256);
+            key["key_ops"] = operations;
+            key
+        };
+        for (jwk, error) in [
+            (rsa(0, 256), None),
+            (rsa(0, 128), Some("at least 2048 bits")),
+            (rsa(128, 128), Some("at least 2048 bits")),
+            (with_operations(json!(["sign", "verify"])), None),
+            (with_operations(json!(["sign"])), Some("`key_ops`")),
+            (with_operations(json!(["encrypt"])), Some("`key_ops`")),
+            (with_operations(json!([])), Some("`key_ops`")),
+            (with_operations(json!("verify")), Some("invalid field")),
+        ] {
+            let found = KeySet::from_response(jwk.to_string().as_bytes()).err();
+            assert_eq!(found.is_some(), error.is_some(), "{jwk}: {found:?}");
+            assert!(found.unwrap_or_default().contains(error.unwrap_or_default()), "{jwk}");
+        }
     }
 
     #[test]

@@ -13,23 +13,33 @@ use super::quoted;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "an object of permissions")]
 pub(super) struct Claimed {
+    #[serde(deserialize_with = "null_as_empty")]
     register: Option<Vec<String>>,
+    #[serde(deserialize_with = "null_as_empty")]
     look_up: Option<Vec<String>>,
+    #[serde(deserialize_with = "null_as_empty")]
     watch: Option<Vec<String>>,
+    #[serde(deserialize_with = "null_as_empty")]
     numbers: Option<bool>,
+    #[serde(deserialize_with = "null_as_empty")]
     admin: Option<bool>,
+    #[serde(deserialize_with = "null_as_empty")]
     publish: Option<Vec<String>>,
+    #[serde(deserialize_with = "null_as_empty")]
     publish_users: Option<Vec<String>>,
     #[serde(deserialize_with = "null_as_empty")]
     rooms: Option<BTreeSet<RoomName>>,
+    #[serde(deserialize_with = "null_as_empty")]
     revoke: Option<bool>,
 }
 
-/// Go and claim templates write an empty list as `null`, which must not bring back the default permissions.
-fn null_as_empty<'de, D: Deserializer<'de>>(
-    rooms: D,
-) -> Result<Option<BTreeSet<RoomName>>, D::Error> {
-    Ok(Some(Option::deserialize(rooms)?.unwrap_or_default()))
+/// Go and claim templates write an empty value as `null`, which must not bring back the default permissions.
+fn null_as_empty<'de, D, T>(permission: D) -> Result<Option<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
+    Ok(Some(Option::deserialize(permission)?.unwrap_or_default()))
 }
 
 impl Claimed {
@@ -186,6 +196,21 @@ const SUBJECT: &str = "{sub}";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn null_grants_nothing() {
+        let granted = |claim: Value| {
+            Permissions::new(Claimed::from_json(&claim).unwrap(), Defaults::Permissive).to_wire()
+        };
+        let lists = ["register", "look_up", "watch", "publish", "publish_users", "rooms"];
+        let flags = ["numbers", "admin", "revoke"];
+        let empty =
+            lists.map(|it| (it, json!([]))).into_iter().chain(flags.map(|it| (it, json!(false))));
+        for (name, nothing) in empty {
+            assert_eq!(granted(json!({ name: null })), granted(json!({ name: nothing })), "{name}");
+        }
+        assert!(Claimed::from_json(&Value::Null).is_err());
+    }
 
     #[test]
     fn a_pattern_names_what_it_shows() {

@@ -22,6 +22,7 @@ async fn a_refusal_names_the_claim_with_its_actual_and_expected_value() {
         ("exp", json!(5), "exp", "claim `exp` is 5; expected a time after 1"),
         ("exp", json!("5"), "token", r#"claim `exp` is "5"; expected a number"#),
         ("iss", json!("a\nb"), "token", r#"claim `iss` is "a\nb"; expected "app""#),
+        ("iss", json!(["app"]), "token", r#"claim `iss` is ["app"]; expected a string"#),
         ("aud", json!(["tv"]), "token", r#"claim `aud` is ["tv"]; expected "web" or "ios""#),
         ("sub", json!(null), "token", "claim `sub` is missing; expected a string"),
         ("sub", json!(1.5), "token", "claim `sub` is 1.5; expected a string"),
@@ -38,6 +39,13 @@ async fn a_refusal_names_the_claim_with_its_actual_and_expected_value() {
     let unsigned = Issuer::with_secret("k1", b"other").sign(&json!({ "sub": "ann", "exp": 5 }));
     assert_eq!(refusal(&server, &unsigned, "unauthenticated").await["field"], "token");
     assert!(!server.says("invalid signature").await.contains(SECRET));
+}
+
+#[tokio::test]
+async fn a_null_permission_does_not_get_the_permissive_default() {
+    let server = Server::with_auth(AUTH, &[("key", SECRET)], &[]);
+    let mut client = log_in(&server, &token("rollcall", json!({ "watch": null }))).await;
+    client.refused("Subscribe", json!({ "prefix": "team/" }), "forbidden").await;
 }
 
 #[tokio::test]

@@ -52,16 +52,11 @@ fn key(block: &str) -> Result<Key, String> {
 fn rsa(der: &[u8]) -> Result<Key, String> {
     use Algorithm::{PS256, PS384, PS512, RS256, RS384, RS512};
     let [modulus, exponent] = <[UintRef<'_>; 2]>::from_der(der).map_err(|_| MALFORMED)?;
-    if modulus.as_bytes().len() * 8 < MIN_RSA_BITS {
-        return Err(format!("is too short; use an RSA key of at least {MIN_RSA_BITS} bits"));
-    }
     let key = DecodingKey::from_rsa_raw_components(modulus.as_bytes(), exponent.as_bytes());
     Key::new(key, &[RS256, RS384, RS512, PS256, PS384, PS512], sha256(der))
 }
 
 const MALFORMED: &str = "is not a valid public key or certificate";
-/// RFC 7518, section 3.3.
-const MIN_RSA_BITS: usize = 2048;
 
 const RSA: &str = "1.2.840.113549.1.1.1";
 const RSA_PSS: &str = "1.2.840.113549.1.1.10";
