@@ -176,8 +176,8 @@ pub fn give_to_nobody(path: &Path) {
     }
 }
 
-/// One of its programs, which refuse to be run by root.
-fn program(name: &str) -> Command {
+/// A PostgreSQL program, run as a user other than root.
+pub fn program(name: &str) -> Command {
     unprivileged(&folder().join(name))
 }
 

@@ -4,8 +4,10 @@ use std::io;
 use std::path::Path;
 
 use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
-use tokio_rustls::rustls::pki_types::pem::{Error, PemObject as _};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::pem::{Error, PemObject};
+use tokio_rustls::rustls::pki_types::{
+    CertificateDer, CertificateRevocationListDer, PrivateKeyDer,
+};
 
 use crate::{BOM, decode, invalid, read_bytes};
 
@@ -17,7 +19,7 @@ pub fn read(path: &Path) -> io::Result<String> {
     let bytes = read_bytes(path)?;
     if matches!(bytes[..], [0x30, 0x80..=0x83, ..] | [0x30, _, 0x02, ..]) {
         return Err(invalid(
-            "the file is binary (DER or PKCS #12); convert it to PEM with `openssl x509`, `openssl pkey` or \
+            "the file is binary (DER or PKCS #12); convert it to PEM with `openssl x509`, `openssl pkey`, `openssl crl` or \
              `openssl pkcs12`",
         ));
     }
@@ -33,11 +35,23 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// # Errors
 /// The file is unreadable or malformed, or contains no certificate.
 pub fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
+    all(path, "certificate")
+}
+
+/// Reads all certificate revocation lists of a PEM file.
+///
+/// # Errors
+/// The file is unreadable or malformed, or contains no list.
+pub fn revocation_lists(path: &Path) -> io::Result<Vec<CertificateRevocationListDer<'static>>> {
+    all(path, "revocation list")
+}
+
+fn all<T: PemObject>(path: &Path, expected: &str) -> io::Result<Vec<T>> {
     let text = read(path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let found: Result<Vec<_>, _> = T::pem_slice_iter(text.as_bytes()).collect();
     let found =
         found.and_then(|all| if all.is_empty() { Err(Error::NoItemsFound) } else { Ok(all) });
-    found.map_err(|error| explain(&error, &text, "certificate"))
+    found.map_err(|error| explain(&error, &text, expected))
 }
 
 /// Reads the first private key of a PEM file.

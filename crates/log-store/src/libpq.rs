@@ -2,10 +2,13 @@
 //!
 //! It sends no SQL of its own and does not retry.
 
+mod chain;
+mod crl;
 mod options;
 mod passfile;
 mod tls;
 mod verifier;
+mod x509;
 
 use std::{fmt, time::Duration};
 

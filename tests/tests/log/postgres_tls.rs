@@ -2,12 +2,15 @@
 
 use std::{fs, process::Command};
 
-use rollcall_tests::postgres::give_to_nobody;
+use rollcall_tests::postgres::{give_to_nobody, program};
 
 use crate::database::Database;
 
 const REJECTED: Result<(), &str> = Err("pg_hba.conf");
 const UNTRUSTED: Result<(), &str> = Err("not trusted");
+const EXPIRED: Result<(), &str> = Err("renew");
+const REVOKED: Result<(), &str> = Err("is revoked");
+const NO_LIST: Result<(), &str> = Err("needs a current, complete revocation list");
 const WRONG_NAME: Result<(), &str> = Err("host name that the certificate lists");
 
 #[tokio::test]
@@ -76,12 +79,11 @@ async fn certificates_without_extensions_signed_by_a_ca() {
     }
 
     database.server.execute("ALTER SYSTEM SET ssl_max_protocol_version = 'TLSv1.2'");
-    let ca = "basicConstraints=critical,CA:TRUE";
-    let constrained = format!("{ca}\nnameConstraints=permitted;DNS:other.invalid");
+    let constrained = format!("{CA}\nnameConstraints=permitted;DNS:other.invalid");
     for (of_issuer, of_server, expected) in [
-        (ca, "", Ok(())),
-        (ca, "basicConstraints=CA:FALSE", Ok(())),
-        (ca, "subjectAltName=DNS:other.invalid", WRONG_NAME),
+        (CA, "", Ok(())),
+        (CA, "basicConstraints=CA:FALSE", Ok(())),
+        (CA, "subjectAltName=DNS:other.invalid", WRONG_NAME),
         ("", "", UNTRUSTED),
         ("basicConstraints=CA:FALSE", "", UNTRUSTED),
         (&constrained, "", Err("invalid peer certificate")),
@@ -104,7 +106,131 @@ async fn an_expired_certificate_is_refused_even_if_it_is_in_the_ca_file() {
         .unwrap();
     fs::write(database.path().join("old.key"), key.serialize_pem()).unwrap();
     serve(&mut database, &["old"]).await;
-    verify(&database, HOST, "full", "old", Err("renew")).await;
+    verify(&database, HOST, "full", "old", EXPIRED).await;
+}
+
+#[tokio::test]
+async fn chains_are_judged_as_psql_judges_them() {
+    let mut database = Database::start().await;
+    let [short, client] =
+        [",pathlen:0", "\nextendedKeyUsage=clientAuth"].map(|it| format!("{CA}{it}"));
+    let [signing, unknown] = ["keyUsage=digitalSignature", UNKNOWN].map(|it| format!("{CA}\n{it}"));
+    for (of_root, of_intermediate, of_server, expected) in [
+        (CA, CA, LEAF, Ok(())),
+        ("", &short, "", Ok(())),
+        ("keyUsage=keyCertSign", CA, "keyUsage=digitalSignature", Ok(())),
+        (LEAF, CA, LEAF, UNTRUSTED),
+        (CA, LEAF, LEAF, UNTRUSTED),
+        (&signing, CA, LEAF, UNTRUSTED),
+        (CA, &signing, LEAF, UNTRUSTED),
+        (CA, &signing, "", UNTRUSTED),
+        (&short, CA, LEAF, UNTRUSTED),
+        (&client, CA, LEAF, UNTRUSTED),
+        (CA, CA, "extendedKeyUsage=clientAuth", UNTRUSTED),
+        (CA, CA, "keyUsage=keyCertSign", UNTRUSTED),
+        (CA, CA, "nsCertType=client", UNTRUSTED),
+        (&unknown, CA, LEAF, UNTRUSTED),
+    ] {
+        serve_chain(&mut database, [of_root, of_intermediate, of_server]).await;
+        compare(&database, "root", expected).await;
+    }
+
+    for (extensions, expected) in [(LEAF, Ok(())), (&client, UNTRUSTED), (UNKNOWN, UNTRUSTED)] {
+        issue(&database, "server", HOST, "server", extensions);
+        serve(&mut database, &["server"]).await;
+        compare(&database, "server", expected).await;
+    }
+}
+
+#[tokio::test]
+async fn the_ca_file_needs_a_valid_root() {
+    let mut database = Database::start().await;
+    serve_chain(&mut database, [CA, CA, LEAF]).await;
+    openssl(&database, "x509 -in root.crt -signkey root.key -days -1 -out expired.crt");
+    for (files, expected) in [
+        (&["intermediate"][..], UNTRUSTED),
+        (&["server"], UNTRUSTED),
+        (&["intermediate", "root"], Ok(())),
+        (&["expired"], EXPIRED),
+        (&["expired", "root"], Ok(())),
+    ] {
+        fs::write(database.path().join("trusted.crt"), join(&database, files, "crt")).unwrap();
+        compare(&database, "trusted", expected).await;
+        let system = [("SSL_CERT_FILE", "trusted.crt")];
+        database.check(&database.url("encrypted", "sslrootcert=system"), &system, expected).await;
+    }
+}
+
+#[tokio::test]
+async fn revocation_lists_are_applied_as_psql_applies_them() {
+    let mut database = Database::start().await;
+    let default = database.path().join(".postgresql/root.crl");
+    fs::create_dir(default.parent().unwrap()).unwrap();
+    self_sign(&database, "namesake", "intermediate", EC);
+    for of_server in [LEAF, ""] {
+        serve_chain(&mut database, [CA, CA, of_server]).await;
+        let past = "-crl_lastupdate 20010101000000Z -crl_nextupdate 20010102000000Z";
+        for (list, ca, revoked, options) in [
+            ("root", "root", None, "-crldays 1"),
+            ("intermediate", "intermediate", None, "-crldays 1 -crlexts version_2"),
+            ("no-server", "intermediate", Some("server"), "-crldays 1"),
+            ("no-intermediate", "root", Some("intermediate"), "-crldays 1 -crlexts version_2"),
+            ("outdated", "intermediate", None, past),
+            ("forged", "namesake", None, "-crldays 1"),
+        ] {
+            fs::write(database.path().join("index"), "").unwrap();
+            fs::write(database.path().join("ca.conf"), CA_CONFIG).unwrap();
+            let ca =
+                format!("ca -config ca.conf -name ca -md sha256 -cert {ca}.crt -keyfile {ca}.key");
+            if let Some(revoked) = revoked {
+                openssl(&database, &format!("{ca} -revoke {revoked}.crt"));
+            }
+            openssl(&database, &format!("{ca} -gencrl {options} -out {list}.crl"));
+        }
+        for (lists, expected) in [
+            (&["root", "intermediate"][..], Ok(())),
+            (&["root", "no-server"], REVOKED),
+            (&["no-intermediate", "intermediate"], REVOKED),
+            (&["intermediate"], NO_LIST),
+            (&["root", "outdated"], NO_LIST),
+            (&["root", "forged"], NO_LIST),
+        ] {
+            fs::write(&default, join(&database, lists, "crl")).unwrap();
+            compare(&database, "root", expected).await;
+        }
+    }
+    let url = database.url("encrypted", "sslmode=verify-ca&sslrootcert=root.crt");
+    for (file, expected) in [("no-server.crl", REVOKED), ("root.crt", Err("found a certificate"))] {
+        database.check(&url, &[("PGSSLCRL", file)], expected).await;
+    }
+}
+
+/// Checks that both psql and a gateway reach the expected verdict with `verify-full`.
+async fn compare(database: &Database, ca: &str, expected: Result<(), &str>) {
+    let query = format!("host={HOST}&hostaddr=127.0.0.1&sslmode=verify-full&sslrootcert={ca}.crt");
+    let mut psql = program("psql");
+    psql.args([&database.url("encrypted", &query), "--command=SELECT 1"]);
+    let output = psql.current_dir(database.path()).env("HOME", database.path()).output().unwrap();
+    let is_refused = String::from_utf8_lossy(&output.stderr).contains("SSL error");
+    assert_eq!(
+        (output.status.success(), is_refused),
+        (expected.is_ok(), expected.is_err()),
+        "{output:?}"
+    );
+    verify(database, HOST, "full", ca, expected).await;
+}
+
+/// Serves a new chain whose root, intermediate and server certificates have these extensions.
+async fn serve_chain(database: &mut Database, [root, intermediate, server]: [&str; 3]) {
+    issue(database, "root", "root", "root", root);
+    issue(database, "intermediate", "intermediate", "root", intermediate);
+    issue(database, "server", HOST, "intermediate", server);
+    serve(database, &["server", "intermediate"]).await;
+}
+
+fn join(database: &Database, files: &[&str], extension: &str) -> String {
+    let read = |name| fs::read_to_string(database.path().join(format!("{name}.{extension}")));
+    files.iter().map(|name| read(name).unwrap()).collect()
 }
 
 /// `hostaddr` makes the gateway connect to the test server without resolving the name.
@@ -116,10 +242,8 @@ async fn verify(database: &Database, host: &str, mode: &str, ca: &str, expected:
 
 /// Restarts the server with this certificate chain.
 async fn serve(database: &mut Database, chain: &[&str]) {
-    let read = |file: String| fs::read_to_string(database.path().join(file)).unwrap();
-    let certificates: String = chain.iter().map(|name| read(format!("{name}.crt"))).collect();
-    fs::write(database.path().join("cert.pem"), certificates).unwrap();
-    fs::write(database.path().join("key.pem"), read(format!("{}.key", chain[0]))).unwrap();
+    fs::write(database.path().join("cert.pem"), join(database, chain, "crt")).unwrap();
+    fs::write(database.path().join("key.pem"), join(database, &chain[..1], "key")).unwrap();
     database.server.crash();
     database.server.start_again().await;
 }
@@ -137,7 +261,11 @@ fn issue(database: &Database, file: &str, name: &str, ca: &str, extensions: &str
     );
     fs::write(database.path().join("extensions"), extensions).unwrap();
     let extend = if extensions.is_empty() { "" } else { "-extfile extensions" };
-    let issuer = format!("-CA {ca}.crt -CAkey {ca}.key -CAcreateserial");
+    let issuer = if ca == file {
+        format!("-signkey {ca}.key")
+    } else {
+        format!("-CA {ca}.crt -CAkey {ca}.key -CAcreateserial")
+    };
     openssl(database, &format!("x509 -req -text -in csr {issuer} -out {file}.crt {extend}"));
 }
 
@@ -148,5 +276,9 @@ fn openssl(database: &Database, arguments: &str) {
     assert!(output.status.success(), "{arguments}: {output:?}");
 }
 
+const CA: &str = "basicConstraints=critical,CA:TRUE";
+const LEAF: &str = "basicConstraints=CA:FALSE\nsubjectAltName=DNS:localhost,IP:127.0.0.1";
+const UNKNOWN: &str = "1.2.3.4=critical,ASN1:NULL";
+const CA_CONFIG: &str = "[ca]\ndatabase = index\n[version_2]\nauthorityKeyIdentifier = keyid\n";
 const HOST: &str = "localhost";
 const EC: &str = "ec -pkeyopt ec_paramgen_curve:P-256";

@@ -20,7 +20,7 @@ async fn credentials_and_parameters_in_the_url() {
         ("app:hunter2", "", Err("check the user and the password")),
         ("app", "", Err("--store-password-file")),
         (CREDENTIALS, "sslmode=required", Err("sslmode or PGSSLMODE is \"required\"")),
-        (CREDENTIALS, "sslcrl=root.crl", Err("sslcrl or PGSSLCRL is not supported")),
+        (CREDENTIALS, "sslcrldir=lists", Err("sslcrldir or PGSSLCRLDIR is not supported")),
         (CREDENTIALS, "sslmode=require&pasword=hunter2", Err("parameter 2 of the URL is unknown")),
     ] {
         database.check(&database.url(user, query), &[], expected).await;

@@ -64,7 +64,7 @@ pub(crate) fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
     SUPPORTED.into_iter().chain(UNSUPPORTED)
 }
 
-pub(super) const SUPPORTED: [(&str, &str); 24] = [
+pub(super) const SUPPORTED: [(&str, &str); 25] = [
     ("host", "PGHOST"),
     ("hostaddr", "PGHOSTADDR"),
     ("port", "PGPORT"),
@@ -74,6 +74,7 @@ pub(super) const SUPPORTED: [(&str, &str); 24] = [
     ("passfile", "PGPASSFILE"),
     ("sslmode", "PGSSLMODE"),
     ("sslrootcert", "PGSSLROOTCERT"),
+    ("sslcrl", "PGSSLCRL"),
     ("sslcert", "PGSSLCERT"),
     ("sslkey", "PGSSLKEY"),
     ("sslnegotiation", "PGSSLNEGOTIATION"),
@@ -92,9 +93,8 @@ pub(super) const SUPPORTED: [(&str, &str); 24] = [
 ];
 
 /// Refused by name: ignoring one would skip a security check or connect to the wrong server.
-pub(crate) const UNSUPPORTED: [(&str, &str); 7] = [
+pub(crate) const UNSUPPORTED: [(&str, &str); 6] = [
     ("service", "PGSERVICE"),
-    ("sslcrl", "PGSSLCRL"),
     ("sslcrldir", "PGSSLCRLDIR"),
     ("sslpassword", ""),
     ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION"),

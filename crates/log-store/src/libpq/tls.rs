@@ -1,6 +1,9 @@
 //! Builds the TLS configuration from `sslmode`, the CA certificates and the client certificate.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use rollcall_config_files::pem;
 use tokio_rustls::rustls::{
@@ -10,8 +13,10 @@ use tokio_rustls::rustls::{
 };
 
 use super::{
+    crl::Crl,
     options::Options,
-    verifier::{Verifier, public_key},
+    verifier::{Trust, Verifier, public_key},
+    x509::Certificate,
 };
 use crate::{
     error::OpenError,
@@ -60,9 +65,8 @@ pub(super) fn config(
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("the default provider supports the default versions");
-    let mut roots = RootCertStore::empty();
     if mode == Mode::Disable {
-        return Ok(builder.with_root_certificates(roots).with_no_client_auth());
+        return Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
     }
     // `postgress://` is not libpq's scheme, and does not use libpq's default files.
     let file = |keyword, default| {
@@ -70,23 +74,34 @@ pub(super) fn config(
         options.file(keyword, default).filter(|_| applies)
     };
     let ca = settings.ca.clone().or_else(|| file("sslrootcert", ".postgresql/root.crt"));
-    let verifier = match ca {
-        Some(ca) if ca != Path::new(SYSTEM) => {
-            Some(Verifier::new(load(&ca, pem::certificates)?, mode == Mode::VerifyFull))
-        }
-        _ if mode == Mode::VerifyFull => None,
-        None if mode <= Mode::Require => Some(Verifier::encryption_only()),
+    let trust = match ca {
+        Some(ca) if ca != Path::new(SYSTEM) => Some(Trust {
+            certificates: Certificate::parse_all(&load(&ca, pem::certificates)?),
+            is_system: false,
+            crl_file: file("sslcrl", ".postgresql/root.crl"),
+            checks_name: mode == Mode::VerifyFull,
+        }),
+        _ if mode == Mode::VerifyFull => Some(Trust {
+            certificates: Certificate::parse_all(&rustls_native_certs::load_native_certs().certs),
+            is_system: true,
+            crl_file: options.get("sslcrl").map(PathBuf::from),
+            checks_name: true,
+        }),
+        None if mode <= Mode::Require => None,
         _ => {
             let help = "name a CA file with sslrootcert, or use verify-full with the system's CAs";
             return Err(options.invalid("sslmode", help));
         }
     };
-    let builder = if let Some(verifier) = verifier {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
-    } else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        builder.with_root_certificates(roots)
-    };
+    match trust.as_ref().and_then(|trust| trust.crl_file.as_ref()) {
+        Some(file) => drop(load(file, Crl::read)?),
+        None if options.get("sslcrl").is_some() => {
+            tracing::warn!("sslcrl has no effect without a CA file; use sslmode=verify-full");
+        }
+        None => {}
+    }
+    let builder =
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(trust)));
     let client = settings.client_cert.clone().or_else(|| {
         let cert = file("sslcert", ".postgresql/postgresql.crt")?;
         let key = file("sslkey", ".postgresql/postgresql.key").unwrap_or_else(|| cert.clone());

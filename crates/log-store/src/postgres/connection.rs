@@ -367,7 +367,7 @@ const HELP: [(SqlState, &str); 4] = [
 ];
 
 /// For errors without a specific SQLSTATE: those of the driver, of TLS and of PgBouncer.
-const HELP_BY_TEXT: [(&str, &str); 10] = [
+const HELP_BY_TEXT: [(&str, &str); 13] = [
     ("authentication failed", "check the user and the password"),
     (
         "password missing",
@@ -378,14 +378,25 @@ const HELP_BY_TEXT: [(&str, &str); 10] = [
     ("does not support TLS", "set ssl = on in postgresql.conf"),
     ("NotValidForName", WRONG_NAME),
     ("not valid for name", WRONG_NAME),
-    ("certificate: Expired", "renew the server's certificate"),
-    ("certificate expired", "renew the server's certificate"),
+    ("certificate: Expired", EXPIRED),
+    ("certificate expired", EXPIRED),
+    ("certificate: Revoked", "the server's certificate or one of its CAs is revoked; replace it"),
+    (
+        "UnknownRevocationStatus",
+        "sslcrl or ~/.postgresql/root.crl needs a current, complete revocation list from every CA of the chain",
+    ),
+    (
+        "InvalidPurpose",
+        "the chain is not trusted: each issuer must be a CA within its path length, and all key usages must allow \
+         a TLS server",
+    ),
     (
         "invalid peer certificate",
-        "the certificate is not trusted; pass its CA with --store-ca or sslrootcert",
+        "the certificate is not trusted; pass its root CA with --store-ca or sslrootcert",
     ),
 ];
 
+const EXPIRED: &str = "renew the certificate of the server or of its CA";
 const WRONG_NAME: &str =
     "connect with a host name that the certificate lists, or use sslmode=verify-ca";
 
