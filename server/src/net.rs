@@ -1,5 +1,6 @@
 //! Sockets, TLS and HTTP primitives, shared by the client transports and the peer connections.
 
+pub(crate) mod buffers;
 pub(crate) mod cluster_secret;
 pub(crate) mod http_client;
 pub(crate) mod metered_stream;

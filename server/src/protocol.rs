@@ -21,6 +21,11 @@ pub(crate) trait Protocol: Sink {
     /// The reason to close the connection if its handshake is still incomplete at the deadline.
     fn handshake_pending(&self, shard: &Shard, link: &Link) -> Option<CloseCode>;
 
+    /// The memory of received messages that wait to be executed, in bytes.
+    fn queued_bytes(&self) -> usize {
+        0
+    }
+
     /// The code and reason of the close frame.
     fn close_frame(&self, code: CloseCode) -> (u16, &'static str);
 

@@ -176,13 +176,22 @@ impl Quotas {
         (self.bytes.load(Ordering::Relaxed), self.buffer_bytes)
     }
 
-    /// Whether subscriptions of `bytes` more fit the memory budget, in total and for this address and
-    /// subject. An eighth of each is reserved for the requests and responses of open connections.
-    pub(crate) fn has_room(&self, from: IpAddr, subject: Option<&Subject>, bytes: usize) -> bool {
+    /// Whether a connection whose subscriptions take `held` bytes may add `bytes`, in total and for this
+    /// address and subject. An eighth of each budget is reserved for requests and responses.
+    pub(crate) fn has_room(
+        &self,
+        from: IpAddr,
+        subject: Option<&Subject>,
+        held: usize,
+        bytes: usize,
+    ) -> bool {
+        if held + bytes < STEP {
+            return true;
+        }
         let most = self.buffer_bytes / 8 * 7;
         let of_address = counted(from).map(|ip| self.used().get(&ip).map_or(0, |used| used.bytes));
         let of_subject = subject.map(|it| self.bytes_of_subjects().get(it).copied().unwrap_or(0));
-        self.bytes.load(Ordering::Relaxed) + bytes <= most
+        (held + bytes < SMALL_BYTES || self.bytes.load(Ordering::Relaxed) + bytes <= most)
             && of_address.max(of_subject).is_none_or(|used| used + bytes <= most / 4)
     }
 
@@ -296,11 +305,11 @@ impl Share {
         }
     }
 
-    /// So much it is now. Whether there is room for that: a little always is, and one address or subject may have a
-    /// quarter of all.
+    /// Sets the size and returns whether it fits. One address or subject may use a quarter of the total.
     pub(crate) fn set(&mut self, bytes: usize) -> bool {
-        // Most links have little most of the time: no thread waits for another one's count then.
-        let (before, now) = (self.bytes, bytes / STEP * STEP);
+        // Most connections stay below one step, and so take no lock.
+        let (before, now) =
+            (self.bytes, if bytes < STEP { 0 } else { bytes.next_multiple_of(STEP) });
         if now == before {
             return true;
         }
@@ -324,7 +333,8 @@ impl Share {
             bytes
         });
         let most = self.quotas.buffer_bytes;
-        now < before || change(all) <= most && of_address.max(of_subject) <= most / 4
+        let fits_total = bytes < SMALL_BYTES || change(all) <= most;
+        now < before || fits_total && of_address.max(of_subject) <= most / 4
     }
 }
 
@@ -366,8 +376,11 @@ fn counted(ip: IpAddr) -> Option<IpAddr> {
 
 /// How many seconds' worth of what a session may say may come together.
 const MESSAGES_AT_ONCE: Duration = Duration::from_secs(4);
-/// In steps of so many bytes memory is counted.
-pub(crate) const STEP: usize = 32 * 1024;
+/// Memory is counted in multiples of this many bytes. Less is not counted.
+const STEP: usize = 4 * 1024;
+/// Below this size, only the budgets of a connection's own address and subject apply. Other clients that
+/// exhaust the total therefore cannot close it.
+const SMALL_BYTES: usize = 32 * 1024;
 /// How many seconds' worth of new connections may come together: everybody behind one address comes back at once
 /// when a server is lost.
 const CONNECTS_AT_ONCE: Duration = Duration::from_secs(10);
@@ -460,24 +473,39 @@ mod tests {
 
     #[test]
     fn links_have_so_much_memory_together_and_each_a_little() {
-        let quotas = quotas(|tuning| tuning.buffer_bytes = 8 * STEP);
+        let quotas = quotas(|tuning| tuning.buffer_bytes = 8 * SMALL_BYTES);
         let share = |ip: &str| quotas.share(ip.parse().unwrap());
         let [mut one, mut same, mut here] = ["192.0.2.1", "192.0.2.1", "::1"].map(share);
-        assert!(one.set(STEP) && same.set(STEP) && !same.set(2 * STEP));
-        assert!(here.set(5 * STEP) && !here.set(6 * STEP), "this machine has no share of its own");
-        assert!(here.set(5 * STEP), "less is never too much");
+        assert!(one.set(SMALL_BYTES) && same.set(SMALL_BYTES) && !same.set(2 * SMALL_BYTES));
+        assert!(
+            here.set(5 * SMALL_BYTES) && !here.set(6 * SMALL_BYTES),
+            "this machine has no share of its own"
+        );
+        assert!(here.set(5 * SMALL_BYTES), "less is never too much");
         drop(same);
-        assert!(one.set(2 * STEP) && share("192.0.2.1").set(STEP - 1));
+        assert!(one.set(2 * SMALL_BYTES) && share("192.0.2.1").set(STEP - 1));
         drop((one, here));
         let [mut one, mut other] = ["192.0.2.1", "192.0.2.2"].map(share);
         for link in [&mut one, &mut other] {
-            link.set(STEP);
+            link.set(SMALL_BYTES);
             link.belongs_to(&"ann".parse().unwrap());
         }
-        assert!(!other.set(2 * STEP), "a subject has one share, wherever he is");
-        assert!(share("192.0.2.3").set(2 * STEP));
+        assert!(!other.set(2 * SMALL_BYTES), "a subject has one share, wherever he is");
+        assert!(share("192.0.2.3").set(2 * SMALL_BYTES));
         drop((one, other));
         assert!(quotas.bytes_of_subjects().is_empty());
         assert_eq!(quotas.bytes.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn small_buffers_count_for_their_address_but_survive_a_full_server() {
+        let quotas = quotas(|tuning| tuning.buffer_bytes = 16 * STEP);
+        let [here, one] = ["::1", "192.0.2.1"].map(|ip| ip.parse().unwrap());
+        let mut shares = [here, one, one, one].map(|ip| quotas.share(ip));
+        assert!(shares[0].set(16 * STEP));
+        assert!(quotas.has_room(one, None, 0, 2 * STEP));
+        assert!(shares[1].set(STEP + 1) && shares[2].set(STEP + 1));
+        assert!(!quotas.has_room(one, None, 0, STEP) && quotas.has_room(one, None, 0, STEP - 1));
+        assert!(!shares[3].set(STEP));
     }
 }

@@ -111,7 +111,7 @@ impl ClusterSecret {
     /// Proves the secret to the server that was dialled, which has to prove it too.
     pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<Stream> {
         let name = ServerName::try_from("rollcall").map_err(io::Error::other)?;
-        let mut stream = self.connector.connect(name, Socket::Here(stream)).await?;
+        let mut stream = self.connector.connect(name, Socket::new(stream)).await?;
         let mut own = [0; BYTES];
         stream
             .get_ref()

@@ -9,7 +9,8 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::net::stream::Stream;
+use crate::net::buffers::Frames;
+use crate::net::stream::{Socket, Stream};
 
 /// A connection, what was read of it and not asked for yet, and counts of both ways.
 #[derive(Debug)]
@@ -20,11 +21,13 @@ pub(crate) struct Metered {
     is_drained: bool,
     /// Bytes of [`Metered::send`] that the socket has not accepted yet. They precede any later write.
     backlog: Bytes,
+    /// The size of the allocation that `backlog` is the end of.
+    backlog_capacity: usize,
     /// Bytes that came from the peer.
     pub(crate) received: u64,
     /// Those that came in turns, and for each frame, however little is in it, [`FRAME_BYTES`] more.
     pub(crate) work: u64,
-    frames: Frames,
+    pub(crate) frames: Frames,
     /// Bytes that the system took over for the peer.
     pub(crate) sent: u64,
     /// In how many calls it did.
@@ -36,15 +39,16 @@ pub(crate) struct Metered {
 impl Metered {
     /// A stream whose first bytes, `ahead`, were read with the HTTP request.
     pub(crate) fn new(stream: Stream, ahead: Bytes) -> Self {
-        // Even an empty slice would keep the whole buffer of the HTTP request.
-        let ahead = if ahead.is_empty() { Bytes::new() } else { ahead };
-        let (received, work, frames) = (0, 0, Frames::Begin);
+        // A slice would keep the whole buffer of the HTTP request.
+        let ahead = Bytes::copy_from_slice(&ahead);
+        let (received, work, frames) = (0, 0, Frames::default());
         let backlog = Bytes::new();
         Self {
             stream,
             ahead,
             is_drained: false,
             backlog,
+            backlog_capacity: 0,
             received,
             work,
             frames,
@@ -62,6 +66,7 @@ impl Metered {
             Poll::Pending => 0,
         };
         self.backlog = Bytes::copy_from_slice(&bytes[written..]);
+        self.backlog_capacity = self.backlog.len();
         Ok(())
     }
 
@@ -73,6 +78,19 @@ impl Metered {
 
     pub(crate) const fn unsent(&self) -> usize {
         self.backlog.len()
+    }
+
+    /// The bytes allocated for this connection here, by TLS and by the WebSocket library, in addition to
+    /// those of an idle connection.
+    pub(crate) fn allocated(&mut self) -> usize {
+        let backlog = if self.backlog.is_empty() { 0 } else { self.backlog_capacity };
+        backlog + self.ahead.len() + self.frames.allocated() + self.stream.allocated()
+    }
+
+    /// Moves the connection out for a new WebSocket reader, and leaves a closed one.
+    pub(crate) fn take(&mut self) -> Self {
+        let closed = Self::new(Stream::Plain(Socket::default()), Bytes::new());
+        Self { frames: Frames::default(), ..std::mem::replace(self, closed) }
     }
 
     fn poll_backlog(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -95,58 +113,8 @@ impl Metered {
     }
 }
 
-/// Where in the frames of a client its bytes are: the library does not tell how many a message has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Frames {
-    Begin,
-    Length,
-    /// So many bytes of the length are left, which is this so far.
-    LongLength(u8, u64),
-    /// So many bytes are left until the next one.
-    Within(u64),
-}
-
-impl Frames {
-    /// Goes on with these bytes; how many frames have begun in them.
-    fn pass(&mut self, mut bytes: &[u8]) -> usize {
-        let mut begun = 0;
-        while let [byte, rest @ ..] = bytes {
-            let within = |length: u64| Self::Within(length.saturating_add(MASK_BYTES));
-            bytes = rest;
-            *self = match *self {
-                Self::Begin => {
-                    begun += 1;
-                    Self::Length
-                }
-                Self::Length => match byte & 0x7f {
-                    126 => Self::LongLength(2, 0),
-                    127 => Self::LongLength(8, 0),
-                    length => within(length.into()),
-                },
-                Self::LongLength(left, length) => {
-                    match (left - 1, length << 8 | u64::from(*byte)) {
-                        (0, length) => within(length),
-                        (left, length) => Self::LongLength(left, length),
-                    }
-                }
-                Self::Within(left) => {
-                    let more = usize::try_from(left - 1).unwrap_or(usize::MAX).min(rest.len());
-                    bytes = &rest[more..];
-                    match left - 1 - more as u64 {
-                        0 => Self::Begin,
-                        left => Self::Within(left),
-                    }
-                }
-            };
-        }
-        begun
-    }
-}
-
 /// A frame is about as much work as so many bytes.
 const FRAME_BYTES: usize = 64;
-/// They stand before what a client's frame carries.
-const MASK_BYTES: u64 = 4;
 
 /// So much is read from the system together.
 const AT_ONCE: usize = 4 * 1024;
@@ -164,21 +132,23 @@ impl AsyncRead for Metered {
             return Poll::Pending;
         }
         this.is_drained = true;
-        if this.ahead.is_empty() && buffer.remaining() >= AT_ONCE {
+        let limit = if this.turn.is_some() { this.frames.read_limit() } else { usize::MAX };
+        let limit = limit.min(buffer.remaining());
+        if this.ahead.is_empty() && limit == buffer.remaining() && limit >= AT_ONCE {
             std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
         } else if this.ahead.is_empty() {
             // A link has a small buffer, for it is kept while nothing comes. What it has no room for waits here.
             let mut room = [MaybeUninit::uninit(); AT_ONCE];
             let mut read = ReadBuf::uninit(&mut room);
             std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
-            let fits = read.filled().len().min(buffer.remaining());
+            let fits = read.filled().len().min(limit);
             let (first, rest) = read.filled().split_at(fits);
             buffer.put_slice(first);
             if !rest.is_empty() {
                 this.ahead = Bytes::copy_from_slice(rest);
             }
         } else {
-            let count = this.ahead.len().min(buffer.remaining());
+            let count = this.ahead.len().min(limit);
             buffer.put_slice(&this.ahead[..count]);
             this.ahead.advance(count);
             if this.ahead.is_empty() {
@@ -189,7 +159,7 @@ impl AsyncRead for Metered {
         let count = buffer.filled().len() - before;
         this.received += count as u64;
         if let Some(turn) = &mut this.turn {
-            let work = count + FRAME_BYTES * this.frames.pass(&buffer.filled()[before..]);
+            let work = count + FRAME_BYTES * this.frames.handle_input(&buffer.filled()[before..]);
             *turn = turn.saturating_sub(work);
             this.work += work as u64;
         }
@@ -215,28 +185,5 @@ impl AsyncWrite for Metered {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         std::task::ready!(self.poll_backlog(cx))?;
         Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn frames_are_counted_in_whatever_pieces_they_come() {
-        let frame = |head: &[u8], length: usize| [head, &[7; 4], &vec![0xff; length]].concat();
-        let frames = [
-            frame(&[0x01, 0x80], 0),
-            frame(&[0x00, 0x85], 5),
-            frame(&[0x00, 0xfe, 1, 0], 256),
-            frame(&[0x80, 0xff, 0, 0, 0, 0, 0, 1, 0, 0], 65_536),
-            frame(&[0x89, 0x80], 0),
-        ];
-        let bytes = frames.concat();
-        for piece in [1, 2, 3, 7, 512, bytes.len()] {
-            let mut at = Frames::Begin;
-            let begun: usize = bytes.chunks(piece).map(|piece| at.pass(piece)).sum();
-            assert_eq!((begun, at), (frames.len(), Frames::Begin), "in pieces of {piece}");
-        }
     }
 }

@@ -8,6 +8,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
+use crate::net::buffers::Records;
+
 /// A connection.
 #[derive(Debug)]
 pub(crate) enum Stream {
@@ -15,38 +17,61 @@ pub(crate) enum Stream {
     Tls(Box<TlsStream<Socket>>),
 }
 
-/// Its socket: in the hands of the runtime whose thread uses it, or between two of them.
-#[derive(Debug)]
-pub(crate) enum Socket {
+/// The socket below a [`Stream`]. The default is closed.
+#[derive(Debug, Default)]
+pub(crate) struct Socket {
+    tcp: Tcp,
+    /// How many more bytes the peer may send, until [`Socket::trust`].
+    untrusted_bytes: Option<u32>,
+    /// Present on accepted TLS connections.
+    records: Option<Records>,
+}
+
+#[derive(Debug, Default)]
+enum Tcp {
+    /// Registered with this thread's runtime.
     Here(TcpStream),
-    /// The same, of somebody who may say only so many more bytes.
-    Unproved {
-        stream: TcpStream,
-        left: usize,
-    },
+    /// Between two runtimes.
     Moving(std::net::TcpStream),
-    /// Neither took it.
-    Lost,
+    #[default]
+    Closed,
 }
 
 impl Stream {
     /// Takes it from this thread's runtime; [`Stream::arrive`] gives it to the next.
     pub(crate) fn leave(mut self) -> io::Result<Self> {
-        let socket = self.socket();
-        if let Socket::Here(stream) = std::mem::replace(socket, Socket::Lost) {
-            *socket = Socket::Moving(stream.into_std()?);
+        let tcp = &mut self.socket().tcp;
+        if let Tcp::Here(stream) = std::mem::take(tcp) {
+            *tcp = Tcp::Moving(stream.into_std()?);
         }
         Ok(self)
     }
 
     /// Gives it to the runtime of this thread, unless that has it.
     pub(crate) fn arrive(mut self) -> io::Result<Self> {
-        let socket = self.socket();
-        *socket = match std::mem::replace(socket, Socket::Lost) {
-            Socket::Moving(stream) => Socket::Here(TcpStream::from_std(stream)?),
+        let tcp = &mut self.socket().tcp;
+        *tcp = match std::mem::take(tcp) {
+            Tcp::Moving(stream) => Tcp::Here(TcpStream::from_std(stream)?),
             here => here,
         };
         Ok(self)
+    }
+
+    /// The bytes that TLS buffers in both directions, in addition to those of an idle connection.
+    pub(crate) fn allocated(&mut self) -> usize {
+        let Self::Tls(stream) = self else { return 0 };
+        let TlsStream::Server(stream) = &mut **stream else { return 0 };
+        let (socket, tls) = stream.get_mut();
+        let input = socket.records.as_ref().map_or(0, Records::allocated);
+        if tls.wants_read() && !tls.wants_write() {
+            return input;
+        }
+        // All complete records are processed already, so this call only reports the buffers.
+        tls.process_new_packets().map_or(input, |state| {
+            // A decrypted record is freed only after its last byte is read.
+            let plaintext = if state.plaintext_bytes_to_read() > 0 { input } else { 0 };
+            input + plaintext + state.tls_bytes_to_write()
+        })
     }
 
     /// Bounds the bytes that wait in the kernel for a slow reader; `None` restores the system default.
@@ -71,7 +96,6 @@ impl Stream {
 
     fn io(&mut self) -> Pin<&mut dyn Io> {
         match self {
-            Self::Plain(Socket::Here(stream)) => Pin::new(stream),
             Self::Plain(socket) => Pin::new(socket),
             Self::Tls(stream) => Pin::new(&mut **stream),
         }
@@ -84,18 +108,25 @@ trait Io: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
 
 impl Socket {
-    /// Lets it say as much as it likes.
-    pub(crate) fn trust(&mut self) {
-        *self = match std::mem::replace(self, Self::Lost) {
-            Self::Unproved { stream, .. } => Self::Here(stream),
-            other => other,
-        };
+    pub(crate) fn new(stream: TcpStream) -> Self {
+        Self { tcp: Tcp::Here(stream), ..Self::default() }
+    }
+
+    /// An accepted TLS connection, whose reads fail after `bytes` unless it is trusted by then.
+    pub(crate) fn for_tls_handshake(stream: TcpStream, bytes: u32) -> Self {
+        let records = Some(Records::default());
+        Self { tcp: Tcp::Here(stream), untrusted_bytes: Some(bytes), records }
+    }
+
+    /// Lifts the limit on input.
+    pub(crate) const fn trust(&mut self) {
+        self.untrusted_bytes = None;
     }
 
     fn here(&mut self) -> io::Result<Pin<&mut TcpStream>> {
-        match self {
-            Self::Here(stream) | Self::Unproved { stream, .. } => Ok(Pin::new(stream)),
-            Self::Moving(_) | Self::Lost => Err(io::ErrorKind::NotConnected.into()),
+        match &mut self.tcp {
+            Tcp::Here(stream) => Ok(Pin::new(stream)),
+            Tcp::Moving(_) | Tcp::Closed => Err(io::ErrorKind::NotConnected.into()),
         }
     }
 }
@@ -107,10 +138,14 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(self.here()?.poll_read(cx, buffer))?;
-        if let Self::Unproved { left, .. } = &mut *self {
-            let said = buffer.filled().len() - before;
-            let rest = left.checked_sub(said);
+        let polled = self.here()?.poll_read(cx, buffer)?;
+        let input = &buffer.filled()[before..];
+        if let Some(records) = &mut self.records {
+            records.handle_read(input);
+        }
+        ready!(polled);
+        if let Some(left) = &mut self.untrusted_bytes {
+            let rest = u32::try_from(input.len()).ok().and_then(|count| left.checked_sub(count));
             *left =
                 rest.ok_or_else(|| io::Error::other("the peer sent more data than expected"))?;
         }
@@ -125,6 +160,14 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.here()?.poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.here()?.poll_write_vectored(cx, parts)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -142,7 +185,11 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.io().poll_read(cx, buffer)
+        ready!(self.io().poll_read(cx, buffer))?;
+        if let Some(records) = &mut self.socket().records {
+            records.handle_plaintext();
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -189,7 +236,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let mut other = TcpStream::connect(address).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        let mut socket = Socket::Unproved { stream, left: 4 };
+        let mut socket = Socket::for_tls_handshake(stream, 4);
         let mut heard = [0; 4];
         other.write_all(b"four").await.unwrap();
         socket.read_exact(&mut heard).await.unwrap();

@@ -26,7 +26,6 @@ use super::login::check_revocation;
 use super::output::Response;
 use super::topic::{Topic, names_of};
 use crate::backend::{Follows, State};
-use crate::limits::quotas::STEP;
 use backlog::Work;
 use index::Audience;
 use live::Deferred;
@@ -245,8 +244,7 @@ impl Hub {
             return Err(Error::new(ErrorCode::Overloaded, message));
         }
         let subject = state.grant.as_ref().and_then(|grant| grant.subject.as_ref());
-        let is_small = state.subscribed_bytes + bytes < STEP;
-        if !is_small && !self.service.quotas.has_room(link.peer.ip(), subject, bytes) {
+        if !self.service.quotas.has_room(link.peer.ip(), subject, state.subscribed_bytes, bytes) {
             self.service.context.metrics.limited("buffer_bytes");
             let message = format!(
                 "memory limit reached (`buffer_bytes`): this subscription needs {bytes} bytes; \

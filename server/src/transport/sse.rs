@@ -95,7 +95,7 @@ impl Driver<'_> {
             return Poll::Ready(None);
         }
         let state = self.link.state();
-        if !self.share.set(state.holds() + self.stream.unsent()) {
+        if !self.share.set(state.holds() + self.stream.allocated()) {
             metrics.limited("buffer_bytes");
             return Poll::Ready(Some(CloseCode::TryLater));
         }

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{SinkExt as _, StreamExt as _};
+use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::limits;
 use rollcall_shared::time::Instant as Micros;
@@ -26,6 +26,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::writer;
 use crate::limits::quotas::Share;
+use crate::net::buffers::READ_BUFFER_BYTES;
 use crate::net::metered_stream::Metered;
 use crate::protocol::Protocol;
 use crate::runtime::clock;
@@ -85,12 +86,10 @@ pub(crate) async fn serve(
     protocol: Rc<dyn Protocol>,
 ) {
     let _open = shard.links.open_socket();
-    let socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config()));
-    let socket = Box::pin(socket).await;
     let now = Instant::now();
     let timer = Box::pin(sleep_until(now));
     let mut driver = Driver {
-        socket,
+        socket: wrap(stream),
         link: Rc::clone(&link),
         shard: Rc::clone(&shard),
         timer,
@@ -152,21 +151,35 @@ impl Driver {
         if self.unfinished() > UNFINISHED_BYTES {
             return Poll::Ready(End::Close(CloseCode::TooLarge));
         }
+        if written.is_ready() {
+            self.release_read_buffer(cx);
+        }
         let state = self.link.state();
         if let Some(subject) = state.grant.as_ref().and_then(|grant| grant.subject.as_ref()) {
             self.share.belongs_to(subject);
         }
         drop(state);
-        if !self.share.set(self.holds()) {
+        if !self.count_memory() {
             self.shard.context().metrics.limited("buffer_bytes");
             return Poll::Ready(End::Close(CloseCode::TryLater));
         }
         self.poll_timers(cx)
     }
 
-    /// About how many bytes are kept for the peer, here and in the library.
-    fn holds(&self) -> usize {
-        self.link.state().holds() + self.unfinished() + self.unsent()
+    /// Charges the connection's memory to `buffer_bytes`, and returns whether it fits.
+    fn count_memory(&mut self) -> bool {
+        let queued = self.link.state().holds() + self.protocol.queued_bytes();
+        self.share.set(queued + self.socket.get_mut().allocated())
+    }
+
+    /// The library never shrinks its read buffer, so it gets a fresh state after a large message. Its
+    /// output must be flushed.
+    fn release_read_buffer(&mut self, cx: &Context<'_>) {
+        if self.socket.get_ref().frames.is_releasable() {
+            self.socket = wrap(self.socket.get_mut().take());
+            // The socket still has the waker of the old state.
+            cx.waker().wake_by_ref();
+        }
     }
 
     /// What has come of a message that is not whole.
@@ -335,7 +348,7 @@ impl Driver {
             // Its peer does not read, and others need the memory.
             return;
         }
-        self.share.set(self.holds());
+        self.count_memory();
         self.socket.get_mut().turn = None;
         let (frame, patience) = match end {
             End::Gone | End::Left => (None, LINGER),
@@ -347,6 +360,8 @@ impl Driver {
             }
         };
         let closing = async {
+            // Pongs may fill the library's buffer, which would refuse the close frame.
+            let _ = self.socket.flush().await;
             let _ = self.socket.close(frame).await;
             let _ = self.socket.flush().await;
             let stream = self.socket.get_mut();
@@ -371,6 +386,11 @@ impl Driver {
         };
         let _ = timeout(LINGER, drain).await;
     }
+}
+
+fn wrap(stream: Metered) -> WebSocketStream<Metered> {
+    let socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config()));
+    socket.now_or_never().expect("there is no handshake to wait for")
 }
 
 fn text_frame(text: &[u8], buffer: &mut Vec<u8>) {
@@ -423,11 +443,8 @@ const KIB: u64 = 1024;
 const UNFINISHED_BYTES: usize = 4 * limits::MESSAGE_BYTES;
 /// The bytes of a short frame of a client besides what it carries.
 const CONTROL_HEADER: u64 = 6;
-/// Allocated for each link for as long as it lives, and filled with zeros before each read: with 4 KiB, links take
-/// more memory and time.
-const READ_BUFFER_BYTES: usize = 512;
-/// Control frames that may wait in the library for a blocked socket.
-const CONTROL_BUFFER_BYTES: usize = 64 * 1024;
+/// Control frames that may wait in the library for a blocked socket. Of further pongs it keeps the latest.
+const CONTROL_BUFFER_BYTES: usize = 1024;
 /// How long a client may take to read what was due when its link was to be closed.
 const LAST_WORDS: Duration = Duration::from_secs(5);
 /// A little later.

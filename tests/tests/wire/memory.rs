@@ -1,16 +1,32 @@
-//! The memory that the idle members of a large room keep on the server.
+//! The memory that connections keep on the server: idle room members, and clients with large or incomplete input.
 
 use futures::{SinkExt as _, StreamExt as _};
-use rollcall_tests::{server::Server, tls, wire::within};
+use rollcall_tests::http::Metrics;
+use rollcall_tests::raw::{FINAL, TEXT, frame_header};
+use rollcall_tests::server::{Keeps, Server};
+use rollcall_tests::tls;
+use rollcall_tests::wire::{eventually, within};
 use serde_json::{Value, json};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
 use crate::tls::Certificate;
 
 const FLAGS: [&str; 4] = ["--heartbeat-ms", "600000", "--threads", "1"];
+const LIMITED: [&str; 5] = [
+    "--heartbeat-ms",
+    "600000",
+    "--threads=1",
+    "--trust-proxy=127.0.0.0/8",
+    "--buffer-bytes=8388608",
+];
+/// A quarter of that `--buffer-bytes`.
+const SHARE_KIB: u64 = 2048;
+const CONNECTIONS: u64 = 150;
 
 #[tokio::test]
 async fn a_member_keeps_at_most_12_kib_after_a_large_member_list() {
@@ -27,6 +43,125 @@ async fn tls_adds_only_its_keys_and_read_buffer() {
     let connect = async || tls::dial(server.address(), tls::CLIENTS).await.unwrap();
     let bytes = bytes_per_member(&server, connect).await;
     assert!(bytes <= (12 + 7) << 10, "{bytes} bytes");
+}
+
+#[tokio::test]
+async fn incomplete_messages_of_one_address_stay_within_its_share() {
+    // Each fragment is in the read buffer and in the message, whose capacity the second one doubles.
+    for fragments in [&[31_000][..], &[63_000], &[40_000, 40_000]] {
+        let server = Server::keeping(Keeps::Memory, &LIMITED);
+        let kib = growth_kib(&server, async || {
+            let mut socket = open_remote(&server, dial(&server).await).await;
+            for (index, length) in fragments.iter().enumerate() {
+                let flags = if index == 0 { TEXT } else { 0 };
+                let _ = socket.get_mut().write_all(&blank_frame(flags, *length)).await;
+            }
+            let _ = socket.send(Message::Ping("read".into())).await;
+            let reply = within("a pong or a close", socket.next()).await;
+            matches!(reply, Some(Ok(Message::Pong(_)))).then_some(socket)
+        })
+        .await;
+        assert!(kib <= SHARE_KIB + CONNECTIONS * 12, "{fragments:?}: {kib} KiB");
+    }
+}
+
+#[tokio::test]
+async fn a_large_message_leaves_no_buffer_behind() {
+    let server = Server::keeping(Keeps::Memory, &LIMITED);
+    let kib = growth_kib(&server, async || {
+        let mut socket = open_remote(&server, dial(&server).await).await;
+        // The second request arrives with the end of the first, and must survive the release.
+        let ping = |id, padding| format!(r#"{{"type":"Ping","id":{id}{}}}"#, " ".repeat(padding));
+        socket.feed(ping(2, 60_000).into()).await.unwrap();
+        socket.send(ping(3, 0).into()).await.unwrap();
+        for _ in 0..2 {
+            let reply = within("Pong", socket.next()).await.unwrap().unwrap();
+            assert!(reply.to_text().unwrap().contains("Pong"), "{reply}");
+        }
+        Some(socket)
+    })
+    .await;
+    assert!(kib <= CONNECTIONS * 12, "{kib} KiB");
+    buffered_reaches(&server, |bytes| bytes == 0.0).await;
+}
+
+#[tokio::test]
+async fn a_frame_counts_from_its_header_on() {
+    let server = Server::keeping(Keeps::Memory, &LIMITED);
+    let mut socket = open_remote(&server, dial(&server).await).await;
+    socket.get_mut().write_all(&blank_frame(FINAL | TEXT, 200_000)[..14]).await.unwrap();
+    buffered_reaches(&server, |bytes| bytes >= 200_000.0).await;
+}
+
+#[tokio::test]
+async fn an_incomplete_tls_record_is_counted() {
+    let certificate = Certificate::new();
+    let server = certificate.server_with(&LIMITED);
+    let dial = async || tls::dial(server.address(), tls::CLIENTS).await.unwrap();
+    let record = [&[23, 3, 3, 0x40, 0][..], &[0; 16_000]].concat();
+    let mut sockets = Vec::new();
+    // Each takes 28 KiB.
+    for _ in 0..=SHARE_KIB / 28 {
+        let mut socket = open_remote(&server, dial().await).await;
+        socket.get_mut().get_mut().0.write_all(&record).await.unwrap();
+        sockets.push(socket);
+    }
+    let replies = sockets.iter_mut().map(|socket| socket.next());
+    let (reply, ..) = within("a close", futures::future::select_all(replies)).await;
+    assert!(matches!(reply, Some(Ok(Message::Close(Some(it)))) if u16::from(it.code) == 1013));
+}
+
+#[tokio::test]
+async fn an_incomplete_http_body_counts_with_its_read_buffer() {
+    let server = Server::keeping(Keeps::Memory, &LIMITED);
+    let mut stream = dial(&server).await;
+    let head = "POST /v1/messages HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
+        Content-Length: 200000\r\n\r\n";
+    stream.write_all(&[head.as_bytes(), &[b' '; 30_000]].concat()).await.unwrap();
+    buffered_reaches(&server, |bytes| bytes >= 60_000.0).await;
+}
+
+async fn dial(server: &Server) -> TcpStream {
+    let stream = TcpStream::connect(server.address()).await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    stream
+}
+
+/// Opens a connection to which the limits of an address apply.
+async fn open_remote<S: AsyncRead + AsyncWrite + Unpin>(
+    server: &Server,
+    stream: S,
+) -> WebSocketStream<S> {
+    let mut request = server.url().into_client_request().unwrap();
+    request.headers_mut().insert("X-Forwarded-For", "203.0.113.7".parse().unwrap());
+    let config = WebSocketConfig::default().read_buffer_size(1024);
+    let mut socket = client_async_with_config(request, stream, Some(config)).await.unwrap().0;
+    call(&mut socket, 1, "Ping", json!({})).await;
+    socket
+}
+
+fn blank_frame(flags: u8, length: usize) -> Vec<u8> {
+    // The first four zeros are the mask.
+    [frame_header(flags, 0x80, length as u64), vec![0; 4 + length]].concat()
+}
+
+/// The resident memory that [`CONNECTIONS`] add. `connect` returns those that stay open.
+async fn growth_kib<S>(server: &Server, connect: impl AsyncFn() -> Option<S>) -> u64 {
+    // The first connection loads the code.
+    let mut sockets = vec![connect().await];
+    let before = server.resident_kib();
+    for _ in 0..CONNECTIONS {
+        sockets.push(connect().await);
+    }
+    server.resident_kib().saturating_sub(before)
+}
+
+async fn buffered_reaches(server: &Server, is_expected: impl Fn(f64) -> bool) {
+    eventually("the buffered bytes are counted", async || {
+        let bytes = Metrics::of(server).await.value("rollcall_buffered_bytes");
+        if is_expected(bytes) { Ok(()) } else { Err(format!("{bytes} bytes")) }
+    })
+    .await;
 }
 
 /// Includes the connection, its session, its registration and its subscription.

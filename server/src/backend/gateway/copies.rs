@@ -211,7 +211,7 @@ async fn ask(
         let stream = TcpStream::connect((host, port)).await?;
         match secret {
             Some(secret) => secret.connect(stream).await,
-            None => Ok(Stream::Plain(Socket::Here(stream))),
+            None => Ok(Stream::Plain(Socket::new(stream))),
         }
     };
     let stream = timeout(PATIENCE, connecting).await??;

@@ -42,6 +42,22 @@ pub(super) struct ClientEvent {
     pub(super) data: Data,
 }
 
+impl Request {
+    /// The memory of the parts that can be large, in bytes.
+    pub(super) fn allocated(&self) -> usize {
+        let meta = |member: &Member| member.meta.iter().flatten().map(|it| it.as_str().len()).sum();
+        match self {
+            Self::ClientEvent(event) => event.data.as_str().len(),
+            Self::Subscribe(_, member) => member.as_ref().map_or(0, meta),
+            Self::SignIn(SignIn { user, user_data, watchlist, .. }) => {
+                let ids = watchlist.iter().map(|id| size_of::<UserId>() + id.encoded().len());
+                meta(user) + user_data.capacity() + ids.sum::<usize>()
+            }
+            Self::Ping | Self::Ignored | Self::Unsubscribe(_) => 0,
+        }
+    }
+}
+
 /// Decodes a frame. The error is the frame to respond with.
 pub(super) fn decode(app: &App, socket_id: &str, text: &str) -> Result<Request, String> {
     let bad = |message: String| replies::error(None, &message);

@@ -144,6 +144,15 @@ impl Protocol for Socket {
         None
     }
 
+    fn queued_bytes(&self) -> usize {
+        let bytes = |command: &Command| match command {
+            Command::Execute(request) => request.allocated(),
+            Command::Reject(reply) => reply.capacity(),
+            Command::Establish | Command::Release { .. } => 0,
+        };
+        self.queue.borrow().iter().flatten().map(bytes).sum()
+    }
+
     fn close_frame(&self, code: CloseCode) -> (u16, &'static str) {
         match code {
             // An immediate reconnect could reach this server again.

@@ -1,6 +1,6 @@
 //! Reads a JSON request body within bounds of size, memory and time.
 
-use std::net::IpAddr;
+use std::ops::Deref;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -14,50 +14,76 @@ use tokio::time::timeout;
 
 use super::error::ApiError;
 use super::exchange::Api;
+use crate::limits::quotas::Share;
 use crate::service::Service;
 
+/// A complete body. It counts against `buffer_bytes` until it is dropped.
+pub(super) struct Collected {
+    bytes: Vec<u8>,
+    _share: Share,
+}
+
+impl Deref for Collected {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 /// Refuses a wrong type or an oversized `Content-Length` without reading the body.
-pub(super) async fn read(api: &Api, headers: &HeaderMap, body: Body) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn read(
+    api: &Api,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Collected, ApiError> {
     check_size(body.size_hint().lower(), MESSAGE_BYTES)?;
     check_type(headers)?;
-    read_up_to(MESSAGE_BYTES, api.exchange.service(), api.caller.address.ip(), body).await
+    let service = api.exchange.service();
+    let mut share = service.quotas.share(api.caller.address.ip());
+    if let Some(subject) = api.caller.grant.as_ref().and_then(|grant| grant.subject.as_ref()) {
+        share.belongs_to(subject);
+    }
+    read_up_to(MESSAGE_BYTES, service, share, body).await
 }
 
 /// Reads a body of any type.
 pub(super) async fn read_up_to(
     max_bytes: usize,
     service: &Service,
-    from: IpAddr,
+    share: Share,
     body: Body,
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Collected, ApiError> {
     check_size(body.size_hint().lower(), max_bytes)?;
-    let bytes = timeout(DEADLINE, collect(max_bytes, service, from, body)).await.map_err(|_| {
-        let message = format!("the body is incomplete after {DEADLINE:?}; check Content-Length");
-        ApiError::invalid(StatusCode::REQUEST_TIMEOUT, "body", message)
-    })?;
+    let bytes =
+        timeout(DEADLINE, collect(max_bytes, service, share, body)).await.map_err(|_| {
+            let message =
+                format!("the body is incomplete after {DEADLINE:?}; check Content-Length");
+            ApiError::invalid(StatusCode::REQUEST_TIMEOUT, "body", message)
+        })?;
     Ok(bytes?)
 }
 
 async fn collect(
     max_bytes: usize,
     service: &Service,
-    from: IpAddr,
+    mut share: Share,
     mut body: Body,
-) -> Result<Vec<u8>, Error> {
-    let (mut bytes, mut share) = (Vec::new(), service.quotas.share(from));
+) -> Result<Collected, Error> {
+    let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame =
             frame.map_err(|why| Error::in_field("body", format!("cannot read the body: {why}")))?;
         let Some(data) = frame.data_ref() else { continue };
         check_size((bytes.len() + data.len()) as u64, max_bytes)?;
         bytes.extend_from_slice(data);
-        if !share.set(bytes.len()) {
+        if !share.set(bytes.capacity() + (2 * bytes.len()).min(READ_BUFFERS_BYTES)) {
             service.context.metrics.limited("buffer_bytes");
             let message = "memory limit reached (`buffer_bytes`); request not applied, retry later";
             return Err(Error::new(ErrorCode::Overloaded, message));
         }
     }
-    Ok(bytes)
+    Ok(Collected { bytes, _share: share })
 }
 
 fn check_size(bytes: u64, max_bytes: usize) -> Result<(), Error> {
@@ -83,4 +109,6 @@ fn check_type(headers: &HeaderMap) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The read buffers of hyper and TLS grow with the input, up to about this size.
+const READ_BUFFERS_BYTES: usize = 96 * 1024;
 const DEADLINE: Duration = Duration::from_secs(10);

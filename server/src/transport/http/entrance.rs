@@ -26,7 +26,7 @@ pub(super) async fn enter(
     peer: SocketAddr,
     context: &Context,
 ) -> Option<(Stream, Channel)> {
-    let plain = |stream| Some((Stream::Plain(Socket::Here(stream)), Channel::Plain));
+    let plain = |stream| Some((Stream::Plain(Socket::new(stream)), Channel::Plain));
     let for_clients = context.access().tls.clone();
     if for_clients.is_none() && context.cluster_secret.is_none() {
         return plain(stream);
@@ -36,7 +36,7 @@ pub(super) async fn enter(
     }
     let mut is_server = false;
     let handshake = async {
-        let socket = Socket::Unproved { stream, left: UNPROVED_BYTES };
+        let socket = Socket::for_tls_handshake(stream, UNPROVED_BYTES);
         let mut begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
         let offered = begun.client_hello().alpn();
         is_server = offered.is_some_and(|mut offered| offered.any(|protocol| protocol == PROTOCOL));
@@ -95,6 +95,6 @@ pub(super) fn send_to_tls(request: &Request<Body>) -> Reply {
 /// The first byte of who wants to speak TLS; no HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 22;
 /// How much is heard of somebody whose TLS has only begun: twice what browsers say until then.
-const UNPROVED_BYTES: usize = 4096;
+const UNPROVED_BYTES: u32 = 4096;
 /// How long the beginning of TLS may take.
 const HANDSHAKE: Duration = Duration::from_secs(5);

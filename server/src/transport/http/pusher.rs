@@ -90,7 +90,8 @@ impl<'a> AppRequest<'a> {
 
     async fn execute(&self, route: Route<'_>, body: Body) -> Result<Reply, ApiError> {
         let (service, app, info) = (self.exchange.service(), &self.app, self.query.get("info"));
-        let body = body::read_up_to(rest::BODY_BYTES, service, self.from.ip(), body).await?;
+        let share = service.quotas.share(self.from.ip());
+        let body = body::read_up_to(rest::BODY_BYTES, service, share, body).await?;
         self.query.verify_body(&body)?;
         service.reserve().await?;
         let answer = match route {

@@ -98,7 +98,7 @@ async fn dial(peers: &Peers, to: NodeId, url: &str) -> Result<Dialled, Fault> {
     let _ = stream.set_nodelay(true);
     let address = stream.peer_addr().map_err(|error| unreachable(&error))?;
     let stream = match &peers.context().cluster_secret {
-        None => Stream::Plain(Socket::Here(stream)),
+        None => Stream::Plain(Socket::new(stream)),
         Some(secret) => match timeout(PATIENCE, secret.connect(stream)).await {
             Ok(proved) => proved.map_err(fault_of_proof)?,
             Err(_) => return Err(unreachable(&"handshake timed out")),
