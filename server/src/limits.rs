@@ -2,3 +2,5 @@
 
 pub(crate) mod connections;
 pub(crate) mod quotas;
+mod table;
+pub(crate) mod writes;

@@ -138,6 +138,12 @@ impl Permissions {
         self
     }
 
+    /// Whether `register` leaves the member's name open, as for a back end that registers many users.
+    pub(crate) fn registers_others(&self) -> bool {
+        let mut members = self.register.iter().filter_map(|pattern| pattern.rsplit('/').next());
+        members.any(|member| member.contains('*') && !member.contains(SUBJECT))
+    }
+
     /// The entry of `rooms` with this name.
     pub(crate) fn room(&self, name: &str) -> Option<&RoomName> {
         self.rooms.as_ref()?.get(name)
@@ -230,6 +236,16 @@ mod tests {
             assert!(check(pattern, yes), "{pattern} {yes}");
             assert!(pattern == "*" || !check(pattern, no), "{pattern} {no}");
         }
+    }
+
+    #[test]
+    fn only_an_open_member_name_marks_a_back_end() {
+        let check = |pattern: &str| {
+            Permissions { register: vec![pattern.to_owned()], ..Permissions::default() }
+                .registers_others()
+        };
+        assert_eq!(["*", "team/*", "bot-*", "{sub}/*"].map(check), [true; 4]);
+        assert_eq!(["{sub}", "*/{sub}", "*/ann", "*/{sub}-*"].map(check), [false; 4]);
     }
 
     #[test]

@@ -98,6 +98,22 @@ pub struct Tuning {
     /// subject the limit is per IP address, and loopback is exempt
     #[arg(long, value_name = "COUNT", default_value_t = 20_000, value_parser = whole(RATE))]
     pub(crate) publish_messages_s: u64,
+    /// Limit joins, and separately `meta` or address updates, per second per user across sessions, on each server
+    /// (burst: 30 and 10 times this value). A user is a token subject, or one username of an address or back end
+    #[arg(long, value_name = "COUNT", default_value_t = 120, value_parser = whole(RATE))]
+    pub(crate) user_presence_s: u64,
+    /// Limit bytes of messages and `meta` per second per user across sessions, on each server (burst: 8 times this
+    /// value). A message counts as at least 1 KiB
+    #[arg(long, value_name = "BYTES", default_value_t = 512 << 10, value_parser = whole(BYTE_RATE))]
+    pub(crate) user_bytes_s: u64,
+    /// Limit joins, and separately updates, per second per back end or, without a token, per IP address, on each
+    /// server (burst: 100 and 10 times this value); loopback is exempt
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000, value_parser = whole(RATE))]
+    pub(crate) shared_presence_s: u64,
+    /// Limit bytes of messages and `meta` per second per back end or, without a token, per IP address, on each
+    /// server (burst: 8 times this value); loopback is exempt
+    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20, value_parser = whole(BYTE_RATE))]
+    pub(crate) shared_bytes_s: u64,
     /// Limit the memory for the send buffers, receive buffers and subscriptions of all connections, in bytes; a
     /// connection that exceeds its share is closed with code 1013
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30,
@@ -184,6 +200,8 @@ fn millis(
 
 /// How many of something there may be each second.
 const RATE: RangeInclusive<u64> = 1..=1_000_000;
+/// The range of a limit in bytes per second.
+const BYTE_RATE: RangeInclusive<u64> = 1 << 10..=1 << 40;
 
 #[cfg(test)]
 mod tests {

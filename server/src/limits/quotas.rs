@@ -13,6 +13,8 @@ use std::time::Duration;
 use rollcall_shared::id::{ClientId, Subject};
 use rollcall_shared::time::Instant;
 
+use super::table::{CAPACITY, Entry, Table};
+use super::writes::{Cost, Exceeded, Payer, WriteLimits};
 use crate::config::Tuning;
 use crate::runtime::clock;
 
@@ -24,8 +26,10 @@ pub(crate) struct Quotas {
     refused_tokens: Rate,
     requests: Rate,
     registrations: Rate,
-    messages: Accounts<ClientId>,
-    transient: Accounts<ClientId>,
+    /// The key includes the subject, because a client can claim the client id of another.
+    messages: Accounts<(Option<Subject>, ClientId)>,
+    transient: Accounts<(Option<Subject>, ClientId)>,
+    writes: Mutex<WriteLimits>,
     published_by_subject: Accounts<Subject>,
     published_by_address: Accounts<IpAddr>,
     failed_publishes: Accounts<IpAddr>,
@@ -40,23 +44,22 @@ pub(crate) struct Quotas {
 #[derive(Debug)]
 struct Accounts<K> {
     rate: Rate,
-    by_key: Mutex<HashMap<K, Account>>,
+    by_key: Mutex<Table<K, Account>>,
 }
 
-impl<K: Clone + Eq + Hash> Accounts<K> {
+impl<K: Eq + Hash> Accounts<K> {
     fn new(per_second: u64, burst: Duration) -> Self {
-        Self { rate: Rate::new(per_second, burst), by_key: Mutex::default() }
+        Self { rate: Rate::new(per_second, burst), by_key: Mutex::new(Table::new(CAPACITY)) }
     }
 
-    fn take(&self, key: &K, cost: u64) -> Result<(), Duration> {
+    fn take(&self, key: K, cost: u64) -> Result<(), Duration> {
         let (now, mut all) = (clock::now(), self.lock());
-        if all.len() > MOST_ADDRESSES && !all.contains_key(key) {
-            all.retain(|_, account| !account.is_settled(now));
-        }
-        all.entry(key.clone()).or_default().take(self.rate, cost, now)
+        let mut account = all.get(&key);
+        account.take(self.rate, cost, now)?;
+        all.set(key, account, now)
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<K, Account>> {
+    fn lock(&self) -> MutexGuard<'_, Table<K, Account>> {
         self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -124,7 +127,9 @@ impl Account {
         // Something that costs more than all there is may be had when nothing else was.
         self.0.since(now).saturating_sub(rate.at_once.max(price))
     }
+}
 
+impl Entry for Account {
     fn is_settled(self, now: Instant) -> bool {
         self.0 <= now
     }
@@ -144,6 +149,7 @@ impl Quotas {
             ),
             messages: Accounts::new(tuning.session_messages_s, MESSAGES_AT_ONCE),
             transient: Accounts::new(tuning.session_transient_s, MESSAGES_AT_ONCE),
+            writes: Mutex::new(WriteLimits::new(tuning)),
             published_by_subject: Accounts::new(tuning.publish_messages_s, MESSAGES_AT_ONCE),
             published_by_address: Accounts::new(tuning.publish_messages_s, MESSAGES_AT_ONCE),
             failed_publishes: Accounts::new(tuning.address_requests_s, REQUESTS_AT_ONCE),
@@ -201,8 +207,19 @@ impl Quotas {
     }
 
     /// Charges a session for a message, or returns how long to wait.
-    pub(crate) fn say(&self, client: &ClientId, is_transient: bool) -> Result<(), Duration> {
-        if is_transient { &self.transient } else { &self.messages }.take(client, 1)
+    pub(crate) fn say(
+        &self,
+        subject: Option<&Subject>,
+        client: ClientId,
+        is_transient: bool,
+    ) -> Result<(), Duration> {
+        let accounts = if is_transient { &self.transient } else { &self.messages };
+        accounts.take((subject.cloned(), client), 1)
+    }
+
+    /// Charges a write to the limits that span sessions.
+    pub(crate) fn write(&self, payer: Payer, cost: Cost) -> Result<(), Exceeded> {
+        self.writes.lock().unwrap_or_else(PoisonError::into_inner).charge(payer, cost, clock::now())
     }
 
     /// Charges published messages to the subject, or else to the address.
@@ -213,8 +230,8 @@ impl Quotas {
         count: u64,
     ) -> Result<(), Duration> {
         match (subject, counted(from)) {
-            (Some(subject), _) => self.published_by_subject.take(subject, count),
-            (None, Some(from)) => self.published_by_address.take(&from, count),
+            (Some(subject), _) => self.published_by_subject.take(subject.clone(), count),
+            (None, Some(from)) => self.published_by_address.take(from, count),
             (None, None) => Ok(()),
         }
     }
@@ -222,13 +239,13 @@ impl Quotas {
     /// Refuses an address that has sent too many invalid HTTP publish requests.
     pub(crate) fn may_try_publish(&self, from: IpAddr) -> Result<(), Duration> {
         let Some(from) = counted(from) else { return Ok(()) };
-        let mut account = self.failed_publishes.lock().get(&from).copied().unwrap_or_default();
+        let mut account = self.failed_publishes.lock().get(&from);
         account.take(self.requests, 1, clock::now())
     }
 
     pub(crate) fn publish_failed(&self, from: IpAddr) {
         if let Some(from) = counted(from) {
-            let _ = self.failed_publishes.take(&from, 1);
+            let _ = self.failed_publishes.take(from, 1);
         }
     }
 
@@ -366,7 +383,7 @@ fn used_by(all: &mut HashMap<IpAddr, Used>, from: IpAddr, now: Instant) -> &mut 
 }
 
 /// As what an address is counted, if it is.
-fn counted(ip: IpAddr) -> Option<IpAddr> {
+pub(super) fn counted(ip: IpAddr) -> Option<IpAddr> {
     match ip.to_canonical() {
         ip if ip.is_loopback() => None,
         IpAddr::V6(ip) => Some(Ipv6Addr::from(u128::from(ip) >> 64 << 64).into()),
@@ -392,7 +409,7 @@ const SCARCE_FOR_S: u64 = 250_000;
 const REGISTRATIONS_AT_ONCE: Duration = Duration::from_secs(30);
 /// How many seconds' worth of refused tokens may come together; each costs a look at its signature.
 const REFUSED_TOKENS_AT_ONCE: Duration = Duration::from_secs(30);
-/// Above so many addresses, or clients that have said something, those are forgotten that count for nothing any more.
+/// Above this many addresses, idle ones are evicted.
 const MOST_ADDRESSES: usize = 100_000;
 
 #[cfg(test)]

@@ -5,11 +5,14 @@ use std::time::Instant;
 use rollcall_replica::User;
 use rollcall_replica::command::Write;
 use rollcall_shared::id::{Device, Username};
-use rollcall_shared::message::api::{Filter, GetMessages, GetRooms, Request, page_size};
+use rollcall_shared::message::api::{
+    Filter, GetMessages, GetRooms, Request, RequestKind, page_size,
+};
 use rollcall_shared::message::{Error, ErrorCode};
 
-use super::link::Link;
+use super::link::{Link, Pending};
 use super::{Service, error_texts};
+use crate::limits::writes::{Cost, Exceeded, Payer};
 
 /// Applies the limits of each type of write. Publications are charged together, so that a batch is
 /// admitted or refused as a whole.
@@ -19,20 +22,87 @@ pub(super) fn charge_writes<'a>(
     writes: impl Iterator<Item = &'a Write>,
     now: Instant,
 ) -> Result<(), Error> {
-    let mut published = 0;
+    let (mut published, mut published_bytes) = (0, 0);
+    // The limits that span sessions come last, so a session's refused writes cost its user nothing.
     for write in writes {
         match write {
-            Write::Connect { username, device, .. } => {
+            Write::Connect { username, device, presence, .. } => {
                 permit_to_register(service, link, username, device)?;
+                let bytes = presence.meta.as_ref().map_or(0, |meta| meta.as_str().len());
+                charge_payer(service, link, Some(username), || {
+                    let is_update = is_holder(service, link, username, device);
+                    Some(if is_update { Cost::Update(bytes) } else { Cost::Join(bytes) })
+                })?;
             }
-            Write::Say { data, options, .. } => {
-                permit_to_speak(service, link, data.as_str().len(), options.transient, now)?;
+            // The join has paid for the leave. Only repeated and futile attempts are charged.
+            Write::Disconnect { username, device } => {
+                charge_payer(service, link, Some(username), || {
+                    let is_free = is_holder(service, link, username, device)
+                        && !is_leaving(link, username, device);
+                    (!is_free).then_some(Cost::Update(0))
+                })?;
             }
-            Write::Publish { .. } => published += 1,
+            Write::Say { username, data, options, .. } => {
+                let bytes = data.as_str().len();
+                permit_to_speak(service, link, bytes, options.transient, now)?;
+                charge_payer(service, link, Some(username), || Some(Cost::Message(bytes)))?;
+            }
+            Write::Publish { publication, .. } => {
+                published += 1;
+                published_bytes += publication.data.as_str().len();
+            }
             _ => {}
         }
     }
-    if published == 0 { Ok(()) } else { charge_publish(service, link, published) }
+    if published == 0 {
+        return Ok(());
+    }
+    charge_publish(service, link, published)?;
+    charge_payer(service, link, None, || Some(Cost::Published(published_bytes)))
+}
+
+/// Applies the limits that span sessions to a write by the member `name`, or else by a publisher.
+fn charge_payer(
+    service: &Service,
+    link: &Link,
+    name: Option<&Username>,
+    cost: impl FnOnce() -> Option<Cost>,
+) -> Result<(), Error> {
+    let Some(payer) = payer(link, name) else { return Ok(()) };
+    let Some(cost) = cost() else { return Ok(()) };
+    service.quotas.write(payer, cost).map_err(|Exceeded { limit, wait }| {
+        service.context.metrics.limited(limit);
+        error_texts::rate_limited(&format!("{limit}_s"), wait)
+    })
+}
+
+/// Operators are exempt: they can stop the server anyway, and need a way to run load tests.
+fn payer(link: &Link, name: Option<&Username>) -> Option<Payer> {
+    let state = link.state();
+    match (&state.grant, state.subject()) {
+        (Some(grant), _) if grant.rights.admin => None,
+        (Some(grant), Some(subject)) if name.is_some() && !grant.rights.registers_others() => {
+            Some(Payer::user(subject))
+        }
+        (_, subject) => Payer::group(subject, link.peer.ip(), name),
+    }
+}
+
+/// Whether the link's session holds this registration.
+fn is_holder(service: &Service, link: &Link, username: &Username, device: &Device) -> bool {
+    let (state, link) = (service.backend.state(), link.state());
+    let devices = state.users.get(username).map(User::devices).unwrap_or_default();
+    devices.iter().any(|(it, registration)| {
+        it == device && Some(registration.holder.client()) == link.client.as_ref()
+    })
+}
+
+/// Whether the link already has a `DisconnectUser` for this registration in flight.
+fn is_leaving(link: &Link, username: &Username, device: &Device) -> bool {
+    link.state().pending.iter().any(|Pending { ticket, about, .. }| {
+        ticket.kind == RequestKind::DisconnectUser
+            && about.as_ref().is_some_and(|about| (&about.0, &about.1) == (username, device))
+    })
 }
 
 /// Charges published messages to the subject, or else to the address.
@@ -79,7 +149,7 @@ fn permit_to_speak(
 ) -> Result<(), Error> {
     let client = link.state().client.clone();
     if let Some(client) = client {
-        service.quotas.say(&client, is_transient).map_err(|wait| {
+        service.quotas.say(link.state().subject(), client, is_transient).map_err(|wait| {
             service.context.metrics.limited("messages");
             let setting = if is_transient { "session_transient_s" } else { "session_messages_s" };
             error_texts::rate_limited(setting, wait)

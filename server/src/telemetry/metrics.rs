@@ -116,8 +116,8 @@ impl Metrics {
         to.register("socket_writes", help, self.writes.clone());
         let help = "Connections and requests rejected or closed by a limit: address_connections (including \
             the connection rate), http_connections, max_connections, requests, control_frames, \
-            refused_tokens, registrations, sessions, subscriptions, names, buffer_bytes, publish or \
-            messages";
+            refused_tokens, registrations, sessions, subscriptions, names, buffer_bytes, publish, \
+            messages, user_presence, user_bytes, shared_presence or shared_bytes";
         to.register("limited", help, self.limited.clone());
         let help = "Active subscriptions on this server";
         to.register("subscriptions", help, self.subscriptions.clone());

@@ -47,4 +47,5 @@ mod threads;
 mod tls;
 mod tokens;
 mod upgrade;
+mod user_limits;
 mod webhooks;

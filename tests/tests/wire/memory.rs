@@ -17,13 +17,7 @@ use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 use crate::tls::Certificate;
 
 const FLAGS: [&str; 4] = ["--heartbeat-ms", "600000", "--threads", "1"];
-const LIMITED: [&str; 5] = [
-    "--heartbeat-ms",
-    "600000",
-    "--threads=1",
-    "--trust-proxy=127.0.0.0/8",
-    "--buffer-bytes=8388608",
-];
+const LIMITED: [&str; 3] = ["--threads=1", "--trust-proxy=127.0.0.0/8", "--buffer-bytes=8388608"];
 /// A quarter of that `--buffer-bytes`.
 const SHARE_KIB: u64 = 2048;
 const CONNECTIONS: u64 = 150;
@@ -96,7 +90,7 @@ async fn a_frame_counts_from_its_header_on() {
 #[tokio::test]
 async fn an_incomplete_tls_record_is_counted() {
     let certificate = Certificate::new();
-    let server = certificate.server_with(&LIMITED);
+    let server = certificate.server_with(&[&FLAGS[..2], &LIMITED].concat());
     let dial = async || tls::dial(server.address(), tls::CLIENTS).await.unwrap();
     let record = [&[23, 3, 3, 0x40, 0][..], &[0; 16_000]].concat();
     let mut sockets = Vec::new();

@@ -1,0 +1,274 @@
+//! Rate limits on presence writes and message bytes that more client ids, sessions or connections do not
+//! multiply.
+//!
+//! A user has one allowance. An address or a back end stands for many users: it has a larger, shared
+//! allowance, and each of its usernames has that of a user, so that one of them cannot use up the rest.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use rollcall_shared::id::{Subject, Username};
+use rollcall_shared::time::Instant;
+
+use super::quotas::{Account, Rate, counted};
+use super::table::{CAPACITY, Entry, Table};
+use crate::config::Tuning;
+
+/// The allowances of all users, addresses and back ends on one server.
+#[derive(Debug)]
+pub(crate) struct WriteLimits {
+    user: Rates,
+    shared: Rates,
+    accounts: Table<Key, Accounts>,
+}
+
+/// The accounts that a write is charged to.
+#[derive(Clone, Debug)]
+pub(crate) struct Payer {
+    user: Option<Key>,
+    shared: Option<Key>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cost {
+    /// A registration that the session does not hold yet, with this many bytes of `meta`.
+    Join(usize),
+    /// Any other presence write, with this many bytes of `meta`.
+    Update(usize),
+    /// A member's message with this many bytes of data.
+    Message(usize),
+    /// Published messages with this many bytes of data. `publish_messages_s` limits their number.
+    Published(usize),
+}
+
+/// The limit that refused a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Exceeded {
+    /// The name of the setting, without its `_s`.
+    pub(crate) limit: &'static str,
+    pub(crate) wait: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Key {
+    User(Subject),
+    Group(Group),
+    /// Includes the group, so that no other client can spend the allowance by using the name.
+    Member(Group, Username),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Group {
+    Subject(Subject),
+    Address(IpAddr),
+}
+
+#[derive(Debug)]
+struct Rates {
+    joins: Rate,
+    updates: Rate,
+    bytes: Rate,
+    presence_limit: &'static str,
+    bytes_limit: &'static str,
+}
+
+/// Joins have their own account, so that updates cannot delay the restoring of registrations.
+#[derive(Clone, Copy, Debug, Default)]
+struct Accounts {
+    joins: Account,
+    updates: Account,
+    bytes: Account,
+}
+
+impl WriteLimits {
+    pub(crate) fn new(tuning: &Tuning) -> Self {
+        let user = Rates {
+            joins: Rate::new(tuning.user_presence_s, USER_JOIN_BURST),
+            updates: Rate::new(tuning.user_presence_s, UPDATE_BURST),
+            bytes: Rate::new(tuning.user_bytes_s, BYTES_BURST),
+            presence_limit: "user_presence",
+            bytes_limit: "user_bytes",
+        };
+        let shared = Rates {
+            joins: Rate::new(tuning.shared_presence_s, SHARED_JOIN_BURST),
+            updates: Rate::new(tuning.shared_presence_s, UPDATE_BURST),
+            bytes: Rate::new(tuning.shared_bytes_s, BYTES_BURST),
+            presence_limit: "shared_presence",
+            bytes_limit: "shared_bytes",
+        };
+        Self { user, shared, accounts: Table::new(CAPACITY) }
+    }
+
+    /// Charges a write to the payer's accounts. A write over either limit costs nothing.
+    pub(crate) fn charge(
+        &mut self,
+        payer: Payer,
+        cost: Cost,
+        now: Instant,
+    ) -> Result<(), Exceeded> {
+        let charged = |key: Option<Key>, rates: &Rates| {
+            let Some(key) = key else { return Ok(None) };
+            let accounts = self.accounts.get(&key).charged(rates, cost, now)?;
+            Ok(Some((key, accounts, rates.presence_limit)))
+        };
+        let (user, shared) =
+            (charged(payer.user, &self.user)?, charged(payer.shared, &self.shared)?);
+        for (key, accounts, limit) in [user, shared].into_iter().flatten() {
+            self.accounts.set(key, accounts, now).map_err(|wait| Exceeded { limit, wait })?;
+        }
+        Ok(())
+    }
+}
+
+impl Payer {
+    /// A subject that stands for one user.
+    pub(crate) fn user(subject: &Subject) -> Self {
+        Self { user: Some(Key::User(subject.clone())), shared: None }
+    }
+
+    /// A subject that stands for many users, or else an address, writing as `name`. Loopback has no shared
+    /// limit, and without a subject none at all.
+    pub(crate) fn group(
+        subject: Option<&Subject>,
+        from: IpAddr,
+        name: Option<&Username>,
+    ) -> Option<Self> {
+        let address = counted(from);
+        let group = subject.cloned().map(Group::Subject).or_else(|| address.map(Group::Address))?;
+        let user = name.map(|name| Key::Member(group.clone(), name.clone()));
+        Some(Self { user, shared: address.map(|_| Key::Group(group)) })
+    }
+}
+
+impl Accounts {
+    fn charged(mut self, rates: &Rates, cost: Cost, now: Instant) -> Result<Self, Exceeded> {
+        let (presence, bytes) = match cost {
+            Cost::Join(bytes) => (self.joins.take(rates.joins, 1, now), bytes),
+            Cost::Update(bytes) => (self.updates.take(rates.updates, 1, now), bytes),
+            Cost::Message(bytes) => (Ok(()), bytes.max(MIN_MESSAGE_BYTES)),
+            Cost::Published(bytes) => (Ok(()), bytes),
+        };
+        presence.map_err(|wait| Exceeded { limit: rates.presence_limit, wait })?;
+        let taken = self.bytes.take(rates.bytes, bytes as u64, now);
+        taken.map(|()| self).map_err(|wait| Exceeded { limit: rates.bytes_limit, wait })
+    }
+}
+
+impl Entry for Accounts {
+    fn is_settled(self, now: Instant) -> bool {
+        [self.joins, self.updates, self.bytes].iter().all(|account| account.is_settled(now))
+    }
+}
+
+/// Each burst is this many seconds of its rate.
+const UPDATE_BURST: Duration = Duration::from_secs(10);
+const BYTES_BURST: Duration = Duration::from_secs(8);
+const USER_JOIN_BURST: Duration = Duration::from_secs(30);
+/// By default, enough to restore all registrations that a subject may have.
+const SHARED_JOIN_BURST: Duration = Duration::from_secs(100);
+/// A smaller message counts as this many bytes, so the byte rate also limits the number of messages.
+const MIN_MESSAGE_BYTES: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use rollcall_shared::limits::{DATA_BYTES, META_BYTES, SUBJECT_REGISTRATIONS};
+
+    use super::*;
+
+    const NAT: &str = "192.0.2.1";
+
+    fn limits() -> WriteLimits {
+        WriteLimits::new(&Tuning::default())
+    }
+
+    fn user(subject: &str) -> Payer {
+        Payer::user(&subject.parse().unwrap())
+    }
+
+    fn member(subject: Option<&str>, from: &str, name: u64) -> Payer {
+        let (subject, name) = (subject.map(|it| it.parse().unwrap()), format!("room/{name}"));
+        Payer::group(subject.as_ref(), from.parse().unwrap(), Some(&name.parse().unwrap())).unwrap()
+    }
+
+    /// Spreads `count` writes evenly over `seconds`, and returns how many are admitted.
+    fn admitted(
+        limits: &mut WriteLimits,
+        (count, seconds): (u64, u64),
+        cost: Cost,
+        payer: impl Fn(u64) -> Payer,
+    ) -> u64 {
+        let at = |n| Instant::from_micros(n * seconds * 1_000_000 / count);
+        (0..count).map(|n| u64::from(limits.charge(payer(n), cost, at(n)).is_ok())).sum()
+    }
+
+    #[test]
+    fn the_defaults_stop_a_flood_of_meta_changes() {
+        for payer in [user("eve"), member(None, NAT, 0), member(Some("app"), "::1", 0)] {
+            let count = admitted(&mut limits(), (70_000, 26), Cost::Update(20), |_| payer.clone());
+            assert_eq!(count, 120 * (10 + 26), "{payer:?}");
+        }
+        let rotating = |n| member(None, NAT, n % 1000);
+        assert!(admitted(&mut limits(), (70_000, 26), Cost::Update(20), rotating) <= 36_000);
+    }
+
+    #[test]
+    fn the_defaults_admit_ordinary_loads() {
+        let check = |load: (u64, u64), cost, payer: &dyn Fn(u64) -> Payer| {
+            assert_eq!(admitted(&mut limits(), load, cost, payer), load.0, "{cost:?} {load:?}");
+        };
+        // A cursor in `meta` in two tabs, four sessions of cursors, and one session of the largest messages.
+        check((2 * 60 * 60, 60), Cost::Update(META_BYTES), &|_| user("ann"));
+        check((4 * 120 * 60, 60), Cost::Message(100), &|_| user("ann"));
+        check((200, 0), Cost::Message(DATA_BYTES), &|_| user("ann"));
+        // Ten tabs restore 300 rooms each.
+        check((3000, 0), Cost::Join(META_BYTES), &|_| user("ann"));
+        // 500 users behind one address move their cursors at 30 Hz.
+        check((500 * 30 * 10, 10), Cost::Message(100), &|n| member(None, NAT, n % 500));
+        // A back end restores all its registrations.
+        let all = (SUBJECT_REGISTRATIONS as u64, 0);
+        check(all, Cost::Join(META_BYTES), &|n| member(Some("app"), NAT, n));
+    }
+
+    #[test]
+    fn a_flood_leaves_the_allowances_of_others_intact() {
+        let mut limits = limits();
+        let mut flood =
+            |payer: Payer, cost| admitted(&mut limits, (20_000, 0), cost, |_| payer.clone());
+        for payer in [
+            user("eve"),
+            user("ann"),
+            member(None, NAT, 0),
+            member(None, NAT, 1),
+            member(None, "192.0.2.2", 0),
+            member(Some("eve"), NAT, 0),
+        ] {
+            assert_eq!(flood(payer.clone(), Cost::Update(0)), 1200, "{payer:?}");
+            assert_eq!(flood(payer.clone(), Cost::Join(0)), 3600, "{payer:?}");
+            assert_eq!(flood(payer.clone(), Cost::Message(DATA_BYTES)), 256, "{payer:?}");
+        }
+    }
+
+    #[test]
+    fn a_network_shares_one_allowance_and_a_back_end_has_one_at_all_addresses() {
+        let network = |n| member(None, &format!("2001:db8::{n:x}"), n);
+        let back_end = |n| member(Some("app"), &format!("2001:db8:{n:x}::1"), n);
+        assert_eq!(admitted(&mut limits(), (11_000, 0), Cost::Update(0), network), 10_000);
+        assert_eq!(admitted(&mut limits(), (11_000, 0), Cost::Update(0), back_end), 10_000);
+    }
+
+    #[test]
+    fn loopback_has_no_shared_limit() {
+        assert!(Payer::group(None, "127.0.0.1".parse().unwrap(), None).is_none());
+        let back_end = |n| member(Some("app"), "127.0.0.1", n);
+        assert_eq!(admitted(&mut limits(), (11_000, 0), Cost::Update(0), back_end), 11_000);
+    }
+
+    #[test]
+    fn meta_counts_as_bytes_and_a_refusal_names_its_wait() {
+        let mut limits = WriteLimits::new(&Tuning { user_bytes_s: 1000, ..Tuning::default() });
+        let mut join = |ms| limits.charge(user("ann"), Cost::Join(1000), Instant::from_millis(ms));
+        assert!((0..8).all(|_| join(0).is_ok()));
+        assert_eq!(join(0), Err(Exceeded { limit: "user_bytes", wait: Duration::from_secs(1) }));
+        assert_eq!(join(1000), Ok(()));
+    }
+}
