@@ -1,5 +1,6 @@
 //! A shard alone, without sockets, before a backend in memory.
 
+mod pusher;
 mod reloads;
 
 use std::rc::Rc;
