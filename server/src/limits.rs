@@ -1,5 +1,6 @@
 //! Accounting for connections, rates and memory. The service and the transports decide what to charge.
 
+pub(crate) mod account;
 pub(crate) mod connections;
 pub(crate) mod quotas;
 mod table;

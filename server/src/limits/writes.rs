@@ -10,7 +10,7 @@ use std::time::Duration;
 use rollcall_shared::id::{Subject, Username};
 use rollcall_shared::time::Instant;
 
-use super::quotas::{Account, Rate, counted};
+use super::account::{Account, Rate, counted};
 use super::table::{CAPACITY, Entry, Table};
 use crate::config::Tuning;
 

@@ -25,7 +25,8 @@ use tokio::task::JoinHandle;
 
 use crate::auth::Grant;
 use crate::config::Tuning;
-use crate::limits::quotas::{Account, REQUESTS_AT_ONCE, Rate};
+use crate::limits::account::{Account, Rate};
+use crate::limits::quotas::REQUESTS_AT_ONCE;
 use crate::runtime::clock;
 use crate::service::heartbeat::Heartbeat;
 use crate::service::topic::Topic;
