@@ -1,43 +1,11 @@
 //! The program `rollcall`: which commands there are, and what runs for each.
 //!
-//! One file per command; flags that several share are in [`flags`], where their values come from
-//! besides the command line in [`settings`], exit statuses in [`failure`].
+//! [`commands`] has one module per subcommand. [`settings`] resolves flags, environment variables and the configuration
+//! file. [`output`] owns standard output, logs and exit statuses.
 
-mod backup;
-mod bench;
-mod check_config;
-mod client;
-mod completions;
-mod connect;
-mod dev;
-mod drain;
-mod end_session;
-mod escape;
-mod failure;
-mod flags;
-mod gateway;
-mod input;
-mod join;
-mod logging;
-mod lookup;
-mod member;
+mod commands;
 mod output;
-mod panics;
-mod publish;
-mod readmit;
-mod rescue;
-mod restore;
-mod resume;
-mod revoke;
-mod send;
-mod sequence;
-mod serve;
 mod settings;
-mod signals;
-mod status;
-mod token;
-mod values;
-mod watch;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -48,9 +16,15 @@ use rollcall_server::{Server, StartError};
 use rollcall_shared::id::NodeId;
 use tokio::runtime::Runtime;
 
-use failure::Failure;
-use flags::GlobalArgs;
+use commands::{
+    backup, bench, check_config, completions, connect, dev, drain, end_session, gateway, join,
+    lookup, member, publish, readmit, rescue, restore, resume, revoke, send, sequence, serve,
+    status, token, watch,
+};
+use output::failure::Failure;
+use output::{logging, panics};
 use settings::Invocation;
+use settings::flags::{self, GlobalArgs};
 
 #[cfg(all(target_os = "linux", feature = "jemalloc"))]
 #[global_allocator]

@@ -4,14 +4,19 @@
 //! Every line is flushed, so that the next program in the pipe sees it at once. A reader that went
 //! away is [`Failure::OutputClosed`].
 
+pub(crate) mod escape;
+pub(crate) mod failure;
+pub(crate) mod logging;
+pub(crate) mod panics;
+
 use std::fmt;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use serde::Serialize;
 
-use super::escape::{Escaped, deceives};
-use super::failure::Failure;
+use self::escape::{Escaped, deceives};
+use self::failure::Failure;
 
 /// Writes a line and flushes it.
 pub(crate) fn line(text: impl fmt::Display) -> Result<(), Failure> {
@@ -62,7 +67,7 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
 
 /// Rows as lines with aligned columns, two spaces apart, nothing at their end.
 ///
-/// The cells are what is shown: others' texts come [escaped](super::escape).
+/// The cells are what is shown: others' texts come [escaped](self::escape).
 pub(crate) fn columns(rows: &[Vec<String>]) -> Vec<String> {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

@@ -10,10 +10,12 @@
 //! the commands' business.
 
 mod file;
+pub(crate) mod flags;
 #[cfg(test)]
 mod reference;
 #[cfg(test)]
 mod tests;
+pub(crate) mod values;
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
@@ -29,11 +31,11 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, CommandFactory, FromArgMatches};
 use rollcall_shared::id::NodeId;
 
+use self::flags::{ClientArgs, CommonArgs, GlobalArgs};
+use self::values::Timeout;
 use super::Cli;
-use super::failure::{Failure, redact};
-use super::flags::{ClientArgs, CommonArgs, GlobalArgs};
-use super::gateway::LogArgs;
-use super::values::Timeout;
+use crate::commands::gateway::LogArgs;
+use crate::output::failure::{Failure, redact};
 
 /// A command line with every setting resolved.
 #[derive(Debug)]

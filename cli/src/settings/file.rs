@@ -11,7 +11,7 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 use super::{Kind, Said, Setting, nearest};
-use crate::failure::redact;
+use crate::output::failure::redact;
 
 /// What the file says about one setting.
 #[derive(Clone, Debug, PartialEq, Eq)]

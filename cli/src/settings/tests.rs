@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use super::flags::LogFormat;
 use super::*;
-use crate::flags::LogFormat;
 
 /// Resolves a command line with these variables and this configuration file.
 fn resolve(

@@ -1,0 +1,30 @@
+//! One module per subcommand. The private modules hold what several subcommands share.
+
+pub(crate) mod backup;
+pub(crate) mod bench;
+pub(crate) mod check_config;
+pub(crate) mod completions;
+pub(crate) mod connect;
+pub(crate) mod dev;
+pub(crate) mod drain;
+pub(crate) mod end_session;
+pub(crate) mod gateway;
+pub(crate) mod join;
+pub(crate) mod lookup;
+pub(crate) mod member;
+pub(crate) mod publish;
+pub(crate) mod readmit;
+pub(crate) mod rescue;
+pub(crate) mod restore;
+pub(crate) mod resume;
+pub(crate) mod revoke;
+pub(crate) mod send;
+pub(crate) mod sequence;
+pub(crate) mod serve;
+pub(crate) mod status;
+pub(crate) mod token;
+pub(crate) mod watch;
+
+mod client;
+mod input;
+mod signals;

@@ -1,0 +1,143 @@
+//! `rollcall backup`: the state of a running cluster as a file.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper::{Method, Response, StatusCode};
+use rollcall_server::data;
+use serde::Serialize;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::client;
+use super::client::OperatorFault;
+use super::signals::Signals;
+use crate::output;
+use crate::output::counted;
+use crate::output::failure::Failure;
+use crate::settings::flags::ClientArgs;
+
+/// Back up a running cluster to a file
+///
+/// Downloads a consistent snapshot from the first reachable server in --server: registrations, sessions with their
+/// stored results, and the sequence counter. The snapshot includes every acknowledged write, and the cluster stays
+/// available. A backup contains client ids, so it requires a token with the `admin` permission. Alternatively, run
+/// this command on the server's machine, as the server's user, with a loopback address. An existing file is
+/// replaced only after the new backup is complete on disk.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Backup {
+    /// Write the backup to this file
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// What `--json` prints.
+#[derive(Serialize)]
+struct Taken {
+    file: String,
+    cluster: String,
+    revision: u64,
+    users: usize,
+    next_number: u64,
+    bytes: u64,
+}
+
+impl Backup {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        // What is not finished is removed then, too.
+        let mut signals = Signals::listen()?;
+        let taken = client::unless_ended(self.take(), &mut signals).await?;
+        taken.ok_or_else(|| Failure::Refused("interrupted; no backup was written".to_owned()))
+    }
+
+    async fn take(self) -> Result<(), Failure> {
+        let Self { file, client: args } = self;
+        let deadline = Instant::now() + args.timeout_ms.0;
+        let mut why = None;
+        for server in &args.servers {
+            let asked = client::ask_as_operator(&args, server, Method::GET, PATH);
+            let answer = match timeout_at(deadline, asked).await {
+                Ok(Ok(answer)) => answer,
+                Ok(Err(OperatorFault::Key(fault))) => return Err(fault),
+                Ok(Err(OperatorFault::Unreachable(fault))) => {
+                    let fault = format!("{server}: {fault}");
+                    why.get_or_insert_with(|| client::nobody_answers(&args.servers, &fault));
+                    continue;
+                }
+                Err(_) => break,
+            };
+            match answer.status() {
+                StatusCode::OK => return save(answer, &file, &args).await,
+                StatusCode::SERVICE_UNAVAILABLE => {
+                    let fault = format!("{server} has no leader (no_quorum)");
+                    why = Some(Failure::Refused(fault));
+                }
+                StatusCode::UNAUTHORIZED => return Err(client::refusal(server, answer).await),
+                // It may be another program.
+                _ => why = Some(client::refusal(server, answer).await),
+            }
+        }
+        Err(why.unwrap_or_else(|| client::nobody_answers(&args.servers, "timed out")))
+    }
+}
+
+/// Writes what comes beside the file, looks whether it is whole, and only then gives it its name.
+async fn save(answer: Response<Incoming>, file: &Path, client: &ClientArgs) -> Result<(), Failure> {
+    let failed = |what: &dyn std::fmt::Display| {
+        Failure::Refused(format!("{}: {what}; no backup was written", file.display()))
+    };
+    let mut unfinished = data::Unfinished::create(file).map_err(|why| failed(&why))?;
+    let mut body = answer.into_body();
+    loop {
+        // The whole may take its time, a part may not.
+        let frame = timeout(client.timeout_ms.0, body.frame()).await;
+        let frame = frame.map_err(|_| failed(&"the server stopped sending data"))?;
+        let Some(frame) = frame else { break };
+        let frame = frame.map_err(|why| failed(&format_args!("download failed: {why}")))?;
+        if let Ok(part) = frame.into_data() {
+            unfinished.write_all(&part).map_err(|why| failed(&why))?;
+        }
+    }
+    let taken = unfinished.finish().map_err(|why| failed(&why))?;
+    if client.json {
+        return output::json(&Taken {
+            file: file.display().to_string(),
+            cluster: format!("{:016x}", taken.head.cluster.0),
+            revision: taken.head.revision.0,
+            users: taken.users,
+            next_number: taken.head.next_number,
+            bytes: taken.bytes,
+        });
+    }
+    tell(file, &taken)
+}
+
+/// Says what a file holds that was written.
+pub(super) fn tell(file: &Path, taken: &data::Taken) -> Result<(), Failure> {
+    output::line(format_args!(
+        "{}: {} at revision {}, next number {}, {} bytes",
+        file.display(),
+        counted(taken.users, "user"),
+        taken.head.revision,
+        taken.head.next_number,
+        taken.bytes
+    ))
+}
+
+/// Where a server gives it.
+const PATH: &str = "/backup";
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Back up on a server's machine:
+    rollcall backup rollcall-2026-11-25.backup
+
+  Back up a server on another port:
+    rollcall backup today.backup --server ws://127.0.0.1:7201/ws
+
+  To restore a backup, see rollcall help restore";

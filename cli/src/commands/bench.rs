@@ -1,0 +1,263 @@
+//! `rollcall bench`: closed-loop load against running servers, and how they bear it.
+//!
+//! Owns the command's flags and the order of a run: find servers, open links, preload, measure,
+//! report. The load itself is made by `rollcall-loadgen`, over bare WebSockets: the client library is not what is
+//! measured.
+
+mod link;
+mod report;
+mod workload;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use rollcall_client::port_of;
+use rollcall_loadgen::websocket::WebSocket;
+use rollcall_loadgen::{FanOut, Outcome, ask_all, ask_for, fan_out, listening};
+use rollcall_server::config::leads_here;
+use rollcall_shared::message::RequestKind;
+use serde_json::{Value, json};
+use tokio::task::{JoinError, JoinSet};
+
+use self::link::{Entry, Socket, lost};
+use self::report::{Report, verdict};
+use self::workload::{Source, Workload};
+use super::client;
+use crate::output;
+use crate::output::failure::Failure;
+use crate::settings::flags::ClientArgs;
+use crate::settings::values::whole;
+use rollcall_shared::limits;
+
+/// Benchmark running servers
+///
+/// Opens connections to the servers in --server, round-robin, and keeps --in-flight requests in flight on each for
+/// --seconds (a closed loop). Prints throughput and latency percentiles. Run it on a separate machine so that it
+/// does not compete with the servers for CPU. Its users are named bench-… and expire automatically.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Bench {
+    /// Choose the workload: sequence numbers (sequence), lookups among --users (lookup), joins and leaves
+    /// (connect), 80% lookups with 10% of each other kind (mixed), one publisher's presence events to all
+    /// connections (fanout), or one publisher's messages at its rate limit (chat)
+    #[arg(long, value_enum, value_name = "WORKLOAD", default_value = "sequence")]
+    workload: Workload,
+    /// Open this many connections
+    #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = whole(1..=100_000))]
+    connections: u64,
+    /// Keep this many requests in flight per connection; for fanout, this many events in total
+    #[arg(long, value_name = "COUNT", default_value_t = 16,
+          value_parser = whole(1..=limits::WINDOW as u64))]
+    in_flight: u64,
+    /// Measure for this many seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = whole(1..=3_600))]
+    seconds: u64,
+    /// Register this many users before measuring lookups
+    #[arg(long, value_name = "COUNT", default_value_t = 10_000,
+          value_parser = whole(1..=1_000_000))]
+    users: u64,
+    /// Look up this many usernames per request
+    #[arg(long, value_name = "COUNT", default_value_t = 1,
+          value_parser = whole(1..=limits::USERNAMES as u64))]
+    names: u64,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// What every part of a run needs to know.
+#[derive(Debug)]
+struct Plan {
+    workload: Workload,
+    connections: usize,
+    in_flight: usize,
+    duration: Duration,
+    users: u64,
+    names: u64,
+    /// Begins the name of every user of this run, so that runs do not meet.
+    prefix: String,
+    entry: Entry,
+}
+
+/// A link and what is said on it.
+type Speaking = (Socket, WebSocket<Source>);
+
+impl Plan {
+    /// What links subscribe to before anything is measured.
+    fn subscription(&self) -> Option<Value> {
+        match self.workload {
+            Workload::Fanout => Some(json!({ "prefix": self.prefix })),
+            Workload::Chat => Some(json!({ "prefix": self.prefix, "messages": 0 })),
+            _ => None,
+        }
+    }
+}
+
+impl Bench {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let needed = self.users.div_ceil(limits::REGISTRATIONS as u64);
+        if self.workload.looks_up() && self.connections < needed {
+            return Err(Failure::Usage(format!(
+                "--users {} requires --connections {needed} or more: a connection registers at \
+                 most {} users",
+                self.users,
+                limits::REGISTRATIONS
+            )));
+        }
+        let size = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
+        let plan = Arc::new(Plan {
+            workload: self.workload,
+            connections: size(self.connections),
+            in_flight: size(self.in_flight),
+            duration: Duration::from_secs(self.seconds),
+            users: self.users,
+            names: self.names,
+            prefix: format!("bench-{:x}-", workload::seed()),
+            entry: Entry {
+                roots: self.client.roots(),
+                token: self.client.token.clone(),
+                timeout: self.client.timeout_ms.0,
+            },
+        });
+        let servers = reachable(&self.client.servers, &plan.entry).await?;
+        let publisher = publisher(&plan, &servers[0]).await?;
+        output::aside(format_args!(
+            "opening {} connections to {}",
+            plan.connections,
+            servers.join(", ")
+        ));
+        let begun = Instant::now();
+        let mut links = open(&plan, &servers).await?;
+        output::aside(format_args!("opened in {:.2} s", begun.elapsed().as_secs_f64()));
+        if plan.workload.looks_up() {
+            links = preload(&plan, links).await?;
+        }
+        let outcome = measure(&plan, publisher, links, &pids(&servers)).await?;
+        let report = Report::new(&plan, outcome);
+        if self.client.json {
+            output::json(&report)?;
+        } else {
+            report.lines().into_iter().try_for_each(output::line)?;
+        }
+        verdict(&report.errors)
+    }
+}
+
+/// The servers that answer; where none does, why not, the first refusal before all else.
+async fn reachable(named: &[String], entry: &Entry) -> Result<Vec<String>, Failure> {
+    let mut servers = Vec::new();
+    let (mut unreachable, mut refusal) = (Vec::new(), None);
+    for url in named {
+        match entry.open(url).await {
+            Ok(_) => servers.push(url.clone()),
+            Err(Failure::Unreachable(reason)) => unreachable.push(reason),
+            Err(other) => refusal = refusal.or(Some(other)),
+        }
+    }
+    match refusal {
+        _ if !servers.is_empty() => Ok(servers),
+        Some(refusal) => Err(refusal),
+        None => Err(client::nobody_answers(named, &unreachable.join("; "))),
+    }
+}
+
+/// Opens all links, to the servers in turn; who listens to a publisher has subscribed.
+async fn open(plan: &Arc<Plan>, servers: &[String]) -> Result<Vec<Socket>, Failure> {
+    let mut links = Vec::with_capacity(plan.connections);
+    let mut opening = JoinSet::new();
+    for url in servers.iter().cycle().take(plan.connections) {
+        if opening.len() >= OPENING_MAX {
+            links.extend(joined(opening.join_next().await)?);
+        }
+        let (url, plan) = (url.clone(), Arc::clone(plan));
+        opening.spawn(async move {
+            let mut link = plan.entry.open(&url).await?;
+            if let Some(filter) = plan.subscription() {
+                plan.entry.prepare(&mut link, RequestKind::Subscribe, &filter).await?;
+            }
+            Ok(link)
+        });
+    }
+    while !opening.is_empty() {
+        links.extend(joined(opening.join_next().await)?);
+    }
+    Ok(links)
+}
+
+/// The outcome of a task of a set that nobody cancels.
+fn joined<T>(ended: Option<Result<Result<T, Failure>, JoinError>>) -> Result<Option<T>, Failure> {
+    ended.map(|ended| ended.expect("a panic ends the process")).transpose()
+}
+
+/// The link of who has something to say to all others, who must be there before they listen.
+async fn publisher(plan: &Plan, server: &str) -> Result<Option<Socket>, Failure> {
+    if !plan.workload.fans_out() {
+        return Ok(None);
+    }
+    let mut link = plan.entry.open(server).await?;
+    let who = json!({ "username": format!("{}publisher", plan.prefix) });
+    plan.entry.prepare(&mut link, RequestKind::ConnectUser, &who).await?;
+    Ok(Some(link))
+}
+
+/// Registers the users that are looked up, each link its share.
+async fn preload(plan: &Plan, links: Vec<Socket>) -> Result<Vec<Socket>, Failure> {
+    output::aside(format_args!("registering {} users", plan.users));
+    let links = speaking(links, |link| Source::preload(plan, link));
+    let (links, outcome) = ask_all(links, plan.in_flight).await.map_err(lost)?;
+    verdict(&outcome.errors).map(|()| links)
+}
+
+/// Makes load on all links.
+async fn measure(
+    plan: &Plan,
+    publisher: Option<Socket>,
+    links: Vec<Socket>,
+    servers: &[u32],
+) -> Result<Outcome, Failure> {
+    let (what, seconds) = (plan.workload.name(), plan.duration.as_secs());
+    output::aside(format_args!("measuring {what} for {seconds} s"));
+    let links = speaking(links, |link| Source::new(plan, link));
+    let outcome = match publisher {
+        Some(publisher) => {
+            let earliest =
+                if plan.workload == Workload::Chat { may_say } else { |_| Duration::ZERO };
+            let how = FanOut { in_flight: plan.in_flight, earliest, time: plan.duration };
+            let publisher = (publisher, WebSocket::new(Source::new(plan, 0)));
+            fan_out(publisher, links, how, servers).await
+        }
+        None => ask_for(links, plan.in_flight, plan.duration, servers).await,
+    };
+    outcome.map_err(lost)
+}
+
+fn speaking(links: Vec<Socket>, source: impl Fn(usize) -> Source) -> Vec<Speaking> {
+    let links = links.into_iter().enumerate();
+    links.map(|(number, link)| (link, WebSocket::new(source(number)))).collect()
+}
+
+/// When a message of this number may be said: 200 at once, then 50 a second, with something to spare.
+fn may_say(number: u64) -> Duration {
+    Duration::from_millis(21 * number.saturating_sub(190))
+}
+
+/// The processes of the servers, if all of them are on this machine.
+fn pids(servers: &[String]) -> Vec<u32> {
+    let port = |url: &String| url.parse().ok().filter(leads_here).map(|url| port_of(&url));
+    let ports = servers.iter().map(port).collect::<Option<Vec<_>>>();
+    ports.and_then(|ports| listening(&ports)).unwrap_or_default()
+}
+
+/// Links opened at the same time: as many clients as may come at once when a server has been away.
+const OPENING_MAX: usize = 1000;
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Measure sequence numbers on the `rollcall dev` cluster:
+    rollcall bench
+
+  Measure lookups among 100,000 users on 256 connections, with JSON output:
+    rollcall bench --workload lookup --users 100000 --connections 256 --json
+
+  Measure fan-out to 1,000 subscribers:
+    rollcall bench --workload fanout --connections 1000 --in-flight 4";

@@ -1,0 +1,110 @@
+//! What is told of a run, to people and to programs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rollcall_loadgen::Outcome;
+use serde::Serialize;
+
+use super::Plan;
+use super::workload::Workload;
+use crate::output;
+use crate::output::escape::Escaped;
+use crate::output::failure::Failure;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    workload: Workload,
+    connections: usize,
+    in_flight: usize,
+    seconds: f64,
+    /// Requests answered well, or changes delivered.
+    done: u64,
+    per_second: f64,
+    latency_us: Latency,
+    /// Work of processors for each of them.
+    cpu_us: Work,
+    /// How often each error came.
+    pub(super) errors: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Serialize)]
+struct Latency {
+    p50: u64,
+    p99: u64,
+    p99_9: u64,
+    max: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct Work {
+    /// Here, to make the load.
+    bench: Option<f64>,
+    /// In all servers, where they run on this machine.
+    servers: Option<f64>,
+}
+
+impl Report {
+    pub(super) fn new(plan: &Plan, outcome: Outcome) -> Self {
+        let quantile =
+            |share| u64::try_from(outcome.quantile(share).as_micros()).unwrap_or(u64::MAX);
+        let each = |work: Option<Duration>| Some(work?.as_secs_f64() * 1e6 / outcome.done() as f64);
+        Self {
+            workload: plan.workload,
+            connections: plan.connections,
+            in_flight: plan.in_flight,
+            seconds: outcome.time.as_secs_f64(),
+            done: outcome.done(),
+            per_second: outcome.per_second().round(),
+            latency_us: Latency {
+                p50: quantile(0.5),
+                p99: quantile(0.99),
+                p99_9: quantile(0.999),
+                max: quantile(1.0),
+            },
+            cpu_us: Work {
+                bench: each(outcome.worked_here),
+                servers: each(outcome.worked_servers),
+            },
+            errors: outcome.errors,
+        }
+    }
+
+    /// The report for people.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let what = match self.workload {
+            Workload::Fanout | Workload::Chat => "deliveries",
+            _ => "requests",
+        };
+        let millis = |micros: u64| format!("{:.3} ms", micros as f64 / 1000.0);
+        let row = |name: &str, value: String| vec![name.to_owned(), value];
+        let mut rows = vec![
+            row(
+                self.workload.name(),
+                format!("{} connections, {} in flight", self.connections, self.in_flight),
+            ),
+            row(what, format!("{} in {:.1} s", self.done, self.seconds)),
+            row("throughput", format!("{:.0} /s", self.per_second)),
+            row("p50", millis(self.latency_us.p50)),
+            row("p99", millis(self.latency_us.p99)),
+            row("p99.9", millis(self.latency_us.p99_9)),
+            row("max", millis(self.latency_us.max)),
+        ];
+        let work = [("server CPU", self.cpu_us.servers), ("bench CPU", self.cpu_us.bench)];
+        rows.extend(work.into_iter().filter_map(|(whose, each)| {
+            Some(row(whose, format!("{:.2} µs each, averaged over all {what}", each?)))
+        }));
+        let errors = self.errors.iter();
+        rows.extend(
+            errors.map(|(code, count)| row("errors", format!("{count} × {}", Escaped::new(code)))),
+        );
+        output::columns(&rows)
+    }
+}
+
+/// A run in which the servers said no has failed.
+pub(super) fn verdict(errors: &BTreeMap<String, u64>) -> Result<(), Failure> {
+    let Some((code, _)) = errors.first_key_value() else { return Ok(()) };
+    let count: u64 = errors.values().sum();
+    Err(Failure::Refused(format!("{count} requests failed, for example with {code}")))
+}

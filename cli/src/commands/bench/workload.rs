@@ -1,0 +1,301 @@
+//! What a link asks, request by request: deterministic for its number, but for the names' prefix; and how answers are
+//! told from all else.
+
+use std::io::{self, Write as _};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use clap::ValueEnum;
+use rollcall_loadgen::{Heard, Protocol};
+use rollcall_shared::codec::Incoming;
+use rollcall_shared::message::{Error, RequestKind, tag};
+use serde::Serialize;
+
+use super::Plan;
+
+#[derive(ValueEnum, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Workload {
+    Sequence,
+    Lookup,
+    Connect,
+    Mixed,
+    Fanout,
+    Chat,
+}
+
+impl Workload {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Sequence => "sequence",
+            Self::Lookup => "lookup",
+            Self::Connect => "connect",
+            Self::Mixed => "mixed",
+            Self::Fanout => "fanout",
+            Self::Chat => "chat",
+        }
+    }
+
+    /// Whether it asks for users that must be there first.
+    pub(super) const fn looks_up(self) -> bool {
+        matches!(self, Self::Lookup | Self::Mixed)
+    }
+
+    /// Whether one link has something to say and all others listen.
+    pub(super) const fn fans_out(self) -> bool {
+        matches!(self, Self::Fanout | Self::Chat)
+    }
+}
+
+/// The requests of one link.
+#[derive(Debug)]
+pub(super) struct Source {
+    wants: Wants,
+    random: Random,
+    users: u64,
+    names: u64,
+    prefix: String,
+    /// This link's own users, which come and go.
+    own: String,
+    slots: u64,
+    made: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Wants {
+    /// What the workload says, without end.
+    Load(Workload),
+    /// That every so manieth user is there: this link's share of those that are looked up later.
+    Users { step: u64 },
+}
+
+impl Source {
+    /// Endless requests.
+    pub(super) fn new(plan: &Plan, link: usize) -> Self {
+        Self {
+            wants: Wants::Load(plan.workload),
+            random: Random(link as u64),
+            users: plan.users,
+            names: plan.names,
+            prefix: plan.prefix.clone(),
+            own: format!("{}link-{link}-", plan.prefix),
+            slots: plan.in_flight as u64,
+            made: 0,
+        }
+    }
+
+    /// One link's share of the users that are looked up later.
+    pub(super) fn preload(plan: &Plan, link: usize) -> Self {
+        let step = plan.connections as u64;
+        Self { wants: Wants::Users { step }, made: link as u64, ..Self::new(plan, link) }
+    }
+
+    fn write(&mut self, id: u64, to: &mut Vec<u8>) -> io::Result<()> {
+        let (prefix, own, made) = (&self.prefix, &self.own, self.made);
+        let workload = match self.wants {
+            Wants::Load(workload) => workload,
+            Wants::Users { step } => {
+                self.made += step;
+                return connect(to, id, format_args!("{prefix}{made}"), "");
+            }
+        };
+        let share = match workload {
+            Workload::Sequence => 0,
+            Workload::Connect => 1,
+            Workload::Lookup => 2,
+            Workload::Mixed => self.random.below(10),
+            Workload::Fanout => {
+                self.made += 1;
+                let meta = format!(r#","meta":{{"n":{made}}}"#);
+                return connect(to, id, format_args!("{prefix}publisher"), &meta);
+            }
+            Workload::Chat => {
+                self.made += 1;
+                let said = format_args!(r#""username":"{prefix}publisher","data":{{"n":{made}}}"#);
+                return request(to, RequestKind::SendMessage, id, said);
+            }
+        };
+        match share {
+            0 => request(to, RequestKind::GetSequenceNumber, id, format_args!("")),
+            // Each of the link's users in turn comes, then each goes: writes of a link apply in order.
+            1 => {
+                self.made += 1;
+                let (round, slot) = (made / self.slots, made % self.slots);
+                if round.is_multiple_of(2) {
+                    return connect(to, id, format_args!("{own}{slot}"), "");
+                }
+                let who = format_args!(r#""username":"{own}{slot}""#);
+                request(to, RequestKind::DisconnectUser, id, who)
+            }
+            _ => {
+                let kind = RequestKind::GetUserAddress.as_str();
+                write!(to, r#"{{"type":"{kind}","id":{id},"payload":{{"usernames":["#)?;
+                for name in 0..self.names {
+                    let comma = if name == 0 { "" } else { "," };
+                    write!(to, r#"{comma}"{prefix}{}""#, self.random.below(self.users))?;
+                }
+                to.write_all(b"]}}")
+            }
+        }
+    }
+}
+
+impl Protocol for Source {
+    fn request(&mut self, id: u64, to_send: &mut Vec<u8>) -> bool {
+        if matches!(self.wants, Wants::Users { .. }) && self.made >= self.users {
+            return false;
+        }
+        self.write(id, to_send).expect("a Vec takes all that is written");
+        true
+    }
+
+    /// Servers begin all messages alike, with type, origin and, in answers, the id: to look no further makes load
+    /// cheap.
+    fn hear(&mut self, text: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>> {
+        let mut members = text.splitn(4, |byte| *byte == b',');
+        let begins = members.next().and_then(|first| first.strip_prefix(br#"{"type":""#));
+        let Some(r#type) = begins.and_then(|first| first.strip_suffix(b"\"")) else {
+            let text = String::from_utf8_lossy(text);
+            return Err(io::Error::other(format!("invalid message from the server: {text}")));
+        };
+        let id = members.nth(1).and_then(|third| third.strip_prefix(br#""id":"#));
+        let id = id.and_then(|id| std::str::from_utf8(id).ok()?.parse().ok());
+        let changes = [tag::USER_CONNECTED, tag::USER_UPDATED, tag::MESSAGE];
+        let heard = match id {
+            Some(_) => {
+                let error = (r#type == tag::ERROR.as_bytes()).then(|| error_code(text));
+                Heard::Answer { number: id, error }
+            }
+            None if changes.iter().any(|tag| r#type == tag.as_bytes()) => Heard::Push,
+            None => Heard::Other,
+        };
+        Ok(Some((text.len(), heard)))
+    }
+}
+
+fn error_code(text: &[u8]) -> String {
+    let error = std::str::from_utf8(text).ok().and_then(Incoming::decode);
+    let error = error.and_then(|error| error.read::<Error>());
+    error.map_or_else(|| "unreadable".to_owned(), |error| error.code.as_str().to_owned())
+}
+
+fn connect(to: &mut Vec<u8>, id: u64, name: std::fmt::Arguments<'_>, more: &str) -> io::Result<()> {
+    let who = format_args!(r#""username":"{name}","ip":"203.0.113.7","port":4711{more}"#);
+    request(to, RequestKind::ConnectUser, id, who)
+}
+
+/// Writes a request with these members of its payload. Names of a run need no escaping.
+fn request(
+    to: &mut Vec<u8>,
+    kind: RequestKind,
+    id: u64,
+    payload: std::fmt::Arguments<'_>,
+) -> io::Result<()> {
+    write!(to, r#"{{"type":"{}","id":{id},"payload":{{{payload}}}}}"#, kind.as_str())
+}
+
+/// `SplitMix64`: good enough to pick names, and the same on every run.
+#[derive(Debug)]
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.0;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ (mixed >> 31)) % end
+    }
+}
+
+/// A number that no other run has at the same time.
+pub(super) fn seed() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
+    (micros << 16) ^ u64::from(std::process::id())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::commands::bench::link::Entry;
+
+    fn plan(workload: Workload) -> Plan {
+        Plan {
+            workload,
+            connections: 3,
+            in_flight: 2,
+            duration: Duration::from_secs(1),
+            users: 10,
+            names: 2,
+            prefix: "p-".to_owned(),
+            entry: Entry::default(),
+        }
+    }
+
+    fn kinds(mut source: Source, count: usize) -> Vec<String> {
+        let mut next = || {
+            let mut text = Vec::new();
+            source.request(7, &mut text).then_some(text)
+        };
+        let texts = std::iter::from_fn(&mut next).take(count);
+        texts
+            .map(|text| serde_json::from_slice::<serde_json::Value>(&text).expect("it is JSON"))
+            .map(|value| format!("{} {}", value["type"], value["payload"]["username"]))
+            .collect()
+    }
+
+    #[test]
+    fn preloading_links_share_the_users_among_them() {
+        let plan = plan(Workload::Lookup);
+        let mut all: Vec<String> =
+            (0..3).flat_map(|link| kinds(Source::preload(&plan, link), 99)).collect();
+        all.sort();
+        let expected: Vec<String> = (0..10).map(|n| format!("\"ConnectUser\" \"p-{n}\"")).collect();
+        assert_eq!(all, expected);
+    }
+
+    #[test]
+    fn users_come_before_they_go() {
+        let kinds = kinds(Source::new(&plan(Workload::Connect), 1), 5);
+        assert_eq!(
+            kinds,
+            [
+                r#""ConnectUser" "p-link-1-0""#,
+                r#""ConnectUser" "p-link-1-1""#,
+                r#""DisconnectUser" "p-link-1-0""#,
+                r#""DisconnectUser" "p-link-1-1""#,
+                r#""ConnectUser" "p-link-1-0""#,
+            ]
+        );
+    }
+
+    #[test]
+    fn the_mix_has_its_shares() {
+        let kinds = kinds(Source::new(&plan(Workload::Mixed), 0), 10_000);
+        let share = |kind: &str| kinds.iter().filter(|one| one.contains(kind)).count();
+        assert!((700..=1300).contains(&share("GetSequenceNumber")));
+        assert!((7500..=8500).contains(&share("GetUserAddress")));
+    }
+
+    #[test]
+    fn answers_are_told_from_pushes() {
+        let mut source = Source::new(&plan(Workload::Fanout), 0);
+        let mut hear = |text: &str| {
+            source.hear(text.as_bytes(), &mut Vec::new()).map(|heard| heard.expect("it is whole").1)
+        };
+        let answer = |error| Heard::Answer { number: Some(42), error };
+        let heard = hear(r#"{"type":"Pong","origin":"server/1","id":42,"payload":{}}"#);
+        assert_eq!(heard.expect("it is a message"), answer(None));
+        let heard = hear(
+            r#"{"type":"Error","origin":"server/1","id":42,"payload":{"code":"overloaded","message":"","retry":true}}"#,
+        );
+        assert_eq!(heard.expect("it is a message"), answer(Some("overloaded".to_owned())));
+        let push =
+            r#"{"type":"UserUpdated","origin":"server/1","payload":{"subscription":1,"id":3}}"#;
+        assert_eq!(hear(push).expect("it is a message"), Heard::Push);
+        assert_eq!(hear(&push.replace("UserUpdated", "GoingAway")).expect("too"), Heard::Other);
+        assert!(hear("<html>").is_err());
+    }
+}

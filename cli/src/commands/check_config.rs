@@ -1,0 +1,87 @@
+//! `rollcall check-config`: whether a server would start with these settings.
+//!
+//! Owns no rule: what is wrong is found by the code that reads the settings of `serve`, before any command runs.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::PathBuf;
+
+use clap::Args;
+use rollcall_server::config::InvalidConfig;
+use rollcall_server::platform::become_owner;
+use rollcall_server::{Server, StartError};
+
+use super::gateway::{Gateway, LogArgs};
+use super::serve::Serve;
+use crate::output::failure::Failure;
+use crate::{Command, output, settings};
+
+/// Validate a server's configuration
+///
+/// Reads the same flags, environment variables and configuration file as `rollcall serve`, or as `rollcall gateway`
+/// if a log store is configured. Also checks the files they refer to: certificate, keys, tokens, cluster secret and
+/// data directory. Prints `ok`, or reports all errors and exits with status 2. It changes nothing and is safe
+/// beside a running server: use it before a restart or SIGHUP. When run as root, it reads the files as the owner of
+/// the data directory.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct CheckConfig {
+    /// Validate this configuration file (same as --config)
+    #[arg(value_name = "FILE")]
+    config_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) serve: Serve,
+}
+
+impl CheckConfig {
+    /// All that is wrong with the settings, which `file` says if there is one.
+    pub(crate) fn faults(&self, file: Option<&str>) -> Vec<StartError> {
+        let config = match configured_store(file) {
+            Some(log) => Gateway { log, server: self.serve.server.clone() }.config(),
+            None => self.serve.config(),
+        };
+        // Root can read every file, but the server runs as the owner of its data directory.
+        let owner = config.data_dir.as_deref().filter(|folder| become_owner(folder));
+        let mut faults = Server::faults(&config);
+        faults.extend(Server::doubts(&config));
+        // It was read with the rights of before.
+        if let Some((file, fault)) = file.and_then(|file| Some((file, File::open(file).err()?))) {
+            let reason = format!("must be readable: {file}: {fault}");
+            faults.push(StartError::Config(InvalidConfig { key: "config", reason }));
+        }
+        if let Some(folder) = owner.filter(|_| !faults.is_empty()) {
+            let folder = folder.display();
+            output::aside(format_args!("checked as the owner of {folder}"));
+        }
+        faults
+    }
+
+    /// Runs where nothing is wrong.
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        if let Some(hint) = Server::hint(&self.serve.config()) {
+            output::aside(format_args!("hint: {hint}"));
+        }
+        for warning in Server::warnings(&self.serve.config()) {
+            output::aside(format_args!("warning: {warning}"));
+        }
+        output::line("ok")
+    }
+}
+
+/// The store settings from the configuration file and the environment, if they name a store.
+fn configured_store(file: Option<&str>) -> Option<LogArgs> {
+    let file = file.map(|file| format!("--config={file}"));
+    let arguments = ["rollcall".to_owned(), "gateway".to_owned()].into_iter().chain(file);
+    let arguments: Vec<OsString> = arguments.map(OsString::from).collect();
+    let found = settings::parse(&arguments, &settings::environment()).ok()?;
+    let Command::Gateway(Gateway { log, .. }) = found.cli.command else { return None };
+    log.store.is_some().then_some(log)
+}
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Restart a server only if its configuration is valid:
+    cd /etc/rollcall && rollcall check-config rollcall.toml && systemctl restart rollcall
+
+  Include the flags that the server is started with:
+    rollcall check-config rollcall.toml --id 2 --data-dir /var/lib/rollcall";

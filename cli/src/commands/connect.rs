@@ -1,0 +1,164 @@
+//! `rollcall connect`: be online until told to leave.
+
+use clap::Args;
+use futures::StreamExt as _;
+use rollcall_client::{Client, Event, Registration, State};
+use rollcall_shared::id::{Device, Username};
+use rollcall_shared::message::Ip;
+use rollcall_shared::meta::Meta;
+
+use super::client;
+use super::signals::Signals;
+use super::watch::clock;
+use crate::output;
+use crate::output::escape::Escaped;
+use crate::output::failure::Failure;
+use crate::settings::flags::ClientArgs;
+use crate::settings::values;
+
+/// Register a user and stay online until Ctrl-C
+///
+/// Registers a user's device, optionally with an address. Ctrl-C or SIGTERM removes the registration immediately.
+/// Prints the registration and later events: disconnects, failovers and re-registrations. Exits with status 1 if
+/// another session takes over the registration. With --json, prints the response payload and writes later events to
+/// standard error.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Connect {
+    /// Register this username
+    #[arg(value_name = "NAME", value_parser = values::username)]
+    username: Username,
+    /// Publish this IP address, or "observed" for the address that the server sees
+    #[arg(value_name = "IP", value_parser = values::ip, requires = "port")]
+    ip: Option<Ip>,
+    /// Publish this port, 1 to 65535
+    #[arg(value_name = "PORT", value_parser = values::port)]
+    port: Option<u16>,
+    /// Register this device of the user
+    #[arg(long, value_name = "DEVICE", value_parser = values::device,
+          default_value = Device::DEFAULT)]
+    device: Device,
+    /// Attach metadata: a JSON object of at most 1024 bytes
+    #[arg(long, value_name = "JSON", value_parser = values::meta)]
+    meta: Option<Meta>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl Connect {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let mut signals = Signals::listen()?;
+        let connecting = client::connect(&self.client);
+        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+            return Ok(());
+        };
+        let mut events = cluster.events();
+        let registering = cluster.connect_user(self.username.as_str(), self.wanted());
+        let held = match client::unless_ended(registering, &mut signals).await {
+            Ok(Some(held)) => held,
+            // It may have been registered all the same.
+            other => {
+                client::leave(&cluster, &mut signals).await;
+                return other.map(drop);
+            }
+        };
+        if self.client.json {
+            output::json(&held)?;
+        } else {
+            self.say(&format!(
+                "holds {} at revision {}, by {}",
+                self.registration(),
+                held.revision,
+                server(&cluster)
+            ))?;
+        }
+        loop {
+            let event = tokio::select! {
+                event = events.next() => event,
+                () = signals.next() => break,
+            };
+            match event {
+                Some(event) => self.follow(&cluster, &event)?,
+                None => return Err(client::ending(&cluster).await),
+            }
+        }
+        client::leave(&cluster, &mut signals).await;
+        self.say(&format!("unregistered {}", self.registration()))
+    }
+
+    fn wanted(&self) -> Registration {
+        let address = self.ip.zip(self.port);
+        let registration = address
+            .map_or_else(Registration::without_address, |(ip, port)| Registration::new(ip, port))
+            .device(self.device.as_str());
+        match &self.meta {
+            Some(meta) => registration.meta(meta),
+            None => registration,
+        }
+    }
+
+    /// Shows what happened; an error where nothing is held any more.
+    fn follow(&self, cluster: &Client, event: &Event) -> Result<(), Failure> {
+        let is_ours = |username: &Username, device: &Device| {
+            *username == self.username && *device == self.device
+        };
+        match event {
+            // Every further attempt that fails would say so again.
+            Event::State { previous: State::Connected, state, .. } if *state != State::Closed => {
+                self.say("disconnected; reconnecting")
+            }
+            Event::State { state: State::Connected, .. } => {
+                let resumed = cluster.welcome().is_some_and(|welcome| welcome.resumed);
+                let outcome = if resumed {
+                    "the registration is still active"
+                } else {
+                    "the registration had expired and was renewed"
+                };
+                self.say(&format!("reconnected to {}: {outcome}", server(cluster)))
+            }
+            Event::Failover { reason, .. } => {
+                self.say(&format!("switched to {}: {reason}", server(cluster)))
+            }
+            Event::SessionReplaced { username, device } if is_ours(username, device) => {
+                Err(Failure::Refused(format!("another session took over {}", self.registration())))
+            }
+            Event::RegistrationLost { username, device, error } if is_ours(username, device) => {
+                Err(Failure::Refused(format!(
+                    "lost the registration of {}: {error}",
+                    self.registration()
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn registration(&self) -> String {
+        format!("{} ({})", Escaped::new(self.username.as_str()), Escaped::new(self.device.as_str()))
+    }
+
+    /// Tells a person what happened; with `--json` beside the answer.
+    fn say(&self, what: &str) -> Result<(), Failure> {
+        let line = format!("{}  {}", clock(), Escaped::new(what));
+        if self.client.json {
+            output::aside(format_args!("{line}"));
+            return Ok(());
+        }
+        output::line(line)
+    }
+}
+
+/// The server that holds the session's link, as far as known.
+fn server(cluster: &Client) -> String {
+    cluster.welcome().map_or_else(|| "?".to_owned(), |welcome| format!("server {}", welcome.node))
+}
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Register ann at 203.0.113.7, port 4711:
+    rollcall connect ann 203.0.113.7 4711
+
+  Register without an address:
+    rollcall connect ann
+
+  Register a second device with metadata, at the address that the server sees:
+    rollcall connect ann observed 4711 --device phone --meta '{\"room\": \"blue\"}'";

@@ -1,0 +1,423 @@
+//! `rollcall dev`: a local cluster, one child process per server.
+//!
+//! Owns starting, naming and ending the children; each is an ordinary `rollcall serve`. A child
+//! ends when its standard input does, so that none outlives this process, however that ends.
+
+mod addresses;
+mod pusher;
+
+use std::ffi::OsString;
+use std::io::Write as _;
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use clap::{ArgMatches, Args};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use rollcall_client::Roots;
+use rollcall_server::config;
+use tempfile::{NamedTempFile, TempDir};
+use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+
+use super::client;
+use super::signals::Signals;
+use crate::output::failure::Failure;
+use crate::settings::flags::{CommonArgs, GlobalArgs, Storage};
+use crate::settings::values;
+use crate::{output, settings};
+use addresses::Addresses;
+use pusher::DevApp;
+
+/// Run a local development cluster
+///
+/// Starts one process per server, on consecutive ports from --base-port. Prints each server's id, process id and
+/// URL, then `ready` once all of them serve requests. The web console URL and the settings for other commands go to
+/// standard error. A server that exits is not restarted, so you can kill one to watch failover; when the last one
+/// exits, the command exits with status 1. Ctrl-C stops the cluster.
+///
+/// Each server stores its state in a subdirectory of --data-dir. Without --data-dir or --in-memory, a temporary
+/// directory is used and removed on exit. Tuning flags apply to every server.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Dev {
+    /// Start this many servers; if an even number is partitioned in half, the half with the leader stays available
+    #[arg(long, value_name = "COUNT", default_value_t = 3,
+          value_parser = values::cluster_size)]
+    size: u16,
+    /// Assign consecutive ports starting at this one; 0 picks free ports
+    #[arg(long, value_name = "PORT", default_value_t = config::BASE_PORT,
+          value_parser = values::base_port)]
+    base_port: u16,
+    /// Listen on this IP address; 0.0.0.0 exposes the cluster to the whole network. An IP:PORT value in the
+    /// environment variable applies to `serve` and is ignored here
+    #[arg(long, value_name = "IP", default_value_t = config::LISTEN.ip(),
+          value_parser = values::ip_address)]
+    listen: IpAddr,
+    /// Serve TLS (https, wss) with a generated self-signed certificate, and print its path
+    #[arg(long)]
+    tls: bool,
+    /// Serve a Pusher app with client events and channel counts enabled, and print its credentials. The secret is
+    /// fixed on loopback and random otherwise
+    #[arg(long)]
+    pusher: bool,
+    #[command(flatten)]
+    storage: Storage,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// What `dev` was told that its servers are to be told as well.
+pub(crate) fn passed_flags(matches: &ArgMatches) -> Vec<OsString> {
+    let mut keys = settings::keys_of::<CommonArgs>();
+    keys.extend(settings::keys_of::<GlobalArgs>().into_iter().filter(|key| key != "config"));
+    settings::flags(matches, &keys)
+}
+
+impl Dev {
+    pub(crate) async fn run(self, mut passed: Vec<OsString>) -> Result<(), Failure> {
+        let addresses = Addresses::choose(self.listen, self.base_port, self.size, self.tls)?;
+        let secret = new_secret()
+            .map_err(|why| Failure::Refused(format!("cannot generate a cluster secret: {why}")))?;
+        passed.extend(["--cluster-secret".into(), secret.path().into()]);
+        if !self.listen.is_loopback() && !self.config().requires_token() {
+            passed.push("--open-to-all".into());
+        }
+        let certificate = self.tls.then(|| Certificate::make(addresses.names())).transpose()?;
+        passed.extend(certificate.iter().flat_map(Certificate::flags));
+        let app = self.pusher.then(|| DevApp::create(self.listen, &mut passed)).transpose()?;
+        let place = Place::choose(&self.storage)?;
+        let mut signals = Signals::listen()?;
+        let mut cluster = Vec::new();
+        for (id, address) in addresses.servers() {
+            match Server::spawn(id, address, &addresses, &place, &passed) {
+                Ok(server) => cluster.push(server),
+                Err(error) => {
+                    end(cluster, &mut signals).await?;
+                    return Err(Failure::Refused(format!("cannot start server {id}: {error}")));
+                }
+            }
+        }
+        match introduce(&mut cluster, &mut signals).await {
+            Ok(true) => {}
+            Ok(false) => return end(cluster, &mut signals).await,
+            Err(failure) => {
+                end(cluster, &mut signals).await?;
+                return Err(failure);
+            }
+        }
+        if let (Some(app), Some(server)) = (&app, cluster.first()) {
+            output::line(app.credentials(server.address, self.tls))?;
+        }
+        // They have read it.
+        drop(secret);
+        let roots = certificate.as_ref().map(|it| Roots::of_file(&it.cert())).unwrap_or_default();
+        watch_over(cluster, &addresses, &roots, &mut signals).await
+    }
+
+    /// What all of its servers have in common.
+    pub(crate) fn config(&self) -> config::Config {
+        let mut config = config::Config::default();
+        self.common.clone().apply(&mut config);
+        config
+    }
+}
+
+/// Prints what each server says when it listens, in order; false if a signal came first.
+async fn introduce(cluster: &mut [Server], signals: &mut Signals) -> Result<bool, Failure> {
+    for server in cluster {
+        let line = tokio::select! {
+            line = server.lines.next_line() => line,
+            () = signals.next() => return Ok(false),
+        };
+        let Ok(Some(line)) = line else {
+            // It has ended, or is about to.
+            let status = server.end(FIRST_LINE_GRACE).await;
+            return match status {
+                Some(status) if status.success() => Ok(false),
+                status => Err(server.failed(status)),
+            };
+        };
+        output::line(&line)?;
+    }
+    Ok(true)
+}
+
+/// The secret by which the servers know each other: a file that only this user can read, for as
+/// long as they start.
+fn new_secret() -> std::io::Result<NamedTempFile> {
+    let mut random = [0_u8; 32];
+    getrandom::fill(&mut random)?;
+    let mut file = tempfile::Builder::new().prefix(PREFIX).suffix(".secret").tempfile()?;
+    random.iter().try_for_each(|byte| write!(file, "{byte:02x}"))?;
+    Ok(file)
+}
+
+/// The certificate that the servers show, and its key: in a folder that only this user can read, for as long as they
+/// run.
+struct Certificate(TempDir);
+
+impl Certificate {
+    fn make(names: Vec<String>) -> Result<Self, Failure> {
+        let failed = |why: &dyn std::fmt::Display| {
+            Failure::Refused(format!("cannot generate a certificate: {why}"))
+        };
+        let made = rcgen::generate_simple_self_signed(names).map_err(|why| failed(&why))?;
+        let folder = Self(new_folder().map_err(|why| failed(&why))?);
+        std::fs::write(folder.cert(), made.cert.pem()).map_err(|why| failed(&why))?;
+        std::fs::write(folder.key(), made.key_pair.serialize_pem()).map_err(|why| failed(&why))?;
+        output::aside(format_args!(
+            "for other terminals: export ROLLCALL_CA={}",
+            folder.cert().display()
+        ));
+        Ok(folder)
+    }
+
+    fn cert(&self) -> PathBuf {
+        self.0.path().join("cert.pem")
+    }
+
+    fn key(&self) -> PathBuf {
+        self.0.path().join("key.pem")
+    }
+
+    fn flags(&self) -> [OsString; 4] {
+        ["--tls-cert".into(), self.cert().into(), "--tls-key".into(), self.key().into()]
+    }
+}
+
+/// A new folder among the temporary files that nobody else may look into.
+fn new_folder() -> std::io::Result<TempDir> {
+    let private = std::fs::Permissions::from_mode(0o700);
+    tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir()
+}
+
+/// How the names of all begin that is removed at the end.
+const PREFIX: &str = "rollcall-dev-";
+
+/// Where the servers keep their state.
+enum Place {
+    Memory,
+    /// In a folder for each below this one.
+    Folder(PathBuf),
+    /// The same, and all of it is removed at the end.
+    Temporary(TempDir),
+}
+
+impl Place {
+    fn choose(storage: &Storage) -> Result<Self, Failure> {
+        if let Some(folder) = &storage.data_dir {
+            return Ok(Self::Folder(folder.clone()));
+        }
+        if storage.in_memory {
+            return Ok(Self::Memory);
+        }
+        let folder = new_folder().map_err(|error| {
+            Failure::Refused(format!("cannot create a temporary directory: {error}"))
+        })?;
+        output::aside(format_args!("data: {} (removed on exit)", folder.path().display()));
+        Ok(Self::Temporary(folder))
+    }
+
+    fn of(&self, id: u64) -> Option<PathBuf> {
+        match self {
+            Self::Memory => None,
+            Self::Folder(path) => Some(path.join(id.to_string())),
+            Self::Temporary(folder) => Some(folder.path().join(id.to_string())),
+        }
+    }
+}
+
+struct Server {
+    id: u64,
+    address: SocketAddr,
+    child: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+    /// Its end is the server's.
+    stdin: Option<ChildStdin>,
+}
+
+impl Server {
+    fn spawn(
+        id: u64,
+        address: SocketAddr,
+        addresses: &Addresses,
+        place: &Place,
+        passed: &[OsString],
+    ) -> std::io::Result<Self> {
+        let mut child = spawn(id, addresses, place, passed)?;
+        let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
+        let stdout = stdout.expect("standard output is piped");
+        let lines = BufReader::new(stdout).lines();
+        Ok(Self { id, address, child, lines, stdin })
+    }
+
+    /// Asks the server to end, and ends it after `patience`.
+    async fn end(&mut self, patience: Duration) -> Option<ExitStatus> {
+        self.stdin = None;
+        if let Ok(status) = tokio::time::timeout(patience, self.child.wait()).await {
+            return status.ok();
+        }
+        output::aside(format_args!("server {} did not stop in time and was killed", self.id));
+        // An error here means that it has ended by now.
+        let _ = self.child.start_kill();
+        self.child.wait().await.ok()
+    }
+
+    fn failed(&self, status: Option<ExitStatus>) -> Failure {
+        let shown = status.map_or_else(|| "?".to_owned(), |status| status.to_string());
+        let text = format!(
+            "server {} did not start ({shown}); see its error above. To use other ports, set \
+             --base-port",
+            self.id
+        );
+        match status.and_then(|status| status.code()) {
+            Some(2) => Failure::Usage(text),
+            _ => Failure::Refused(text),
+        }
+    }
+}
+
+/// Starts the process of a server.
+fn spawn(
+    id: u64,
+    addresses: &Addresses,
+    place: &Place,
+    passed: &[OsString],
+) -> std::io::Result<Child> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["serve", "--exit-with-stdin"]).arg(format!("--id={id}"));
+    match place.of(id) {
+        Some(folder) => command.arg("--data-dir").arg(folder),
+        None => command.arg("--in-memory"),
+    };
+    command.args(addresses.flags(id));
+    command.args(passed).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    // The flags say it all; a variable meant for another server must not add to them.
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("ROLLCALL_") {
+            command.env_remove(name);
+        }
+    }
+    // The terminal sends Ctrl-C to its whole group; this process passes it on in good order.
+    command.process_group(0);
+    command.spawn()
+}
+
+/// Says when all servers answer, and when one has ended, until a signal ends all of them or none is
+/// left.
+async fn watch_over(
+    mut cluster: Vec<Server>,
+    addresses: &Addresses,
+    roots: &Roots,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    let (mut announced, mut warned) = (false, false);
+    let late = tokio::time::Instant::now() + READY;
+    while !cluster.is_empty() {
+        let asked: Vec<String> =
+            cluster.iter().map(|server| addresses.url(server.address)).collect();
+        let gone = {
+            let mut ends: FuturesUnordered<_> = cluster
+                .iter_mut()
+                .map(|server| async { (server.id, server.child.wait().await) })
+                .collect();
+            tokio::select! {
+                Some(ended) = ends.next() => Some(ended),
+                () = all_answer(roots, &asked), if !announced => {
+                    announced = true;
+                    output::line("ready")?;
+                    None
+                }
+                () = tokio::time::sleep_until(late), if !announced && !warned => {
+                    warned = true;
+                    output::aside(format_args!("no leader has been elected yet; see the server logs above"));
+                    None
+                }
+                () = signals.next() => {
+                    drop(ends);
+                    return end(cluster, signals).await;
+                }
+            }
+        };
+        if let Some((gone, status)) = gone {
+            let status = status.map_or_else(|error| error.to_string(), |it| it.to_string());
+            output::aside(format_args!(
+                "server {gone} exited ({status}) and will not be restarted"
+            ));
+            cluster.retain(|server| server.id != gone);
+        } else if announced && let Some(server) = cluster.first() {
+            for hint in addresses.hints() {
+                output::aside(hint);
+            }
+            let (scheme, console) = (if addresses.tls { "https" } else { "http" }, server.address);
+            // With it the console shows, and does, what is an operator's.
+            let operator = client::operator(roots, &addresses.url(console), None).await.ok();
+            let key = operator
+                .and_then(|it| it.token)
+                .map_or_else(String::new, |key| format!("#key={key}"));
+            output::aside(format_args!(
+                "console: {scheme}://{console}/{key} (Ctrl-C stops the cluster)"
+            ));
+        }
+    }
+    Err(Failure::Refused("all servers have exited".to_owned()))
+}
+
+/// Waits until the servers with these URLs answer lookups.
+async fn all_answer(roots: &Roots, servers: &[String]) {
+    for server in servers {
+        // `/readyz` takes its time where no leader is heard.
+        while !client::get(roots, server, "/readyz")
+            .await
+            .is_ok_and(|answer| answer.status().is_success())
+        {
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+    }
+}
+
+/// Ends all servers, those that do not hear by force; a further signal is force at once.
+async fn end(mut cluster: Vec<Server>, signals: &mut Signals) -> Result<(), Failure> {
+    let mut ends: FuturesUnordered<_> =
+        cluster.iter_mut().map(|server| server.end(END_GRACE)).collect();
+    let all = async { while ends.next().await.is_some() {} };
+    tokio::select! {
+        () = all => {}
+        // The rest are killed when they are dropped.
+        () = signals.next() => {}
+    }
+    Ok(())
+}
+
+/// How long a server may take to say goodbye to its clients.
+const END_GRACE: Duration = Duration::from_secs(10);
+/// How long the servers may take to find each other before that is said.
+const READY: Duration = Duration::from_secs(10);
+/// How long to wait before a server is asked again whether it is ready.
+const ASK_AGAIN: Duration = Duration::from_millis(10);
+/// How long one may take that has not begun.
+const FIRST_LINE_GRACE: Duration = Duration::from_secs(2);
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Run three servers on ports 7101 to 7103, with the console at http://127.0.0.1:7101/:
+    rollcall dev
+
+  Run a single server:
+    rollcall dev --size 1
+
+  Develop with Pusher SDKs or Laravel Echo:
+    rollcall dev --pusher
+
+  Keep the state between runs:
+    rollcall dev --data-dir rollcall-data
+
+  Accept a phone on the same network (prints the URL to open):
+    rollcall dev --listen 0.0.0.0
+
+  Use other ports, and expire registrations one second after their client disconnects:
+    rollcall dev --base-port 7201 --session-grace-ms 1000";

@@ -1,0 +1,139 @@
+//! Where the servers of `rollcall dev` are reached: by each other, by this machine and by others.
+
+use std::ffi::OsString;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+
+use rollcall_server::config;
+
+use crate::output::failure::Failure;
+
+/// The addresses of a local cluster.
+pub(super) struct Addresses {
+    /// What its servers listen on.
+    listen: IpAddr,
+    /// By which this machine reaches them.
+    here: IpAddr,
+    /// By which others do; none where they cannot.
+    elsewhere: Option<IpAddr>,
+    /// Of servers 1, 2, ….
+    ports: Vec<u16>,
+    /// Whether clients speak TLS.
+    pub(super) tls: bool,
+}
+
+impl Addresses {
+    pub(super) fn choose(listen: IpAddr, base: u16, size: u16, tls: bool) -> Result<Self, Failure> {
+        let here = match listen {
+            IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+            ip => ip,
+        };
+        let elsewhere = if listen.is_unspecified() { in_network() } else { Some(listen) };
+        let elsewhere = elsewhere.filter(|ip| !ip.is_loopback());
+        let ports = if base == 0 {
+            free_ports(listen, size)
+                .map_err(|error| Failure::Refused(format!("cannot find a free port: {error}")))?
+        } else {
+            let Some(last) = base.checked_add(size - 1) else {
+                let fault = format!("--base-port {base} leaves no port for server {size}");
+                return Err(Failure::Usage(fault));
+            };
+            (base..=last).collect()
+        };
+        Ok(Self { listen, here, elsewhere, ports, tls })
+    }
+
+    /// The servers with the addresses by which this machine reaches them.
+    pub(super) fn servers(&self) -> impl Iterator<Item = (u64, SocketAddr)> + '_ {
+        (1..).zip(self.ports.iter().map(|port| SocketAddr::new(self.here, *port)))
+    }
+
+    /// Where clients reach the server at this address.
+    pub(super) fn url(&self, address: SocketAddr) -> String {
+        format!("{}://{address}/ws", if self.tls { "wss" } else { "ws" })
+    }
+
+    /// By what names and addresses they are reached.
+    pub(super) fn names(&self) -> Vec<String> {
+        let ips = [Some(self.here), self.elsewhere].into_iter().flatten();
+        std::iter::once("localhost".to_owned()).chain(ips.map(|ip| ip.to_string())).collect()
+    }
+
+    /// What a server has to be told of them.
+    pub(super) fn flags(&self, id: u64) -> Vec<OsString> {
+        let mut flags = Vec::new();
+        for (server, address) in self.servers() {
+            if server != id {
+                flags.push(format!("--member={server}=ws://{address}/peer"));
+                continue;
+            }
+            let port = address.port();
+            flags.push(format!("--listen={}", SocketAddr::new(self.listen, port)));
+            // The pages that are tried with it come from this machine, whoever looks at them. On loopback
+            // they may connect anyway.
+            let mut hosts = Vec::new();
+            if !self.listen.is_loopback() {
+                hosts.extend(["localhost".to_owned(), "127.0.0.1".to_owned()]);
+            }
+            if let Some(ip) = self.elsewhere {
+                let host = if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() };
+                flags.push(format!("--advertise={}", self.url(SocketAddr::new(ip, port))));
+                if address.ip() != ip {
+                    flags.push(format!("--advertise={}", self.url(address))); // for who came by it
+                }
+                hosts.push(host);
+            }
+            let scheme = if self.tls { "https" } else { "http" };
+            flags.extend(hosts.iter().map(|host| format!("--allow-origin={scheme}://{host}:*")));
+        }
+        flags.into_iter().map(OsString::from).collect()
+    }
+
+    /// What people have to know beside the console's address, a line each.
+    pub(super) fn hints(&self) -> Vec<String> {
+        let mut hints = Vec::new();
+        if self.tls || self.here != config::LISTEN.ip() || self.ports[0] != config::BASE_PORT {
+            let urls: Vec<_> = self.servers().map(|(_, it)| self.url(it)).collect();
+            hints.push(format!("for other terminals: export ROLLCALL_SERVER={}", urls.join(",")));
+        }
+        if let Some(ip) = self.elsewhere {
+            let scheme = if self.tls { "https" } else { "http" };
+            let url = format!("{scheme}://{}/", SocketAddr::new(ip, self.ports[0]));
+            hints.push(format!("from a phone or another machine: {url}"));
+            hints.push(
+                "warning: the cluster is exposed to anyone who can reach this address".to_owned(),
+            );
+        }
+        hints
+    }
+}
+
+/// The address of this machine in its network, if it is in one.
+fn in_network() -> Option<IpAddr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    // It sends nothing, and finds out from where it would.
+    socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+/// Ports in a row that nobody listens on. They are below those that the system gives out by itself,
+/// so that no other program gets one by chance before a server does.
+fn free_ports(ip: IpAddr, count: u16) -> std::io::Result<Vec<u16>> {
+    let mut fault = None;
+    for _ in 0..TRIES {
+        let random = getrandom::u32().map_err(std::io::Error::other)?;
+        let first = FREE_PORTS.start + (random % FREE_PORTS.len() as u32) as u16;
+        let ports = first..first + count;
+        let bind = |port| TcpListener::bind((ip, port));
+        match ports.clone().map(bind).collect::<std::io::Result<Vec<_>>>() {
+            Ok(_) => return Ok(ports.collect()),
+            Err(error) => fault = Some(error),
+        }
+    }
+    Err(fault.unwrap_or_else(|| std::io::Error::other("no port was tried")))
+}
+
+/// Where free ports are looked for.
+const FREE_PORTS: std::ops::Range<u16> = 20_000..32_000;
+/// How many rows of ports are tried.
+const TRIES: usize = 100;

@@ -1,0 +1,241 @@
+//! `rollcall join`: a room in the terminal.
+//!
+//! Owns how a room looks there, and who types: a person at a terminal has a line to edit that stays below what happens
+//! meanwhile; otherwise each line of standard input is said.
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use futures::StreamExt as _;
+use rollcall_client::{Room, RoomEvent, Speaker};
+use rollcall_shared::id::Device;
+use rollcall_shared::limits;
+use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
+use rustyline::error::ReadlineError;
+use rustyline::{DefaultEditor, ExternalPrinter};
+use tokio::sync::mpsc;
+
+use super::send::said;
+use super::signals::Signals;
+use super::watch::clock_at;
+use super::{client, input};
+use crate::output;
+use crate::output::escape::Escaped;
+use crate::output::failure::Failure;
+use crate::settings::flags::ClientArgs;
+use crate::settings::values::whole;
+
+/// Join a room and chat
+///
+/// Stays in the room until Ctrl-D or Ctrl-C. Each line that you type is sent to the room. Messages appear above
+/// your input line, in the same order for all members. `/to NAME TEXT` sends a direct message and `/who` lists the
+/// members. If standard input is not a terminal, each of its lines is sent. With --json, prints one event object
+/// per line.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Join {
+    /// Join this room
+    #[arg(value_name = "ROOM", value_parser = NonEmptyStringValueParser::new())]
+    room: String,
+    /// Use this name in the room
+    #[arg(value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    /// Show up to this many messages from the history first
+    #[arg(long, value_name = "COUNT", default_value_t = 20,
+          value_parser = whole(0..=limits::MESSAGES.into()))]
+    history: u64,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl Join {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let mut signals = Signals::listen()?;
+        let connecting = client::connect(&self.client);
+        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+            return Ok(());
+        };
+        let history = u32::try_from(self.history).unwrap_or_default();
+        let joining = cluster.join(&self.room, &self.name).history(history).into_future();
+        let Some(mut room) = client::unless_ended(joining, &mut signals).await? else {
+            return Ok(());
+        };
+        let mut screen = Screen::new(&self, room.device())?;
+        let has_commands = screen.terminal.is_some();
+        screen.greet(&room)?;
+        let mut lines = screen.lines(format!("{}: ", Escaped::new(&self.name)))?;
+        // Nobody waits for what this one says but its next line.
+        let (who, mut asked) = mpsc::channel(1);
+        let speaking = speak(room.speaker(), &mut lines, has_commands, who);
+        tokio::pin!(speaking);
+        let result = loop {
+            tokio::select! {
+                event = room.next() => match event {
+                    Some(event) => screen.show(&event)?,
+                    None => break Err(match room.ended() {
+                        Some(error) => error.into(),
+                        None => client::ending(&cluster).await,
+                    }),
+                },
+                Some(answer) = asked.recv() => match answer {
+                    Aside::Who => screen.greet(&room)?,
+                    Aside::Fault(why) if self.client.json => output::aside(why),
+                    Aside::Fault(why) => screen.line(format!("* {why}"))?,
+                },
+                () = &mut speaking => break Ok(()),
+                () = signals.next() => break Ok(()),
+            }
+        };
+        drop(screen);
+        client::leave(&cluster, &mut signals).await;
+        result
+    }
+}
+
+/// What the one who types is told beside what happens in the room.
+enum Aside {
+    Who,
+    Fault(String),
+}
+
+/// Says each line, one after the other, until there are no more.
+async fn speak(
+    speaker: Speaker,
+    lines: &mut mpsc::Receiver<String>,
+    has_commands: bool,
+    aside: mpsc::Sender<Aside>,
+) {
+    while let Some(line) = lines.recv().await {
+        let command = line.strip_prefix('/').filter(|_| has_commands);
+        let sent = match command.map(|command| command.split_once(' ')) {
+            _ if line.trim().is_empty() => continue,
+            None => speaker.send(said(&line)).await,
+            Some(Some(("to", rest))) if rest.trim().contains(' ') => {
+                let (name, text) = rest.trim().split_once(' ').unwrap_or_default();
+                speaker.send_to(name, said(text)).await
+            }
+            _ => {
+                let answer = match line.trim() {
+                    "/who" => Aside::Who,
+                    _ => Aside::Fault(
+                        "available commands: `/to NAME TEXT` and `/who`; press Ctrl-D to leave"
+                            .to_owned(),
+                    ),
+                };
+                // An error says that the room is being left.
+                let _ = aside.send(answer).await;
+                continue;
+            }
+        };
+        if let Err(error) = sent {
+            let why = format!("message not sent: {}", Failure::from(error));
+            let _ = aside.send(Aside::Fault(why)).await;
+        }
+    }
+}
+
+/// Where a room is shown.
+struct Screen {
+    json: bool,
+    /// What this client says stands there as it was typed.
+    own: Device,
+    /// Where a person edits a line: what keeps that line below everything, and how the terminal was before.
+    terminal: Option<(Box<dyn ExternalPrinter + Send>, Termios)>,
+    editor: Option<DefaultEditor>,
+}
+
+impl Screen {
+    fn new(join: &Join, own: &Device) -> Result<Self, Failure> {
+        let (json, own) = (join.client.json, own.clone());
+        if json || !io::stdin().is_terminal() || !io::stdout().is_terminal() {
+            return Ok(Self { json, own, terminal: None, editor: None });
+        }
+        let fault = |error: ReadlineError| Failure::Refused(format!("terminal error: {error}"));
+        let before =
+            tcgetattr(io::stdin()).map_err(|error| fault(io::Error::from(error).into()))?;
+        let mut editor = DefaultEditor::new().map_err(fault)?;
+        let printer = editor.create_external_printer().map_err(fault)?;
+        Ok(Self { json, own, terminal: Some((Box::new(printer), before)), editor: Some(editor) })
+    }
+
+    /// What is typed, line by line.
+    fn lines(&mut self, prompt: String) -> Result<mpsc::Receiver<String>, Failure> {
+        let Some(mut editor) = self.editor.take() else { return input::lines() };
+        let next = move || {
+            let line = editor.readline(&prompt).ok()?;
+            // Only a history on disk could fail.
+            let _ = editor.add_history_entry(&line);
+            Some(line)
+        };
+        input::lines_of(move || std::iter::from_fn(next))
+    }
+
+    fn greet(&mut self, room: &Room) -> Result<(), Failure> {
+        if self.json {
+            return Ok(());
+        }
+        let names: Vec<_> =
+            room.members().map(|(name, _)| Escaped::new(name).to_string()).collect();
+        self.line(format!("* here: {}", names.join(", ")))
+    }
+
+    fn show(&mut self, event: &RoomEvent) -> Result<(), Failure> {
+        if self.json {
+            return output::json(event);
+        }
+        let text = match event {
+            RoomEvent::Message { own: true, history: false, device, .. }
+                if self.terminal.is_some() && *device == self.own =>
+            {
+                return Ok(());
+            }
+            RoomEvent::Message { name, data, to, lost, sent_at_ms, .. } => {
+                let text =
+                    data["text"].as_str().map_or_else(|| data.to_string(), ToOwned::to_owned);
+                let gap = if *lost {
+                    "* some messages were missed and are no longer in the history\n"
+                } else {
+                    ""
+                };
+                let to = if to.is_some() { " (to you)" } else { "" };
+                let (time, name, text) =
+                    (clock_at(sent_at_ms / 1000), Escaped::new(name), Escaped::new(&text));
+                format!("{gap}{time}  {name}{to}: {text}")
+            }
+            RoomEvent::Joined { name } => format!("* {} joined", Escaped::new(name)),
+            RoomEvent::Left { name } => format!("* {} left", Escaped::new(name)),
+            RoomEvent::Updated { .. } => return Ok(()),
+        };
+        self.line(text)
+    }
+
+    fn line(&mut self, text: String) -> Result<(), Failure> {
+        match &mut self.terminal {
+            Some((printer, _)) => printer
+                .print(text + "\n")
+                .map_err(|error| Failure::Refused(format!("terminal error: {error}"))),
+            None => output::line(text),
+        }
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        if let Some((_, before)) = &self.terminal {
+            // Whoever reads a line still has the terminal as it is good for that. Nothing can be done where it is gone.
+            let _ = tcsetattr(io::stdin(), OptionalActions::Now, before);
+            // The editor asks the terminal to say where pasted text begins and ends.
+            let _ = io::stdout().write_all(b"\x1b[?2004l");
+            let _ = io::stdout().flush();
+        }
+    }
+}
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Chat as ann in the room `general`, which /examples/chat.html on every server also joins:
+    rollcall join general ann
+
+  Stream the room's events to a script without sending messages:
+    sleep infinity | rollcall join general bot --json";

@@ -1,0 +1,156 @@
+//! `rollcall member`: the servers of a cluster, and how they are changed while it works.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use http_body_util::BodyExt as _;
+use hyper::{Method, StatusCode};
+use rollcall_shared::id::NodeId;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::client::OperatorFault;
+use super::signals::Signals;
+use super::{client, status};
+use crate::output;
+use crate::output::failure::Failure;
+use crate::settings::flags::ClientArgs;
+use crate::settings::values;
+
+/// Show or change the servers of a cluster
+///
+/// Membership changes one server at a time while the cluster runs. Writes pause briefly, and clients discover
+/// new servers automatically. To make a change, pass a token with the `admin` permission (--token), or run
+/// the command on the leader's machine as the user who runs the server.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Member {
+    #[command(subcommand)]
+    what: What,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+enum What {
+    /// List the servers and their state
+    List,
+    /// Add a server
+    ///
+    /// Start it first with an empty data directory, the same settings as the others, and --member for every
+    /// server. It copies the state before it becomes a voter.
+    Add {
+        /// Add this server id at this peer URL, such as 4=ws://10.0.0.4:7101/peer
+        #[arg(value_name = "ID=URL", value_parser = values::member)]
+        member: (NodeId, String),
+    },
+    /// Remove a server, whether it runs or not
+    ///
+    /// A running server exits. Its data directory cannot be used again.
+    Remove {
+        /// Remove the server with this id
+        #[arg(value_name = "ID", value_parser = values::node_id)]
+        id: NodeId,
+    },
+    /// Change the peer address of a server
+    Move {
+        /// Move this server id to this peer URL, such as 2=ws://10.0.0.9:7101/peer
+        #[arg(value_name = "ID=URL", value_parser = values::member)]
+        member: (NodeId, String),
+    },
+}
+
+impl Member {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let client = self.client;
+        match self.what {
+            What::List => status::list(&client).await,
+            What::Add { member: (id, url) } => {
+                let done = format!("server {id} is a member");
+                change(client, &format!("add={id}={url}"), &done).await
+            }
+            What::Remove { id } => {
+                let done = format!("server {id} was removed");
+                change(client, &format!("remove={id}"), &done).await
+            }
+            What::Move { member: (id, url) } => {
+                let done = format!("server {id} moved to {url}");
+                change(client, &format!("move={id}={url}"), &done).await
+            }
+        }
+    }
+}
+
+/// Asks whoever leads until it is done, and tells what it waits for.
+async fn change(args: ClientArgs, what: &str, done: &str) -> Result<(), Failure> {
+    let mut signals = Signals::listen()?;
+    let (mut said, mut since, mut taken) = (String::new(), Instant::now(), false);
+    loop {
+        let (status, text) = ask(&args, what).await?;
+        // Whoever was removed is unknown from then on.
+        let is_gone = taken && status == StatusCode::CONFLICT && what.starts_with("remove");
+        if status == StatusCode::OK || is_gone {
+            return output::line(done);
+        }
+        if status != StatusCode::ACCEPTED {
+            return Err(Failure::Refused(text));
+        }
+        taken |= text == UNDER_WAY;
+        if text != said {
+            output::aside(if text == UNDER_WAY { "membership change in progress" } else { &text });
+            (said, since) = (text, Instant::now());
+        } else if since.elapsed() > PATIENCE {
+            let text = format!("membership change timed out: {said}. Check the leader's logs");
+            return Err(Failure::Refused(text));
+        }
+        tokio::select! {
+            () = sleep(SOON) => {}
+            () = signals.next() => return Err(Failure::Refused("interrupted; check the result with `rollcall member list`".to_owned())),
+        }
+    }
+}
+
+/// Asks the leader once. What it says, or why there is none.
+async fn ask(args: &ClientArgs, what: &str) -> Result<(StatusCode, String), Failure> {
+    let checkup = status::ask(args).await?;
+    let leads = |member: &&rollcall_shared::message::MemberStatus| {
+        Some(member.node) == checkup.status.leader
+    };
+    let Some(leader) = checkup.status.members.iter().find(leads) else {
+        return Ok((StatusCode::ACCEPTED, "waiting for a leader".to_owned()));
+    };
+    // Each server has a key of its own.
+    let path = format!("/members?{what}");
+    let asked = client::ask_as_operator(args, &leader.url, Method::POST, &path);
+    let answer = match timeout(args.timeout_ms.0, asked).await {
+        Ok(Ok(answer)) => answer,
+        Ok(Err(OperatorFault::Key(fault))) => return Err(fault),
+        Ok(Err(OperatorFault::Unreachable(_))) | Err(_) => {
+            let text =
+                format!("the leader, server {}, does not respond at {}", leader.node, leader.url);
+            return Ok((StatusCode::ACCEPTED, text));
+        }
+    };
+    let status = answer.status();
+    if status == StatusCode::UNAUTHORIZED {
+        return Err(client::refusal(&leader.url, answer).await);
+    }
+    let text = answer.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    Ok((status, String::from_utf8_lossy(&text).trim().to_owned()))
+}
+
+/// The response to an accepted change. Released versions of this command compare the text.
+const UNDER_WAY: &str = "it is under way";
+/// How long the same may be in the way.
+const PATIENCE: Duration = Duration::from_secs(15);
+const SOON: Duration = Duration::from_millis(200);
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Grow from one server to three: start each new server, then add it:
+    rollcall serve --id 2 --listen 10.0.0.2:7101 --cluster-secret secret \\
+      --member 1=ws://10.0.0.1:7101/peer --member 2=ws://10.0.0.2:7101/peer
+    rollcall member add 2=ws://10.0.0.2:7101/peer --server ws://10.0.0.1:7101
+
+  Replace a permanently lost server:
+    rollcall member remove 3
+    rollcall member add 4=ws://10.0.0.4:7101/peer";

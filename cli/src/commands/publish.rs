@@ -1,0 +1,122 @@
+//! `rollcall publish`: publishes messages without joining.
+
+use clap::Args;
+use rollcall_client::Client;
+use rollcall_shared::id::{EventName, RoomName, Subject, Username};
+use serde_json::{Value, json};
+
+use super::send::{json_value, said};
+use super::signals::Signals;
+use super::{client, input};
+use crate::output;
+use crate::output::failure::Failure;
+use crate::settings::flags::ClientArgs;
+use crate::settings::values;
+
+/// Publish a message to a room or a user without joining
+///
+/// Causes no presence event, and requires the `publish` or `publish_users` permission. Without TEXT or --data,
+/// publishes each line of standard input. Text is published as `{"text": …}`, the format of `rollcall join` and the
+/// example pages. With --json, prints the revision of each message.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Publish {
+    /// Publish to this room, such as `general`; omit it with --user
+    #[arg(value_name = "ROOM", required_unless_present = "user")]
+    room: Option<String>,
+    /// Publish this text
+    #[arg(value_name = "TEXT", conflicts_with_all = ["data", "user"])]
+    text: Option<String>,
+    /// Publish to the notifications of this token subject instead of a room
+    #[arg(long, value_name = "SUBJECT")]
+    user: Option<Subject>,
+    /// Publish this JSON value, at most 16 KiB
+    #[arg(long, value_name = "JSON", value_parser = json_value)]
+    data: Option<Value>,
+    /// Set the application's name for the message, at most 200 bytes
+    #[arg(long, value_name = "NAME")]
+    event: Option<EventName>,
+    /// Set the sender's name, without a slash [default: server]
+    #[arg(long, value_name = "NAME", value_parser = values::username)]
+    from: Option<Username>,
+    /// Deliver to live subscribers only, without history or retries
+    #[arg(long)]
+    no_store: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl Publish {
+    pub(crate) async fn run(mut self) -> Result<(), Failure> {
+        self.check_arguments()?;
+        let mut signals = Signals::listen()?;
+        let connecting = client::connect(&self.client);
+        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+            return Ok(());
+        };
+        let result = client::unless_ended(self.publish_all(&cluster), &mut signals).await;
+        client::leave(&cluster, &mut signals).await;
+        result.map(drop)
+    }
+
+    /// With --user, the only positional argument is the text.
+    fn check_arguments(&mut self) -> Result<(), Failure> {
+        if self.user.is_some() {
+            self.text = self.room.take();
+        }
+        if self.text.is_some() && self.data.is_some() {
+            return Err(Failure::Usage(
+                "with --user and --data, pass neither ROOM nor TEXT".into(),
+            ));
+        }
+        if let Some(from) = self.from.as_ref().filter(|from| from.as_str().contains('/')) {
+            return Err(Failure::Usage(format!("--from {from:?} must not contain a slash")));
+        }
+        if let Some(room) = &self.room {
+            RoomName::new(room).map_err(|why| Failure::Usage(format!("ROOM {room:?} {why}")))?;
+        }
+        Ok(())
+    }
+
+    async fn publish_all(&self, cluster: &Client) -> Result<(), Failure> {
+        if let Some(data) = self.data.clone().or_else(|| self.text.as_deref().map(said)) {
+            return self.publish(cluster, data).await;
+        }
+        let mut lines = input::lines()?;
+        while let Some(line) = lines.recv().await {
+            self.publish(cluster, said(line.trim_start_matches('\u{feff}'))).await?;
+        }
+        Ok(())
+    }
+
+    async fn publish(&self, cluster: &Client, data: Value) -> Result<(), Failure> {
+        let mut message = match &self.user {
+            Some(user) => cluster.publish_to_user(user.as_str(), data),
+            None => cluster.publish(self.room.as_deref().unwrap_or_default(), data),
+        };
+        if let Some(event) = &self.event {
+            message = message.event(event.as_str());
+        }
+        if let Some(from) = &self.from {
+            message = message.from(from.as_str());
+        }
+        let result = if let Some(revision) = message.store(!self.no_store).await? {
+            json!({ "revision": revision })
+        } else {
+            output::aside("warning: a message was dropped; omit --no-store to retry messages");
+            json!({ "dropped": true })
+        };
+        if self.client.json { output::json(&result) } else { Ok(()) }
+    }
+}
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Publish to the room `general` as `ci`:
+    rollcall publish general 'build 7 is green' --from ci
+
+  Notify one user:
+    rollcall publish --user ann --event order.shipped --data '{\"order\": 42}'
+
+  Publish each line of a log file as it is written:
+    tail -f build.log | rollcall publish builds";

@@ -1,0 +1,69 @@
+//! `rollcall restore`: a backup as what a new cluster begins with.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use rollcall_server::data;
+use rollcall_shared::id::NodeId;
+
+use crate::output;
+use crate::output::counted;
+use crate::output::failure::Failure;
+use crate::settings::flags::default_data_dir;
+use crate::settings::values;
+
+/// Start a new cluster from a backup
+///
+/// Writes a backup into an empty data directory. Restore to the server with the HIGHEST id and start the
+/// others with empty directories; the first start needs all of them. The new cluster may have any number
+/// of servers. Restored users stay online for the grace period, so that their clients can reconnect.
+///
+/// To avoid repeating numbers issued after the backup, the sequence skips 1,000,000,000 numbers, plus as
+/// many for each second of the backup's age. Pass --next-number if that is too few, or if it exceeds the
+/// range of the sequence (after about 100 days).
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Restore {
+    /// Read this backup file
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Restore to this server, which must have the highest id of its cluster
+    #[arg(long, value_name = "ID", default_value_t = NodeId(1), value_parser = values::node_id)]
+    id: NodeId,
+    /// Write to this data directory, which must be empty or absent [default: ./rollcall-data/ID]
+    #[arg(long, value_name = "DIR", value_parser = values::folder)]
+    data_dir: Option<PathBuf>,
+    /// Continue the sequence from this number [default: based on the backup's age]
+    #[arg(long, value_name = "NUMBER",
+          value_parser = values::whole(1..=data::NUMBERS_END))]
+    next_number: Option<u64>,
+}
+
+impl Restore {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let Self { file, id, data_dir, next_number } = self;
+        let folder = data_dir.unwrap_or_else(|| default_data_dir(id));
+        let refused = |error: data::DataError| Failure::Refused(error.to_string());
+        let restored = data::restore(&file, &folder, next_number).map_err(refused)?;
+        output::line(format_args!(
+            "{}: {} at revision {}, next number {}",
+            folder.display(),
+            counted(restored.users, "user"),
+            restored.revision,
+            restored.next_number
+        ))?;
+        output::line(format_args!(
+            "start server {id} with this data directory, and the other servers with empty ones"
+        ))
+    }
+}
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  A single server:
+    rollcall restore today.backup
+    rollcall serve
+
+  A cluster of three, whose other data directories are empty:
+    rollcall restore today.backup --id 3
+    rollcall serve --id 3 --member 1=ws://127.0.0.1:7101/peer …";

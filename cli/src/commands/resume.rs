@@ -1,0 +1,68 @@
+//! `rollcall resume`: resumes service after the gateways' store was rolled back, and the restart of a halted gateway.
+
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use clap::Args;
+use rollcall_server::{STORE_RESUMED, data, resume_store};
+
+use super::gateway::LogArgs;
+use crate::output::failure::Failure;
+use crate::output::{self, counted};
+use crate::settings::values;
+
+/// Resume service after etcd or PostgreSQL has lost committed entries
+///
+/// Gateways halt when their store is rolled back, for example by a restore or by a failover to a lagging standby. This
+/// command accepts the loss and continues from what the store still has. Halted gateways restart by themselves, and
+/// clients register and subscribe again.
+///
+/// The sequence skips 1,000,000,000 numbers, and as many again for each second that the store may have lost, so that no
+/// number is issued twice. Store settings are read from the same variables and configuration keys as for a gateway.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Resume {
+    /// Resume even though no gateway has detected a rollback
+    #[arg(long)]
+    force: bool,
+    /// Continue the sequence at this number [default: above all numbers that can have been issued]
+    #[arg(long, value_name = "NUMBER", value_parser = values::whole(1..=data::NUMBERS_END))]
+    next_number: Option<u64>,
+    #[command(flatten)]
+    pub(crate) log: LogArgs,
+}
+
+impl Resume {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let store =
+            self.log.config().ok_or_else(|| Failure::Usage("--store is required".to_owned()))?;
+        let resumed = resume_store(&store, self.next_number, self.force).await;
+        let resumed = resumed.map_err(|error| Failure::Refused(error.to_string()))?;
+        let users = counted(resumed.users, "user");
+        output::line(format_args!("resumed with {users}, next number {}", resumed.next_number))
+    }
+}
+
+/// Replaces this process with a new gateway if it stopped because its store was resumed. Otherwise returns the failure.
+pub(crate) fn restart_if_resumed(failure: Failure, arguments: &[OsString]) -> Failure {
+    if let (Failure::Refused(text), [program, arguments @ ..]) = (&failure, arguments)
+        && text.ends_with(STORE_RESUMED)
+    {
+        tracing::info!(target: TARGET, "store resumed; restarting");
+        let error = Command::new(program).args(arguments).exec();
+        tracing::error!(target: TARGET, %error, "restart failed");
+    }
+    failure
+}
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  With the gateways' configuration file:
+    rollcall resume --config rollcall.toml
+
+  After restoring etcd, when no gateway or data directory is left to detect it:
+    rollcall resume --store etcd://127.0.0.1:2379/chat --force";
+
+/// The `target` of log lines, which operators use in `--log` filters.
+const TARGET: &str = "rollcall::resume";

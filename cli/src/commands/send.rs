@@ -1,0 +1,99 @@
+//! `rollcall send`: says something, for scripts.
+
+use clap::Args;
+use rollcall_client::{Client, Registration};
+use rollcall_shared::id::Username;
+use serde_json::{Value, json};
+
+use super::signals::Signals;
+use super::{client, input};
+use crate::output;
+use crate::output::failure::Failure;
+use crate::settings::flags::ClientArgs;
+use crate::settings::values;
+
+/// Send a message to a room or a user
+///
+/// Registers NAME, publishes the message to the subscribers of that name or to one user, and unregisters. To send
+/// to a room, use a NAME with the room's prefix, such as `general/ci`. Without TEXT, sends each line of standard
+/// input. Text is sent as `{"text": …}`, the format of `rollcall join` and the example pages; --data sends any JSON
+/// value. With --json, prints each response payload.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Send {
+    /// Send as this username; for the room `general`, use a name such as `general/ci`
+    #[arg(value_name = "NAME", value_parser = values::username)]
+    name: Username,
+    /// Send this text
+    #[arg(value_name = "TEXT", conflicts_with = "data")]
+    text: Option<String>,
+    /// Send this JSON value, at most 16 KiB
+    #[arg(long, value_name = "JSON", value_parser = json_value)]
+    data: Option<Value>,
+    /// Send only to this user, who must be subscribed to direct messages [default: all subscribers]
+    #[arg(long, value_name = "NAME", value_parser = values::username)]
+    to: Option<Username>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(super) fn json_value(text: &str) -> Result<Value, serde_json::Error> {
+    serde_json::from_str(text)
+}
+
+/// What a line of text is as a message.
+pub(super) fn said(text: &str) -> Value {
+    json!({ "text": text })
+}
+
+impl Send {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        if self.name.as_str().ends_with('/') {
+            let text = "NAME must be the sender's username; for the room `general`, use a name such as \
+                `general/ci`";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        let mut signals = Signals::listen()?;
+        let connecting = client::connect(&self.client);
+        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+            return Ok(());
+        };
+        let saying = async {
+            let here = Registration::without_address().device(cluster.device().as_str());
+            cluster.connect_user(self.name.as_str(), here).await?;
+            self.say_all(&cluster).await
+        };
+        let result = client::unless_ended(saying, &mut signals).await;
+        client::leave(&cluster, &mut signals).await;
+        result.map(drop)
+    }
+
+    async fn say_all(&self, cluster: &Client) -> Result<(), Failure> {
+        let given = self.data.clone().or_else(|| self.text.as_deref().map(said));
+        if let Some(data) = given {
+            return self.say(cluster, data).await;
+        }
+        let mut lines = input::lines()?;
+        while let Some(line) = lines.recv().await {
+            self.say(cluster, said(&line)).await?;
+        }
+        Ok(())
+    }
+
+    async fn say(&self, cluster: &Client, data: Value) -> Result<(), Failure> {
+        let (device, to) = (cluster.device().as_str(), self.to.as_ref().map(Username::as_str));
+        let sent = cluster.send_message(self.name.as_str(), Some(device), to, data).await?;
+        if self.client.json { output::json(&sent) } else { Ok(()) }
+    }
+}
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Send to the room `general` as `ci`:
+    rollcall send general/ci 'build 7 is green'
+
+  Send to one member of the room:
+    rollcall send general/ci 'you broke the build' --to general/ann
+
+  Send each line of a log file as it is written:
+    tail -f build.log | rollcall send builds/ci";

@@ -1,0 +1,333 @@
+//! `rollcall serve`: one server, until it is asked to end.
+//!
+//! Owns the command's flags, its line on standard output and its signals; the server itself is the
+//! library's.
+
+use std::io::Read as _;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use rollcall_server::config::{self, Config};
+use rollcall_server::{Server, StartError};
+use rollcall_shared::id::NodeId;
+use tokio::sync::oneshot;
+
+use super::signals::Signals;
+use crate::output;
+use crate::output::failure::Failure;
+use crate::output::logging;
+use crate::settings::flags::{CommonArgs, Storage, default_data_dir};
+use crate::settings::values;
+
+/// Run one server
+///
+/// Runs one server of a cluster in the foreground. WebSocket clients, the web console, the browser client and the
+/// monitoring endpoints (/metrics, /healthz, /readyz) share one port. Once listening, the server prints its id,
+/// process id and URL to standard output; logs go to standard error. On Ctrl-C or SIGTERM it transfers leadership,
+/// tells its clients to fail over and exits; a second signal stops it immediately. SIGHUP reloads tokens, keys,
+/// certificates, allowed origins, webhooks, Pusher apps and the log level.
+///
+/// State is stored in --data-dir, which is created if missing and belongs to one server. Writes are acknowledged
+/// only once they are on disk, so they survive a power failure of all servers. With --in-memory, a server loses its
+/// state when it exits.
+///
+/// To form a cluster of up to 7 servers, pass the same --member list to each. The list takes effect only at the
+/// first start; use `rollcall member` to change the membership of a running cluster.
+///
+/// A cluster is available while a majority of its servers are connected: 3 servers tolerate one failure and 5
+/// tolerate two. With an even number, exactly half are enough if they include the current leader; the other half
+/// returns no_quorum. Of two servers, the leader can therefore continue alone. The follower cannot, because it
+/// cannot distinguish a failed leader from a network partition.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Serve {
+    /// Set this server's id, unique within its cluster
+    #[arg(long, value_name = "ID", default_value_t = NodeId(1), value_parser = values::node_id)]
+    pub(crate) id: NodeId,
+    /// Name another server of the cluster to form or join, such as 2=ws://127.0.0.1:7102/peer; repeatable. Takes
+    /// effect only at the first start. All servers can use the same list: each ignores its own entry
+    #[arg(long = "member", value_name = "ID=URL", value_parser = values::member)]
+    members: Vec<(NodeId, String)>,
+    #[command(flatten)]
+    pub(crate) server: ServerArgs,
+}
+
+/// What every server is told, whoever keeps its log.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ServerArgs {
+    /// Listen on this IP address and port; port 0 picks a free port
+    #[arg(long, value_name = "IP:PORT", default_value_t = config::LISTEN,
+          value_parser = values::listen)]
+    pub(super) listen: SocketAddr,
+    /// Authenticate other servers with the shared secret in this file: one line of at least 32 characters, plus a
+    /// second line during rotation. Required if the cluster is reachable from other machines, including through a
+    /// proxy
+    #[arg(long, value_name = "FILE")]
+    cluster_secret: Option<PathBuf>,
+    /// Serve TLS (https, wss) on the same port with this certificate chain (PEM); reloaded when the file changes
+    #[arg(long, value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+    /// Read the private key for --tls-cert from this file (PEM)
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+    /// Accept unauthenticated clients from other machines, with every permission except `admin`
+    #[arg(long)]
+    open_to_all: bool,
+    /// Also listen on this internal IP address and port, where /metrics needs no token. /peer is then served only
+    /// there, except on gateways
+    #[arg(long, value_name = "IP:PORT", value_parser = values::listen)]
+    listen_inside: Option<SocketAddr>,
+    /// Trust X-Forwarded-For from proxies in this network, such as 10.0.0.0/8; repeatable. The forwarded address is
+    /// used for rate limits and `observed`; without the header, the proxy's own address is used
+    #[arg(long = "trust-proxy", value_name = "CIDR", value_parser = values::network)]
+    trust_proxies: Vec<config::IpNet>,
+    /// Advertise these WebSocket URLs to clients; repeatable. A client receives the URL that matches the host it
+    /// connected to (otherwise the first), and the URL at the same list position for each other server [default:
+    /// derived from --listen]
+    #[arg(long, value_name = "URL[,URL…]", value_delimiter = ',',
+          value_parser = config::websocket_url)]
+    advertise: Vec<String>,
+    /// Keep serving for this many milliseconds after a shutdown signal, while /readyz returns 503. Behind a load
+    /// balancer, use its health check interval times its failure threshold
+    #[arg(long, value_name = "MS", default_value_t = config::SHUTDOWN_NOTICE_MS,
+          value_parser = values::whole(config::SHUTDOWN_NOTICE_MS_RANGE))]
+    shutdown_notice_ms: u64,
+    #[command(flatten)]
+    storage: Storage,
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Exit when standard input closes, so that the server does not outlive its parent process
+    #[arg(long, hide = true)]
+    exit_with_stdin: bool,
+}
+
+impl Serve {
+    pub(crate) fn config(&self) -> Config {
+        let mut config = self.server.config(self.id, || default_data_dir(self.id));
+        config.members.clone_from(&self.members);
+        // One list for all servers has this one, too. Who names this one alone means something else.
+        if self.members.len() > 1 {
+            config.members.retain(|(id, _)| *id != self.id);
+        }
+        config
+    }
+}
+
+impl ServerArgs {
+    /// Runs until it is asked to end. `read_again` gives the settings as they are now.
+    pub(crate) async fn run(
+        self,
+        config: Config,
+        read_again: impl Fn() -> Result<(Config, String), Failure>,
+    ) -> Result<(), Failure> {
+        let exit_with_stdin = self.exit_with_stdin;
+        let notice = Duration::from_millis(self.shutdown_notice_ms);
+        let id = config.id;
+        let is_encrypted = config.tls_cert.is_some() || !config.trust_proxies.is_empty();
+        let tokens_in_clear =
+            config.requires_token() && !is_encrypted && !config.listen.ip().is_loopback();
+        let clients = if config.requires_token() { "by token" } else { "open to all" };
+        let mut signals = Signals::listen()?;
+        let mut hang_ups = signals.take_hang_ups()?;
+        let server = tokio::select! {
+            server = Server::bind(config) => server.map_err(|error| start_failure(id, &error))?,
+            // A gateway may wait long for its log.
+            () = signals.next() => {
+                return Err(Failure::Refused("interrupted during startup".to_owned()));
+            }
+        };
+        let id = server.id();
+        log_start(&server, clients, tokens_in_clear);
+        if let Some(rule) = tie_rule(server.members()) {
+            tracing::info!(target: TARGET, "{rule}");
+        }
+        output::line(format_args!("server {id} pid {} {}", std::process::id(), server.url()))?;
+        tell_systemd();
+
+        let reloader = server.reloader();
+        let (stop, stopped) = oneshot::channel();
+        // An error means that the sender is gone, which is an end as well.
+        let run = server.run(async move { stopped.await.unwrap_or_default() });
+        let mut run = std::pin::pin!(run);
+        let mut stdin = exit_with_stdin.then(end_of_stdin);
+        let mut stop = Some(stop);
+        loop {
+            tokio::select! {
+                ended = &mut run => {
+                    ended.map_err(|error| Failure::Refused(format!("server {id}: {error}")))?;
+                    tracing::info!(target: TARGET, "server stopped");
+                    return Ok(());
+                }
+                () = signals.next() => {
+                    let Some(stop) = stop.take() else {
+                        return Err(Failure::Refused("shutdown forced by a second signal".to_owned()));
+                    };
+                    tracing::info!(target: TARGET, "shutting down; send a second signal to exit immediately");
+                    let _ = stop.send(notice);
+                }
+                _ = hang_ups.recv() => match read_again() {
+                    Ok((config, filter)) => match reloader.reload(&config) {
+                        Ok(()) => {
+                            logging::set_filter(&filter);
+                            tracing::info!(target: TARGET, "configuration reloaded (tokens, keys, certificates, origins, webhooks, \
+                                Pusher apps, log level); other settings require a restart");
+                        }
+                        Err(why) => tracing::error!(target: TARGET, error = %why, "{RELOAD_FAILED}"),
+                    },
+                    Err(why) => tracing::error!(target: TARGET, error = %why, "{RELOAD_FAILED}"),
+                },
+                () = wait(&mut stdin) => {
+                    stdin = None;
+                    if let Some(stop) = stop.take() {
+                        tracing::info!(target: TARGET, "standard input closed; shutting down");
+                        let _ = stop.send(Duration::ZERO);
+                    }
+                }
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn storage(&self) -> &Storage {
+        &self.storage
+    }
+
+    pub(crate) fn config(&self, id: NodeId, folder: impl FnOnce() -> PathBuf) -> Config {
+        let mut config = Config::new(id, self.listen);
+        let Storage { in_memory, data_dir } = self.storage.clone();
+        config.data_dir = (!in_memory).then(|| data_dir.unwrap_or_else(folder));
+        config.commit = env!("ROLLCALL_COMMIT");
+        config.cluster_secret.clone_from(&self.cluster_secret);
+        config.tls_cert.clone_from(&self.tls_cert);
+        config.tls_key.clone_from(&self.tls_key);
+        config.open_to_all = self.open_to_all;
+        config.listen_inside = self.listen_inside;
+        config.trust_proxies.clone_from(&self.trust_proxies);
+        config.advertise.clone_from(&self.advertise);
+        self.common.clone().apply(&mut config);
+        config
+    }
+}
+
+/// Says where a server listens, and what whoever runs it should know of that.
+fn log_start(server: &Server, clients: &str, tokens_in_clear: bool) {
+    let max_connections = server.max_connections();
+    tracing::info!(
+        target: TARGET, address = %server.local_addr(), url = server.url(), max_connections, clients, "listening"
+    );
+    if let Some(inside) = server.inside_addr() {
+        tracing::info!(target: TARGET, address = %inside, "listening on the internal address");
+        if inside.ip().is_unspecified() {
+            tracing::warn!(target: TARGET, address = %inside, "/metrics is exposed without a token on all interfaces");
+        }
+    }
+    if tokens_in_clear {
+        tracing::warn!(
+            target: TARGET, "tokens are sent unencrypted; enable TLS with --tls-cert, or declare a TLS proxy \
+             with --trust-proxy"
+        );
+    }
+}
+
+/// Lets `systemctl start` end, which otherwise says that the server did not start.
+fn tell_systemd() {
+    if let Some(socket) = std::env::var_os("NOTIFY_SOCKET") {
+        let sent = std::os::unix::net::UnixDatagram::unbound()
+            .and_then(|from| from.send_to(b"READY=1", socket));
+        if let Err(error) = sent {
+            tracing::warn!(target: TARGET, %error, "cannot notify systemd of readiness");
+        }
+    }
+}
+
+/// What an even number of servers means, for the one who runs them.
+fn tie_rule(members: usize) -> Option<String> {
+    match members {
+        2 => Some(
+            "cluster of 2 servers: the leader can continue alone, but without the leader the \
+             follower returns no_quorum. Use 3 servers to tolerate the failure of any one"
+                .to_owned(),
+        ),
+        even if even.is_multiple_of(2) => Some(format!(
+            "cluster of {even} servers, an even number: in a partition into two halves, the one \
+             with the current leader stays available and the other returns no_quorum; {} \
+             servers tolerate as many failures",
+            even - 1
+        )),
+        _ => None,
+    }
+}
+
+/// A setting that cannot be used is told from a machine that does not play along.
+fn start_failure(id: NodeId, error: &StartError) -> Failure {
+    let text = format!("server {id}: {error}");
+    if error.is_of_settings() { Failure::Usage(text) } else { Failure::Refused(text) }
+}
+
+/// Resolves when standard input ends. A thread of its own reads: it would block the runtime's.
+fn end_of_stdin() -> oneshot::Receiver<()> {
+    let (sender, receiver) = oneshot::channel();
+    std::thread::spawn(move || {
+        let mut stdin = std::io::stdin().lock();
+        let mut buffer = [0; 64];
+        // An error ends it as well: then nobody can say anything there any more.
+        while matches!(stdin.read(&mut buffer), Ok(1..)) {}
+        // The receiver is gone when the server has ended.
+        let _ = sender.send(());
+    });
+    receiver
+}
+
+async fn wait(end: &mut Option<oneshot::Receiver<()>>) {
+    match end {
+        Some(end) => {
+            let _ = end.await;
+        }
+        None => std::future::pending().await,
+    }
+}
+
+const RELOAD_FAILED: &str = "configuration reload failed; keeping previous settings";
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Run on the default port, with the state in ./rollcall-data/1:
+    rollcall serve
+
+  Run without persistence:
+    rollcall serve --in-memory
+
+  Run one of three servers on this machine (start the other two likewise):
+    rollcall serve --id 1 --listen 127.0.0.1:7101 \\
+      --member 2=ws://127.0.0.1:7102/peer --member 3=ws://127.0.0.1:7103/peer
+
+  Accept remote clients, with [auth] in a configuration file and JSON logs:
+    rollcall serve --id 1 --listen 0.0.0.0:7101 --data-dir /var/lib/rollcall \\
+      --advertise ws://rollcall.example:7101/ws --config rollcall.toml --log-format json
+
+  Serve browsers through a TLS proxy and internal services directly:
+    rollcall serve --id 1 --listen 10.0.0.1:7101 --config rollcall.toml \\
+      --advertise wss://rollcall-1.example --advertise ws://10.0.0.1:7101";
+
+/// The `target` of log lines, which operators use in `--log` filters.
+const TARGET: &str = "rollcall::serve";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_even_number_of_servers_is_told_what_that_means() {
+        for odd in [1, 3, 5, 7] {
+            assert_eq!(tie_rule(odd), None);
+        }
+        assert!(tie_rule(2).unwrap().contains("the leader can continue alone"));
+        let six = tie_rule(6).unwrap();
+        assert!(
+            six.contains("the one with the current leader") && six.contains("5 servers"),
+            "{six}"
+        );
+    }
+}

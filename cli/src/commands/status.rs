@@ -1,0 +1,277 @@
+//! `rollcall status`: whether the cluster serves, and how one of its servers sees it.
+
+mod webhooks;
+
+use std::time::Duration;
+
+use clap::Args;
+use futures::StreamExt as _;
+use futures::stream::FuturesOrdered;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::{Method, Response};
+use rollcall_client::Roots;
+use rollcall_server::health::Checkup;
+use rollcall_shared::json::{self, Json};
+use rollcall_shared::message::api::{StatusExtras, With};
+use rollcall_shared::message::{self, Health, MemberState, MemberStatus, Role};
+use tokio::time::timeout;
+
+use super::client;
+use super::client::OperatorFault;
+use crate::output;
+use crate::output::counted;
+use crate::output::escape::Escaped;
+use crate::output::failure::Failure;
+use crate::settings::flags::ClientArgs;
+
+/// Show the health of the cluster
+///
+/// Exits with 0 if the cluster serves lookups and writes, otherwise with 1. Prints the health, the leader
+/// (marked *) and the state of one server: the first of --server that reports the cluster as available, or
+/// else the first that responds. A server responds even when partitioned or at its connection limit. With
+/// --json, prints one object that includes `health` (healthy, degraded or unavailable) and `why`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Status {
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// The body of `GET /v1/status`.
+type Report = With<Checkup, StatusExtras>;
+
+impl Status {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let report = report(&self.client).await?;
+        let With(checkup, extras) = &report;
+        if self.client.json {
+            output::line(json::text(&report))?;
+        } else {
+            output::columns(&facts(checkup)).into_iter().try_for_each(output::line)?;
+            output::columns(&members(checkup)).into_iter().try_for_each(output::line)?;
+            output::columns(&webhooks::rows(extras)).into_iter().try_for_each(output::line)?;
+        }
+        match checkup.health {
+            Health::Healthy | Health::Degraded => Ok(()),
+            Health::Unavailable => Err(Failure::Refused(
+                "the cluster is unavailable for lookups and writes".to_owned(),
+            )),
+        }
+    }
+}
+
+/// Shows the servers of a cluster alone.
+pub(super) async fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let checkup = ask(args).await?;
+    if args.json {
+        return checkup.status.members.iter().map(json::text).try_for_each(output::line);
+    }
+    output::columns(&members(&checkup)).into_iter().try_for_each(output::line)
+}
+
+/// Asks all servers at once, so that one that hangs costs little.
+pub(super) async fn ask(args: &ClientArgs) -> Result<Checkup, Failure> {
+    Ok(report(args).await?.0)
+}
+
+/// The same with the webhooks, as their sender sees them if they are behind.
+async fn report(args: &ClientArgs) -> Result<Report, Failure> {
+    let ClientArgs { servers, timeout_ms, token, .. } = args;
+    let roots = args.roots();
+    let patience = timeout_ms.0.min(PATIENCE);
+    let roots = &roots;
+    let answers = servers.iter().map(|server| async move {
+        let answer = timeout(patience, fetch(roots, server, token.as_deref())).await;
+        answer.unwrap_or_else(|_| Err("request timed out".into())).map_err(|it| (server, it))
+    });
+    let mut answers: FuturesOrdered<_> = answers.collect();
+    let (mut found, mut why) = (None, None);
+    while let Some(answer) = answers.next().await {
+        match answer {
+            Ok(With(checkup, mut extras)) if checkup.health != Health::Unavailable => {
+                while webhooks::needs_sender(&extras)
+                    && let Some(other) = answers.next().await
+                {
+                    let other = other.ok().map(|With(_, extras)| extras);
+                    extras = other.filter(webhooks::is_from_sender).unwrap_or(extras);
+                }
+                return Ok(With(checkup, extras));
+            }
+            Ok(checkup) => found = found.or(Some(checkup)),
+            Err((server, fault)) => why = why.or_else(|| Some(format!("{server}: {fault}"))),
+        }
+    }
+    found.ok_or_else(|| client::nobody_answers(servers, &why.unwrap_or_default()))
+}
+
+/// Asks a server how it is, as an operator if that is possible.
+pub(super) async fn check(
+    roots: &Roots,
+    server: &str,
+    token: Option<&str>,
+) -> Result<Checkup, client::Fault> {
+    Ok(fetch(roots, server, token).await?.0)
+}
+
+async fn fetch(roots: &Roots, server: &str, token: Option<&str>) -> Result<Report, client::Fault> {
+    let answer = match client::operator(roots, server, token).await {
+        Ok(operator) => operator.ask(roots, Method::GET, "/v1/status").await?,
+        Err(OperatorFault::Unreachable(fault)) => return Err(fault),
+        // It tells everybody the rest.
+        Err(OperatorFault::Key(_)) => client::get(roots, server, "/v1/status").await?,
+    };
+    read(answer).await
+}
+
+/// Reads what it answers.
+pub(super) async fn read<T: Json>(answer: Response<Incoming>) -> Result<T, client::Fault> {
+    let status = answer.status();
+    if !status.is_success() {
+        return Err(format!("the server returned HTTP {status}").into());
+    }
+    let answer = Limited::new(answer.into_body(), MOST_BYTES).collect().await?.to_bytes();
+    T::read(&String::from_utf8_lossy(&answer)).map_err(|fault| fault.into_parts().1.into())
+}
+
+fn facts(Checkup { why, status, .. }: &Checkup) -> Vec<Vec<String>> {
+    let row = |name: &str, value: String| vec![name.to_owned(), value];
+    let shown = |text: &str| Escaped::new(text).to_string();
+    let leader = status.leader.map_or_else(|| "unknown".to_owned(), |leader| leader.to_string());
+    let cluster = if status.cluster.is_empty() { "unknown" } else { &status.cluster };
+    let lookups = if status.readable { "served locally" } else { "not served locally" };
+    let mut rows = vec![
+        row("health", shown(why)),
+        row("server", format!("{}, {}", status.node, status.role.as_str())),
+        row("lookups", lookups.to_owned()),
+        row("cluster", shown(cluster)),
+        row("leader", format!("{leader}, epoch {}", status.epoch)),
+        row("revision", status.revision.to_string()),
+    ];
+    if let Some(ms) = status.ends_in_ms {
+        rows.push(row("drained", format!("exits in {}", uptime(Duration::from_millis(ms)))));
+    }
+    // What only operators are told.
+    let users = status.users.zip(status.registrations);
+    let links = status.connections.zip(status.subscriptions);
+    let further = [
+        ("version", versions(status)),
+        ("up for", status.uptime_ms.map(|ms| uptime(Duration::from_millis(ms)))),
+        (
+            "users",
+            users.map(|(users, all)| format!("{users} with {}", counted(all, "registration"))),
+        ),
+        ("sessions", status.sessions.map(|sessions| sessions.to_string())),
+        (
+            "links",
+            links
+                .map(|(links, all)| format!("{links} here, with {}", counted(all, "subscription"))),
+        ),
+    ];
+    rows.extend(further.into_iter().filter_map(|(name, value)| Some(row(name, value?))));
+    rows
+}
+
+fn members(Checkup { status, .. }: &Checkup) -> Vec<Vec<String>> {
+    let row = |member: &MemberStatus| {
+        let leads = status.leader == Some(member.node);
+        let mark = if leads { "*" } else { "" };
+        let mut row = vec!["member".to_owned(), member.node.to_string(), mark.to_owned()];
+        row.extend(known(member, leads));
+        row.push(Escaped::new(&member.url).to_string());
+        row
+    };
+    status.members.iter().map(row).collect()
+}
+
+/// The version of the server that answers, and that others have another one.
+fn versions(status: &message::Status) -> Option<String> {
+    let own = status.version.as_ref()?;
+    // Whoever has said what it is and no version is older than those that say it.
+    let said = status.members.iter().filter(|member| member.role.is_some());
+    let differ = said.map(|member| &member.version).any(|version| version.as_ref() != Some(own));
+    let also = if differ { ", and other servers have other versions" } else { "" };
+    Some(format!("{}{also}", Escaped::new(own)))
+}
+
+/// State or role, epoch, lag, links and version of a member, as far as they are known.
+fn known(member: &MemberStatus, leads: bool) -> [String; 5] {
+    let state = match member.state {
+        MemberState::Up => member.role.map_or("up", Role::as_str),
+        MemberState::Down => "down",
+    };
+    let said = |value: Option<u64>, words: fn(u64) -> String| value.map_or_else(String::new, words);
+    [
+        state.to_owned(),
+        said(member.epoch, |epoch| format!("epoch {epoch}")),
+        // The leader is what the others are behind.
+        said(member.lag.filter(|_| !leads), |lag| match lag {
+            0 => "up to date".to_owned(),
+            lag => format!("{lag} behind"),
+        }),
+        said(member.links, |links| counted(links, "connection")),
+        member.version.as_ref().map_or_else(String::new, |it| Escaped::new(it).to_string()),
+    ]
+}
+
+fn uptime(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let (days, hours) = (seconds / 86_400, seconds / 3_600 % 24);
+    let (minutes, seconds) = (seconds / 60 % 60, seconds % 60);
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{seconds} s"),
+        (0, 0, _) => format!("{minutes} min {seconds} s"),
+        (0, _, _) => format!("{hours} h {minutes} min"),
+        _ => format!("{days} d {hours} h"),
+    }
+}
+
+/// How long one server may take, which answers within a second even where it hears of no leader.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// More than any status has.
+const MOST_BYTES: usize = 1 << 20;
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  The local cluster of `rollcall dev`:
+    rollcall status
+
+  In an alerting script:
+    rollcall status --json > status.json || notify \"$(jq -r .why status.json)\"
+
+  One server's own view:
+    rollcall status --server ws://127.0.0.1:7101/ws";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_versions_are_noticed() {
+        let versions = |others: &str| {
+            let own = r#"{"node":1,"url":"","state":"up","role":"leader","version":"0.2.0"}"#;
+            let status = format!(
+                r#"{{"node":1,"cluster":"","role":"leader","leader":1,"epoch":1,"readable":true,"commit":1,
+                "revision":1,"version":"0.2.0","members":[{own}{others}]}}"#
+            );
+            versions(&message::Status::read(&status).unwrap()).unwrap()
+        };
+        let other = |rest| format!(r#",{{"node":2,"url":"","state":"up"{rest}}}"#);
+        assert_eq!(versions(""), "0.2.0");
+        assert_eq!(versions(&other(r#","role":"follower","version":"0.2.0""#)), "0.2.0");
+        assert_eq!(versions(&other("")), "0.2.0", "it has said nothing yet");
+        for older in [r#","role":"follower","version":"0.1.0""#, r#","role":"follower""#] {
+            let said = versions(&other(older));
+            assert_eq!(said, "0.2.0, and other servers have other versions");
+        }
+    }
+
+    #[test]
+    fn uptime_has_two_units_at_most() {
+        let shown = |seconds| uptime(Duration::from_secs(seconds));
+        assert_eq!(shown(59), "59 s");
+        assert_eq!(shown(61), "1 min 1 s");
+        assert_eq!(shown(3_661), "1 h 1 min");
+        assert_eq!(shown(90_061), "1 d 1 h");
+    }
+}

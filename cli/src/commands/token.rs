@@ -1,0 +1,166 @@
+//! `rollcall token`: tokens for tests and scripts.
+
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use clap::Args;
+use rollcall_server::auth::issue::{self, Judge, SigningKey, Wish};
+use serde_json::Value;
+
+use crate::output;
+use crate::output::escape::Escaped;
+use crate::output::failure::Failure;
+use crate::settings::values::{self, whole};
+
+/// Create or inspect a token
+///
+/// Prints a signed token (JWT) for a subject. Use it for development; in production, your application issues its
+/// users' tokens. If the --signing-key file does not exist, a key is generated and its public key is added to
+/// --keys, the file that `keys` in `[auth]` refers to. With --lasting, creates a static token for a service and
+/// prints its configuration line. With --explain, prints a token's claims and whether the `[auth]` table of --auth
+/// accepts it.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Token {
+    /// Issue the token for this subject
+    #[arg(value_name = "SUBJECT", value_parser = values::subject)]
+    subject: Option<String>,
+    /// Expire the token after this many seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = whole(1..=315_360_000))]
+    lifetime_s: u64,
+    /// Grant these permissions, as JSON such as `{"watch": ["*"]}`; omitted permissions keep their defaults
+    #[arg(long, value_name = "JSON", value_parser = values::rights)]
+    rights: Option<String>,
+    /// Set the `iss` claim (must match `issuer` in `[auth]`)
+    #[arg(long, value_name = "TEXT")]
+    issuer: Option<String>,
+    /// Set the `aud` claim (must match `audience` in `[auth]`)
+    #[arg(long, value_name = "TEXT")]
+    audience: Option<String>,
+    /// Sign with this private key (PEM); generated if the file does not exist
+    #[arg(long, value_name = "FILE", default_value = "signing-key.pem")]
+    signing_key: PathBuf,
+    /// Add the public key of a generated signing key to this file (JWKS)
+    #[arg(long, value_name = "FILE", default_value = "keys.json")]
+    keys: PathBuf,
+    /// Sign with HS256 and the secret in this file (`secret_file` in `[auth]`) instead of --signing-key
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Create a static token that never expires, and print its line for `[auth.tokens]`
+    #[arg(long)]
+    lasting: bool,
+    /// Print this token's claims and check it against `[auth]`
+    #[arg(long, value_name = "TOKEN")]
+    explain: Option<String>,
+    /// Check --explain against the `[auth]` table of this TOML file [default: the configuration file, if it has
+    /// that table]
+    #[arg(long, value_name = "FILE")]
+    auth: Option<PathBuf>,
+}
+
+impl Token {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        if let Some(token) = &self.explain {
+            return explain(token, self.auth.as_deref()).await;
+        }
+        let Some(subject) = self.subject.as_deref() else {
+            return Err(Failure::Usage(
+                "missing subject; example: `rollcall token ann`".to_owned(),
+            ));
+        };
+        if self.lasting {
+            let (token, digest) = issue::static_token().map_err(|why| failed(&why))?;
+            let rights = self.rights.as_deref().and_then(|text| serde_json::from_str(text).ok());
+            let rights =
+                rights.map_or_else(String::new, |it: Value| format!(", rights = {}", toml_of(&it)));
+            output::aside("add this line under [auth.tokens] in each server's configuration file:");
+            output::aside(format_args!("\"{digest}\" = {{ sub = {subject:?}{rights} }}"));
+            return output::line(token);
+        }
+        let of_file = |file: &Path, why: &dyn std::fmt::Display| {
+            Failure::Refused(format!("{}: {why}", file.display()))
+        };
+        let rights: Option<Value> =
+            self.rights.as_deref().and_then(|it| serde_json::from_str(it).ok());
+        let wish = Wish {
+            subject,
+            seconds: self.lifetime_s,
+            issuer: self.issuer.as_deref(),
+            audience: self.audience.as_deref(),
+            rights: rights.as_ref(),
+        };
+        if let Some(file) = &self.secret_file {
+            return output::line(wish.sign_with_secret(file).map_err(|why| of_file(file, &why))?);
+        }
+        let file = &self.signing_key;
+        let (key, made) = SigningKey::open(file).map_err(|why| of_file(file, &why))?;
+        if made {
+            output::aside(format_args!(
+                "created {}; keep it secret, because it can sign tokens for any user",
+                file.display()
+            ));
+            key.publish(&self.keys).map_err(|why| of_file(&self.keys, &why))?;
+            let keys = self.keys.display();
+            output::aside(format_args!(
+                "added the public key to {keys}; in [auth], set keys = \"{keys}\""
+            ));
+        }
+        output::line(key.sign(&wish).map_err(|why| failed(&why))?)
+    }
+}
+
+async fn explain(token: &str, auth: Option<&Path>) -> Result<(), Failure> {
+    match issue::claims(token) {
+        Some(claims) => {
+            output::line(Escaped::new(&claims.to_string()))?;
+            output::line(expiry(claims["exp"].as_f64()))?;
+        }
+        None => output::line("not a JWT")?,
+    }
+    let Some(auth) = auth else { return Ok(()) };
+    let judge = Judge::open(auth).map_err(|why| Failure::Usage(why.to_string()))?;
+    if let Err(why) = judge.fetch_keys().await {
+        output::aside(format_args!("warning: {why}"));
+    }
+    match judge.judge(token) {
+        Ok(grant) => output::line(format_args!("accepted: {}", Escaped::new(&grant))),
+        Err(why) => Err(Failure::Refused(format!("not accepted: {why}"))),
+    }
+}
+
+fn expiry(exp: Option<f64>) -> String {
+    let Some(exp) = exp else {
+        return "the required `exp` claim is missing or not a number".to_owned();
+    };
+    let left = exp - UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
+    match issue::expiry_warning(exp) {
+        Some(warning) => format!("warning: {warning}"),
+        None if left > 0.0 => format!("expires in {} s", left as u64),
+        None => format!("expired {} s ago", -left as u64),
+    }
+}
+
+fn failed(why: &dyn std::fmt::Display) -> Failure {
+    Failure::Refused(format!("cannot create a token: {why}"))
+}
+
+/// Rights as the file writes them.
+fn toml_of(rights: &Value) -> String {
+    let members = rights.as_object().into_iter().flatten();
+    let members: Vec<_> = members.map(|(name, value)| format!("{name} = {value}")).collect();
+    format!("{{ {} }}", members.join(", "))
+}
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Create a one-hour token for ann (generates keys on first use):
+    rollcall token ann
+
+  Connect with a token:
+    ROLLCALL_TOKEN=$(rollcall token ann) rollcall connect ann 203.0.113.7 4711
+
+  Create a static admin token, valid until it is removed from the configuration:
+    rollcall token ops --lasting --rights '{\"watch\": [\"*\"], \"admin\": true}'
+
+  Find out why a token is rejected:
+    rollcall token --config rollcall.toml --explain eyJ0…";

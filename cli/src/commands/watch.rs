@@ -1,0 +1,268 @@
+//! `rollcall watch`: who is there, then every change.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use clap::Args;
+use futures::StreamExt as _;
+use rollcall_client::{
+    ChangeKind, Client, Cursor, Subscribe, Watch as Subscription, WatchChange, WatchEvent,
+};
+use rollcall_shared::codec::{add_field, encode};
+use rollcall_shared::id::{Prefix, SubscriptionId, Username};
+use rollcall_shared::limits;
+use rollcall_shared::message::api::With;
+use rollcall_shared::message::{Filter, Reason, Subscribed, tag};
+
+use super::client;
+use super::lookup::{address_row, shown_address};
+use super::signals::Signals;
+use crate::output;
+use crate::output::escape::Escaped;
+use crate::output::failure::Failure;
+use crate::settings::flags::ClientArgs;
+use crate::settings::values;
+use crate::settings::values::whole;
+
+/// Print joins, leaves and messages as they happen
+///
+/// Prints the matching online users, then every event in order, until Ctrl-C: `+` a device joined, `~` its address or
+/// metadata changed, `-` it left, `"` it sent a message. Watches all users by default. With --json, prints one protocol
+/// message per line, starting with `Subscribed`; each line has a `cursor` for --since. Missed events are reported on
+/// standard error, and as `"gap": true` in the next JSON line.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Watch {
+    #[command(flatten)]
+    selection: Selection,
+    /// Also print messages, starting with the last COUNT
+    #[arg(long, value_name = "COUNT", num_args = 0..=1, require_equals = true,
+          default_missing_value = NONE_BEFORE, value_parser = whole(0..=limits::MESSAGES.into()))]
+    messages: Option<u64>,
+    /// Resume after this cursor (from --json output or a client library) or revision
+    #[arg(long, value_name = "CURSOR", value_parser = |text: &str| Cursor::parse(text).map_err(|it| it.message))]
+    since: Option<Cursor>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// The users to watch; all by default.
+#[derive(Args, Clone, Debug)]
+#[group(multiple = false)]
+struct Selection {
+    /// Watch these users (up to 1000)
+    #[arg(value_name = "NAME", value_parser = values::username)]
+    usernames: Vec<Username>,
+    /// Watch users whose names start with this prefix
+    #[arg(long, value_name = "PREFIX", value_parser = values::prefix)]
+    prefix: Option<Prefix>,
+    /// Watch all users (default)
+    #[arg(long)]
+    all: bool,
+}
+
+/// How many messages come first where none are asked for by number.
+const NONE_BEFORE: &str = "0";
+
+impl Watch {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
+        let filter = self.filter()?;
+        let mut signals = Signals::listen()?;
+        let connecting = client::connect(&self.client);
+        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+            return Ok(());
+        };
+        let messages = self.messages.and_then(|count| u32::try_from(count).ok());
+        let wanted = Subscribe { messages, ..filter.into() };
+        let subscribing = async {
+            match self.since.clone() {
+                Some(since) => cluster.subscribe_since(wanted, since).await,
+                None => cluster.subscribe(wanted).await,
+            }
+        };
+        let Some(mut watch) = client::unless_ended(subscribing, &mut signals).await? else {
+            return Ok(());
+        };
+        let mut events = cluster.events();
+        let mut gaps = Gaps::default();
+        gaps.warn(&watch);
+        if self.client.json {
+            gaps.print_json(subscribed(&watch, client::origin(&cluster).as_deref()), &watch)?;
+        } else {
+            print_snapshot(&watch)?;
+        }
+        loop {
+            let change = tokio::select! {
+                change = watch.next_event() => change,
+                // A resync may be followed by no change.
+                Some(_) = events.next() => {
+                    gaps.warn(&watch);
+                    continue;
+                }
+                () = signals.next() => break,
+            };
+            gaps.warn(&watch);
+            match change {
+                Some(WatchEvent::Change(it, extras)) if self.client.json => {
+                    let payload = With(it.change, extras);
+                    gaps.print_json(
+                        encode(it.kind.tag(), Some(&it.origin), None, &payload),
+                        &watch,
+                    )?;
+                }
+                Some(WatchEvent::Change(change, _)) => output::line(describe(&change))?,
+                Some(WatchEvent::Deleted(_)) => {}
+                None => return Err(ended(&watch, &cluster).await),
+            }
+        }
+        client::leave(&cluster, &mut signals).await;
+        Ok(())
+    }
+
+    fn filter(&self) -> Result<Filter, Failure> {
+        let Selection { usernames, prefix, .. } = &self.selection;
+        if usernames.len() > limits::USERNAMES {
+            let text = format!(
+                "too many names ({}); pass at most {}, or use --prefix",
+                usernames.len(),
+                limits::USERNAMES
+            );
+            return Err(Failure::Usage(text));
+        }
+        Ok(match prefix {
+            Some(prefix) => Filter::Prefix(prefix.clone()),
+            None if usernames.is_empty() => Filter::All,
+            None => Filter::Usernames(usernames.clone()),
+        })
+    }
+}
+
+async fn ended(watch: &Subscription, cluster: &Client) -> Failure {
+    match watch.ended() {
+        Some(error) => error.into(),
+        None => client::ending(cluster).await,
+    }
+}
+
+fn subscribed(watch: &Subscription, origin: Option<&str>) -> String {
+    let payload = Subscribed {
+        subscription: ONLY,
+        revision: watch.revision(),
+        recovered: watch.recovered(),
+        users: watch.users().to_vec(),
+        messages: None,
+        messages_lost: None,
+    };
+    encode(tag::SUBSCRIBED, origin, None, &payload)
+}
+
+/// How many gaps have been reported on standard error, and in JSON lines.
+#[derive(Default)]
+struct Gaps {
+    warned: u32,
+    marked: u32,
+}
+
+impl Gaps {
+    fn warn(&mut self, watch: &Subscription) {
+        if std::mem::replace(&mut self.warned, watch.gaps()) < self.warned {
+            output::aside(
+                "warning: some events are no longer available; continuing from the current state",
+            );
+        }
+    }
+
+    fn print_json(&mut self, mut line: String, watch: &Subscription) -> Result<(), Failure> {
+        add_field(&mut line, "cursor", &watch.cursor().text());
+        if std::mem::replace(&mut self.marked, self.warned) < self.warned {
+            add_field(&mut line, "gap", &true);
+        }
+        output::line(line)
+    }
+}
+
+fn print_snapshot(watch: &Subscription) -> Result<(), Failure> {
+    let users = watch.users();
+    let rows: Vec<Vec<String>> = users
+        .iter()
+        .flat_map(|user| user.addresses.iter().map(|address| address_row(&user.username, address)))
+        .collect();
+    let (users, devices) = (users.len(), rows.len());
+    let count = match devices {
+        0 => "no users online".to_owned(),
+        _ => format!("{users} online with {}", output::counted(devices, "device")),
+    };
+    output::line(format_args!("{}  {count} at revision {}", clock(), watch.revision()))?;
+    for line in output::columns(&rows) {
+        output::line(format_args!("{}  = {line}", " ".repeat(CLOCK_WIDTH)))?;
+    }
+    Ok(())
+}
+
+/// A change on one line, aligned with its neighbours as far as their names allow.
+fn describe(change: &WatchChange) -> String {
+    let (sign, change) = (sign(change.kind), &change.change);
+    let name = Escaped::new(change.username.as_str()).to_string();
+    let device = Escaped::new(change.device.as_str()).to_string();
+    if let Some(data) = &change.data {
+        let to = change.to.as_ref().map(|to| format!(" to {}", Escaped::new(to.as_str())));
+        let (to, data) = (to.unwrap_or_default(), Escaped::new(data.as_str()));
+        let time = change.sent_at_ms.map_or_else(clock, |at| clock_at(at / 1000));
+        return format!("{time}  {sign} {name:<16}  {device:<10} {to} {data}");
+    }
+    let place = match (change.reason, change.online) {
+        (None, _) => shown_address(&change.presence),
+        (Some(Reason::Left), true) => "left, still online".to_owned(),
+        (Some(Reason::Left), false) => "left".to_owned(),
+        (Some(Reason::Expired), true) => "expired, still online".to_owned(),
+        (Some(Reason::Expired), false) => "expired".to_owned(),
+    };
+    let meta = change.meta.as_ref().map_or("", |meta| meta.as_str());
+    let revision = change.revision;
+    let line = format!(
+        "{}  {sign} {name:<16}  {device:<10}  {place:<21}  revision {revision:<8}  {}",
+        clock(),
+        Escaped::new(meta)
+    );
+    line.trim_end().to_owned()
+}
+
+const fn sign(kind: ChangeKind) -> char {
+    match kind {
+        ChangeKind::Connected => '+',
+        ChangeKind::Updated => '~',
+        ChangeKind::Disconnected => '-',
+        ChangeKind::Message => '"',
+    }
+}
+
+/// The time of day in UTC, to the second.
+pub(super) fn clock() -> String {
+    clock_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
+}
+
+/// The time of day at this Unix time.
+pub(super) fn clock_at(unix_s: u64) -> String {
+    format!("{:02}:{:02}:{:02}Z", unix_s / 3600 % 24, unix_s / 60 % 60, unix_s % 60)
+}
+
+/// A client numbers its subscriptions from 1, and this command makes no other.
+const ONLY: SubscriptionId = SubscriptionId(1);
+const CLOCK_WIDTH: usize = "00:00:00Z".len();
+
+const EXAMPLES: &str = "\
+EXAMPLES
+  Watch all users:
+    rollcall watch
+
+  Watch a prefix, or specific users:
+    rollcall watch --prefix team-
+    rollcall watch ann bob
+
+  Watch a room and its messages, starting with the last 20:
+    rollcall watch --prefix general/ --messages=20
+
+  Resume a log of events after a restart:
+    rollcall watch --json --since \"$(tail -n 1 events.jsonl | jq -r .cursor)\" >> events.jsonl
+
+  Print the names of users who leave:
+    rollcall watch --json | jq -r 'select(.type == \"UserDisconnected\").payload.username'";

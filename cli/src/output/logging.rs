@@ -1,0 +1,208 @@
+//! The log: tracing events to standard error, for people or as JSON, each with the id of the server that
+//! logs it: logs of a cluster are read together.
+//!
+//! Whatever a stranger sent is escaped before it reaches a terminal. What is logged, and at which
+//! level, is decided where it happens.
+
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal as _, Write};
+use std::sync::OnceLock;
+
+use rollcall_shared::id::NodeId;
+use tracing_subscriber::field::MakeExt as _;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
+use tracing_subscriber::reload;
+
+use super::escape::{Escaped, deceives};
+use crate::settings::flags::LogFormat;
+
+/// Sends the events that pass `filter` to standard error from now on, as those of this server if it is
+/// one.
+///
+/// # Panics
+/// If called twice.
+pub(crate) fn start(filter: &str, format: LogFormat, server: Option<NodeId>) {
+    let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let (subscriber, set_filter) = subscriber(filter, format, server, colour, io::stderr);
+    tracing::dispatcher::set_global_default(subscriber).expect("the log is started once");
+    let _ = SET_FILTER.set(set_filter);
+}
+
+/// From now on the events are sent that pass this filter.
+pub(crate) fn set_filter(filter: &str) {
+    if let Some(set) = SET_FILTER.get() {
+        set(filter);
+    }
+}
+
+static SET_FILTER: OnceLock<SetFilter> = OnceLock::new();
+
+type SetFilter = Box<dyn Fn(&str) + Send + Sync>;
+
+fn subscriber<W>(
+    filter: &str,
+    format: LogFormat,
+    server: Option<NodeId>,
+    colour: bool,
+    writer: W,
+) -> (tracing::Dispatch, SetFilter)
+where
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    // It was checked when the settings were read.
+    let parse = |filter: &str| filter.parse::<Targets>().unwrap_or_default();
+    let (filter, handle) = reload::Layer::new(parse(filter));
+    // A log that nobody reads any more is no reason to end: it would tell standard error, and panic.
+    let lines = tracing_subscriber::fmt::layer().log_internal_errors(false);
+    let lines = match format {
+        LogFormat::Human => lines
+            .with_ansi(colour)
+            .with_timer(Stamp(server))
+            .fmt_fields(format::debug_fn(write_field).delimited(" "))
+            .with_writer(writer)
+            .boxed(),
+        LogFormat::Json => lines
+            .json()
+            .flatten_event(true)
+            .with_current_span(false)
+            .with_writer(Json(writer, server))
+            .boxed(),
+    };
+    let subscriber = tracing_subscriber::registry().with(filter).with(lines);
+    // It fails only where the log is gone.
+    (subscriber.into(), Box::new(move |filter| drop(handle.reload(parse(filter)))))
+}
+
+/// What begins a line: when it happened, and at which server.
+struct Stamp(Option<NodeId>);
+
+impl FormatTime for Stamp {
+    fn format_time(&self, writer: &mut format::Writer<'_>) -> std::fmt::Result {
+        SystemTime.format_time(writer)?;
+        self.0.map_or(Ok(()), |server| write!(writer, " server {server}"))
+    }
+}
+
+fn write_field(
+    writer: &mut format::Writer<'_>,
+    field: &tracing::field::Field,
+    value: &dyn std::fmt::Debug,
+) -> std::fmt::Result {
+    let text = format!("{value:?}");
+    match field.name() {
+        "message" => write!(writer, "{}", Escaped::new(&text)),
+        name => write!(writer, "{name}={}", Escaped::new(&text)),
+    }
+}
+
+/// Passes JSON on with the server in it, and with what [`deceives`] written as a `\u` escape: in JSON such
+/// a character can only be part of a string.
+struct Json<W>(W, Option<NodeId>);
+
+impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for Json<W> {
+    type Writer = JsonWriter<W::Writer>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        JsonWriter(self.0.make_writer(), self.1)
+    }
+}
+
+struct JsonWriter<W>(W, Option<NodeId>);
+
+impl<W: Write> Write for JsonWriter<W> {
+    /// The subscriber writes an event at once, so it begins the object and no character is cut in two.
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut event = String::from_utf8_lossy(bytes).into_owned();
+        if let Some(server) = self.1 {
+            event = event.replacen('{', &format!("{{\"server\":{server},"), 1);
+        }
+        self.0.write_all(json_escaped(&event).as_bytes())?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+fn json_escaped(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        if deceives(c) && c != '\n' {
+            for unit in c.encode_utf16(&mut [0; 2]) {
+                let _ = write!(out, "\\u{unit:04x}");
+            }
+        } else {
+            out.push(c);
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use super::*;
+
+    #[derive(Clone, Default)]
+    struct Sink(Arc<Mutex<Vec<u8>>>);
+
+    impl Write for Sink {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.lock().expect("no writer panics").write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    fn logged(filter: &str, format: LogFormat, event: impl Fn()) -> String {
+        let sink = Sink::default();
+        let made = sink.clone();
+        let server = Some(NodeId(7));
+        let (subscriber, _) = subscriber(filter, format, server, false, move || made.clone());
+        tracing::dispatcher::with_default(&subscriber, event);
+        let bytes = sink.0.lock().expect("no writer panics").clone();
+        String::from_utf8(bytes).expect("the log is UTF-8")
+    }
+
+    const HOSTILE: &str = "\x1b[2J\u{202e}\n\u{e0041}fake";
+
+    #[test]
+    fn lines_for_people_hold_no_terminal_commands() {
+        let line = logged("info", LogFormat::Human, || {
+            tracing::info!(name = HOSTILE, other = %HOSTILE, "seen {HOSTILE}");
+        });
+        assert_eq!(line.matches('\n').count(), 1, "{line}");
+        assert!(line.trim_end().chars().all(|c| !deceives(c)), "{line:?}");
+        assert_eq!(line.matches("[2J").count(), 3, "{line}");
+        assert!(line.contains(" server 7  INFO "), "{line}");
+    }
+
+    #[test]
+    fn json_says_exactly_what_came_in_plain_characters() {
+        let line = logged("info", LogFormat::Json, || {
+            tracing::info!(name = HOSTILE, "seen");
+        });
+        assert_eq!(line.matches('\n').count(), 1, "{line}");
+        assert!(line.trim_end().chars().all(|c| !deceives(c)), "{line:?}");
+        let event: serde_json::Value = serde_json::from_str(&line).expect("it is JSON");
+        assert_eq!((&event["server"], &event["name"]), (&7.into(), &HOSTILE.into()));
+        assert_eq!(event["message"], "seen");
+        assert_eq!(event["level"], "INFO");
+    }
+
+    #[test]
+    fn the_filter_decides() {
+        let quiet = logged("warn", LogFormat::Human, || tracing::info!("unheard"));
+        assert_eq!(quiet, "");
+        let part = logged("off,rollcall=debug", LogFormat::Human, || tracing::debug!("heard"));
+        assert!(part.contains("heard"), "{part}");
+    }
+}
