@@ -43,17 +43,22 @@ pub(super) struct Base {
     /// The sequence number at which it resumed.
     #[serde(default)]
     first_number: u64,
+    /// When this incarnation began, in Unix milliseconds. Releases before 0.3.0 omit it.
+    #[serde(default)]
+    created_ms: Option<u64>,
 }
 
 impl Base {
     /// Of a directory that may have to be made, with what was restored to the folder of this gateway.
     pub(super) fn new(config: &Config, restored: Option<&Directory>) -> Result<Self, StartError> {
         let (directory, key) = random_identity().map_err(StartError::Randomness)?;
+        let now_ms = clock::unix_millis();
         Ok(Self {
             directory,
             key,
             // Above every revision of an earlier life: none made a million changes a second.
-            revision: clock::unix_millis() << 10,
+            // A backup can be ahead of this clock, as every recently restored cluster is.
+            revision: (now_ms << 10).max(restored.map_or(0, |state| state.revision().0 + 1)),
             format: Format::NEWEST.0,
             session_grace_ms: u64::try_from(config.tuning.session_grace.as_millis())
                 .unwrap_or(u64::MAX),
@@ -61,6 +66,7 @@ impl Base {
             restored: restored.map(name_of),
             replaced: Vec::new(),
             first_number: 0,
+            created_ms: Some(now_ms),
         })
     }
 
@@ -77,8 +83,18 @@ impl Base {
     /// The base of a new, empty directory with the same settings.
     pub(super) fn renewed(&self) -> io::Result<Self> {
         let (directory, key) = random_identity().map_err(io::Error::other)?;
-        let (revision, replaced) = (clock::unix_millis() << 10, Vec::new());
-        Ok(Self { directory, key, revision, restored: None, replaced, first_number: 0, ..*self })
+        let now_ms = clock::unix_millis();
+        let (revision, replaced, created_ms) = (now_ms << 10, Vec::new(), Some(now_ms));
+        Ok(Self {
+            directory,
+            key,
+            revision,
+            restored: None,
+            replaced,
+            first_number: 0,
+            created_ms,
+            ..*self
+        })
     }
 
     /// The base of an incarnation that replaces this one and the `reported` ones, and starts from `state`.
@@ -122,8 +138,8 @@ impl Base {
     }
 
     /// When this incarnation began, in Unix milliseconds.
-    pub(super) const fn created_ms(&self) -> u64 {
-        self.revision >> 10
+    pub(super) fn created_ms(&self) -> u64 {
+        self.created_ms.unwrap_or(self.revision >> 10)
     }
 
     /// Whose log it is.
