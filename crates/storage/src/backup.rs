@@ -145,8 +145,8 @@ pub fn restored<F: Folder>(folder: &F) -> Result<Option<Directory>, OpenError> {
     if !names.iter().any(|name| name == names::RESTORED) {
         return Ok(None);
     }
-    let (_, directory) = read(names::RESTORED, &read_file(folder, names::RESTORED)?)?;
-    Ok(Some(directory))
+    let (head, directory) = read(names::RESTORED, &read_file(folder, names::RESTORED)?)?;
+    Ok(Some(directory.taken_from(head.cluster)))
 }
 
 /// The files of a folder that is given up, in the order in which they are to go, so that at no time the

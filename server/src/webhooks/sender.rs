@@ -103,7 +103,9 @@ impl Sender<'_> {
         let gap = backlog.gap().filter(|(_, to)| *to > after);
         failed.filter(|failed| failed.gap == gap).or_else(|| {
             let batch = webhook.encoding.batch(backlog, after)?;
-            let payload = Payload::new(self.backend.cluster().id, batch.events);
+            let origin = batch.origin.map(|cluster| format!("{:016x}", cluster.0));
+            let cluster = origin.unwrap_or_else(|| self.backend.cluster().id);
+            let payload = Payload::new(cluster, batch.events);
             let is_last = batch.through >= backlog.newest();
             Some(Pending { payload, through: batch.through, gap, is_last })
         })

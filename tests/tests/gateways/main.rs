@@ -24,6 +24,7 @@ mod moving;
 mod rollback;
 mod snapshots;
 mod support;
+mod webhooks;
 
 const ALL: [u64; 3] = [1, 2, 3];
 

@@ -42,7 +42,7 @@ impl Consensus {
         }
         let genesis = self.config.genesis;
         let (cluster, mut first_revision) = (genesis.cluster, genesis.first_revision);
-        let restored = self.stored.restored.take();
+        let restored = self.stored.restored.take().map(|state| state.limited_to(format));
         if let Some(directory) = &restored {
             // The clock may be behind that of the machine that the backup was taken from.
             let ahead = Revision(directory.revision().0.saturating_add(REVISIONS_AHEAD));

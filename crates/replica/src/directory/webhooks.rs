@@ -11,8 +11,10 @@ use imbl::OrdSet;
 use rollcall_shared::id::{Prefix, Revision};
 use serde::{Deserialize, Serialize};
 
-use super::Change;
+use super::{Change, Directory};
+use crate::Format;
 use crate::command::Called;
+use crate::consensus::ids::ClusterId;
 pub(super) use backlog::Progress;
 pub use backlog::{Backlog, Batch};
 pub(super) use event::Recorded;
@@ -125,6 +127,27 @@ impl Webhooks {
 
     fn position(&self, name: &str) -> Result<usize, usize> {
         self.0.binary_search_by(|backlog| backlog.endpoint().name.as_str().cmp(name))
+    }
+}
+
+impl Directory {
+    /// Prepares the state of `cluster` for a restore: its undelivered webhook events keep that cluster's id, by which
+    /// receivers deduplicate them.
+    #[must_use]
+    pub fn taken_from(mut self, cluster: ClusterId) -> Self {
+        for backlog in Arc::make_mut(&mut self.users.webhooks.0) {
+            backlog.set_origin(cluster);
+        }
+        self
+    }
+
+    /// Drops what [`Self::taken_from`] added if a log in `format` cannot store it.
+    #[must_use]
+    pub fn limited_to(mut self, format: Format) -> Self {
+        if format < Format(5) {
+            Arc::make_mut(&mut self.users.webhooks.0).iter_mut().for_each(Backlog::clear_origins);
+        }
+        self
     }
 }
 

@@ -163,7 +163,8 @@ impl Base {
         let mut directory = directory
             .in_format(Format(self.format))
             .with_grace(Duration::from_millis(self.session_grace_ms));
-        for (index, piece) in (1..).zip(restored.iter().flat_map(|it| it.pieces())) {
+        let restored = restored.map(|it| it.clone().limited_to(directory.format()));
+        for (index, piece) in (1..).zip(restored.iter().flat_map(Directory::pieces)) {
             directory.apply(Index(index), Command::Load(piece), &mut Vec::new());
         }
         Agreed { position: Position(begins_at), gateways: BTreeMap::new(), directory }

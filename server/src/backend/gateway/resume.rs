@@ -56,7 +56,7 @@ pub async fn resume_store(
     records.put(&rollback::fence(&base), b"").await?;
     catch_up(&log, &mut state).await?;
     let (next, next_number) = successor(&mut records, &base, &state, next_number).await?;
-    let directory = state.directory.with_numbers_from(next_number);
+    let directory = state.directory.with_numbers_from(next_number).taken_from(base.directory());
     let first = next.state(state.position.0, Some(&directory));
     Manifest::store(&mut records, &next, first, log.evidence()).await?;
     records.replace_base(&log.base, &next.encode()).await?;

@@ -84,7 +84,7 @@ impl Directory {
                 RecordPlace::Webhook(current, after) if current == name => *after,
                 _ => Revision(0),
             };
-            let head = Record::Endpoint(backlog.endpoint().clone(), backlog.progress);
+            let head = Record::Endpoint(backlog.endpoint().clone(), backlog.progress.clone());
             let queue = backlog
                 .queued_after(after)
                 .map(|(types, it)| Record::Queued(name.clone(), *types, Recorded::clone(it)));

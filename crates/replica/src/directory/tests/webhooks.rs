@@ -4,7 +4,9 @@ use rollcall_shared::id::Revision;
 use rollcall_shared::json::{Field as _, Object};
 
 use super::app::{App, message};
+use crate::Format;
 use crate::command::{Call, MessageOptions, Publication, Write};
+use crate::consensus::ids::ClusterId;
 use crate::webhooks::{Endpoint, EventType};
 
 fn endpoint(name: &str, prefix: &str, backlog_bytes: u64) -> Endpoint {
@@ -95,6 +97,43 @@ fn a_full_backlog_replaces_its_oldest_events_by_one_gap() {
     app.call(ack(5));
     assert_eq!(summary(&app, "small"), "message@6");
     assert_eq!(events(&app, "large").len(), 6);
+}
+
+#[test]
+fn each_batch_has_the_cluster_of_its_events() {
+    /// The last revision and the origin of each batch.
+    fn batches(app: &App) -> Vec<(u64, Option<u64>)> {
+        let backlog = app.users().webhooks().get("app").unwrap();
+        let next = |after| backlog.batch(after, usize::MAX);
+        let all = std::iter::successors(next(Revision(0)), |batch| next(batch.through));
+        all.map(|batch| (batch.through.0, batch.origin.map(|cluster| cluster.0))).collect()
+    }
+    let take = |app: &mut App, cluster| {
+        app.directory = app.directory.clone().taken_from(ClusterId(cluster))
+    };
+    let mut app = App::new();
+    // Four events fit.
+    app.call(Call::SetWebhooks(vec![endpoint("app", "", 1400)]));
+    take(&mut app, 6);
+    for cluster in [7, 8] {
+        (0..2).for_each(|_| app.publish(message("a/x")));
+        take(&mut app, cluster);
+    }
+    take(&mut app, 9);
+    assert_eq!(batches(&app), [(2, Some(7)), (4, Some(8))]);
+    (0..2).for_each(|_| app.publish(message("a/x")));
+    assert_eq!(summary(&app, "app"), "gap@2");
+    assert_eq!(batches(&app), [(2, Some(7)), (4, Some(8)), (6, None)]);
+    app.publish(message("a/x"));
+    assert_eq!(summary(&app, "app"), "gap@3 message@4");
+    assert_eq!(batches(&app), [(4, Some(8)), (7, None)]);
+
+    let limited = app.directory.clone().limited_to(Format(4));
+    assert!(limited.pieces().all(|piece| Format(4).write(&piece, Vec::new()).is_ok()));
+    app.call(Call::AckWebhook { name: "app".to_owned(), through: Revision(4) });
+    assert_eq!(batches(&app), [(7, None)]);
+    let left = app.directory.clone();
+    assert_eq!(left.clone().limited_to(Format(4)), left, "delivered origins are dropped");
 }
 
 #[test]

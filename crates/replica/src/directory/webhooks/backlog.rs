@@ -7,6 +7,8 @@ use rollcall_shared::id::Revision;
 use serde::{Deserialize, Serialize};
 
 use super::{Endpoint, EventTypes, QueuedEvent, Recorded};
+use crate::Since;
+use crate::consensus::ids::ClusterId;
 use crate::fault::{Fault, planted};
 
 /// The undelivered events of one endpoint.
@@ -20,12 +22,15 @@ pub struct Backlog {
 }
 
 /// The stored state of a backlog, besides its queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Progress {
     cursor: Revision,
     gap: Option<(Revision, Revision)>,
     dropped: u64,
     missing_since_ms: Option<u64>,
+    /// The restored clusters that still have undelivered events, each with its last such revision, oldest first.
+    #[serde(with = "Since::<5>")]
+    origins: Vec<(Revision, ClusterId)>,
 }
 
 /// The events of one request.
@@ -35,15 +40,21 @@ pub struct Batch {
     pub events: Vec<String>,
     /// The revision of the last event.
     pub through: Revision,
+    /// The cluster in which the events happened, if that was before a restore.
+    pub origin: Option<ClusterId>,
 }
 
 impl Batch {
+    /// A request names one cluster, so a batch ends where the origin changes.
     fn fill(
         revisions: impl Iterator<Item = (Revision, Vec<String>)>,
+        progress: &Progress,
         max_bytes: usize,
     ) -> Option<Self> {
+        let mut revisions = revisions.peekable();
+        let origin = progress.origin(revisions.peek()?.0);
         let (mut events, mut through, mut bytes) = (Vec::new(), None, 0);
-        for (revision, more) in revisions {
+        for (revision, more) in revisions.take_while(|(it, _)| progress.origin(*it) == origin) {
             bytes += more.iter().map(|text| text.len() + 1).sum::<usize>();
             if bytes > max_bytes && !events.is_empty() {
                 break;
@@ -51,13 +62,17 @@ impl Batch {
             events.extend(more);
             through = Some(revision);
         }
-        Some(Self { events, through: through? })
+        Some(Self { events, through: through?, origin })
     }
 }
 
 impl Progress {
     pub(super) fn starting_after(cursor: Revision) -> Self {
         Self { cursor, ..Self::default() }
+    }
+
+    fn origin(&self, revision: Revision) -> Option<ClusterId> {
+        self.origins.iter().find(|(last, _)| revision <= *last).map(|(_, cluster)| *cluster)
     }
 }
 
@@ -128,7 +143,7 @@ impl Backlog {
             (to, vec![format!(r#"{{"type":"gap","revision":{to},"from":{from},"to":{to}}}"#)])
         });
         let queued = self.queued_after(after).map(|(types, it)| (it.revision, it.encode(*types)));
-        Batch::fill(gap.into_iter().chain(queued), max_bytes)
+        Batch::fill(gap.into_iter().chain(queued), &self.progress, max_bytes)
     }
 
     /// Like [`Self::batch`] with another encoding, which has no gap event and may omit others. An empty batch
@@ -143,7 +158,7 @@ impl Backlog {
         let queued = self
             .queued_after(after)
             .map(|(types, it)| (it.revision, it.events(*types).filter_map(&encode).collect()));
-        Batch::fill(gap.into_iter().chain(queued), max_bytes)
+        Batch::fill(gap.into_iter().chain(queued), &self.progress, max_bytes)
     }
 
     pub(crate) fn queued_after(
@@ -171,7 +186,20 @@ impl Backlog {
         self.progress.missing_since_ms.get_or_insert(now_ms);
     }
 
+    /// Attributes the undelivered events that have no origin yet to `cluster`.
+    pub(super) fn set_origin(&mut self, cluster: ClusterId) {
+        let newest = self.newest();
+        if !self.is_empty() && self.progress.origin(newest).is_none() {
+            self.progress.origins.push((newest, cluster));
+        }
+    }
+
+    pub(super) fn clear_origins(&mut self) {
+        self.progress.origins.clear();
+    }
+
     pub(super) fn acknowledge(&mut self, through: Revision) {
+        self.progress.origins.retain(|(last, _)| *last > through);
         self.progress.cursor = self.progress.cursor.max(through);
         self.progress.gap = self.gap_after(through);
         while self.queue.front().is_some_and(|(_, oldest)| oldest.revision <= through) {
@@ -188,7 +216,9 @@ impl Backlog {
         while self.bytes > self.endpoint.backlog_bytes
             && let Some((revision, events)) = self.pop()
         {
-            let Progress { gap, dropped, .. } = &mut self.progress;
+            let Progress { gap, dropped, origins, .. } = &mut self.progress;
+            // A gap belongs to the cluster of its last revision.
+            origins.retain(|(last, _)| *last >= revision);
             *dropped = dropped.saturating_add(events as u64);
             if !planted(Fault::WebhookGapOmitted) {
                 *gap = Some((gap.map_or(revision, |(from, _)| from), revision));

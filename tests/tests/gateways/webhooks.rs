@@ -1,0 +1,80 @@
+//! Pending webhook events keep their `cluster` id through every procedure that starts a new cluster.
+
+use std::fs;
+
+use rollcall_tests::{
+    command::run_with,
+    for_both,
+    keeper::Keeper,
+    server::{Keeps, Server, new_directory},
+    webhooks::{HEALTHY, Mode, Receiver, status_when},
+    wire::{Client, revision},
+};
+use serde_json::{Value, json};
+
+use crate::support::{SNAPSHOT_WRITTEN, call, resume, start, stop};
+
+for_both! {
+    pending_events_keep_their_cluster_through_restore_rescue_and_resume
+}
+
+async fn pending_events_keep_their_cluster_through_restore_rescue_and_resume(keeper: &impl Keeper) {
+    let (receiver, home) = (Receiver::start(Mode::Down), new_directory());
+    let config = home.path().join("hooks.toml");
+    fs::write(&config, receiver.table("app", &["message"])).unwrap();
+    let flags = ["--webhooks", config.to_str().unwrap()];
+    let data = |name| Keeps::In(home.path().join(name));
+    let run = async |line: &str| {
+        let finished = run_with(&line.split(' ').collect::<Vec<_>>(), &[], home.path()).await;
+        assert_eq!(finished.code, Some(0), "{line}: {}", finished.stderr);
+    };
+    let mut expected = Vec::new();
+
+    let server = Server::keeping(data("first"), &flags);
+    expected.push(publish(&server).await);
+    run(&format!("backup a --server {}", server.url())).await;
+    drop(server);
+    run("restore a --data-dir second").await;
+    expected.push(publish(&Server::keeping(data("second"), &flags)).await);
+
+    run("rescue b --data-dir second --outdated").await;
+    run("restore b --data-dir third").await;
+    let store = keeper.address("it");
+    let gateway = start(&store, data("third"), &flags).await;
+    expected.push(publish(&gateway).await);
+    gateway.says(SNAPSHOT_WRITTEN).await;
+    stop(gateway).await;
+
+    resume(&store, &["--force"]).await;
+    let gateway = start(&store, Keeps::Memory, &flags).await;
+    expected.push(publish(&gateway).await);
+    run(&format!("backup c --server {}", gateway.url())).await;
+    drop(gateway);
+    run("restore c --data-dir fifth").await;
+    let server = Server::keeping(data("fifth"), &flags);
+    expected.push(publish(&server).await);
+    assert!(
+        expected.windows(2).all(|pair| pair[0].0 != pair[1].0 && pair[0].1 < pair[1].1),
+        "{expected:?}"
+    );
+
+    receiver.set(HEALTHY);
+    // A reload ends the wait for the next attempt.
+    server.reload().await;
+    receiver.events_through(expected[4].1).await;
+    let mut delivered = Vec::new();
+    for body in receiver.requests(HEALTHY, 1).await.iter().map(|request| request.json()) {
+        let events = body["events"].as_array().unwrap().iter();
+        delivered.extend(events.map(|event| (body["cluster"].clone(), revision(event))));
+    }
+    delivered.dedup();
+    assert_eq!(delivered, expected);
+}
+
+/// Causes one event, and returns the key by which a receiver deduplicates it.
+async fn publish(server: &Server) -> (Value, u64) {
+    status_when(server, "app", |_| true).await;
+    let mut client = Client::new(server).await;
+    let sent = call(&mut client, "Publish", json!({ "room": "news", "data": 1 })).await;
+    (call(&mut client, "Hello", json!({})).await["cluster"].take(), revision(&sent))
+}
