@@ -25,6 +25,7 @@ pub mod prometheus;
 pub mod proxy;
 pub mod pusher;
 pub mod raw;
+pub mod released;
 pub mod roaming;
 pub mod schema;
 pub mod server;

@@ -1,12 +1,11 @@
-//! Stores and data directories of release 4d150c8. `tests/data/format-3/gateway/README.md` describes them.
+//! Stores and data directories of releases 4d150c8 and 6aee268. `tests/data` describes them.
 
-use std::{fs, io::Read as _, path::Path};
-
-use flate2::read::GzDecoder;
 use rollcall_tests::{
+    command::run_with,
     etcd::Etcd,
     http::Metrics,
     postgres::Postgres,
+    released::{Recording, data, lay_out, unpack},
     server::{Keeps, Server, new_directory},
     wire::Client,
 };
@@ -14,52 +13,48 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::{
-    FENCED, SNAPSHOT_WRITTEN, TRIM_SOON, TRIMS, becomes_positive, call, spawn, start, take_numbers,
-    try_resume,
+    FENCED, SNAPSHOT_WRITTEN, TRIM_SOON, TRIMS, becomes_positive, call, spawn, start, stop,
+    take_numbers, try_resume,
 };
 
-fn unpack(name: &str) -> Vec<u8> {
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("data/format-3/gateway/{name}.gz"));
-    let mut bytes = Vec::new();
-    GzDecoder::new(fs::File::open(path).unwrap()).read_to_end(&mut bytes).unwrap();
-    bytes
-}
-
-fn data_directory(kind: &str) -> (TempDir, Keeps) {
+fn data_directory(format: &str, kind: &str) -> (TempDir, Keeps) {
     let directory = new_directory();
-    for file in ["gateway", "place"] {
-        fs::write(directory.path().join(file), unpack(&format!("{kind}/data/{file}"))).unwrap();
-    }
+    lay_out(&data(format).join(format!("gateway/{kind}/data")), directory.path());
     let keeps = Keeps::In(directory.path().to_owned());
     (directory, keeps)
 }
 
-async fn released_postgres() -> Postgres {
+async fn released_postgres(format: &str) -> Postgres {
     let postgres = Postgres::start().await;
-    postgres.execute(str::from_utf8(&unpack("postgres/store.sql")).unwrap());
+    let dump = unpack(&data(format).join("gateway/postgres/store.sql.gz"));
+    postgres.execute(str::from_utf8(&dump).unwrap());
     // The recorded gateway's port may belong to another process here.
     postgres.execute("UPDATE rollcall.gateway SET about = ''");
     postgres
 }
 
 /// Writes each recorded key at its original revision.
-async fn released_etcd() -> Etcd {
+async fn released_etcd(format: &str) -> Etcd {
     let etcd = Etcd::start(1).await;
-    let dump: Value = serde_json::from_slice(&unpack("etcd/store.json")).unwrap();
+    let dump = unpack(&data(format).join("gateway/etcd/store.json.gz"));
+    let dump: Value = serde_json::from_slice(&dump).unwrap();
     let number = |text: &Value| text.as_str().unwrap().parse::<u64>().unwrap();
     let mut events = dump["events"].as_array().unwrap().clone();
     events.extend(dump["kvs"].as_array().unwrap().iter().map(|pair| json!({ "kv": pair })));
     events.sort_by_key(|event| number(&event["kv"]["mod_revision"]));
     let mut revision = 1;
-    for event in &events {
-        let pair = &event["kv"];
+    for together in events.chunk_by(|a, b| a["kv"]["mod_revision"] == b["kv"]["mod_revision"]) {
+        let pair = &together[0]["kv"];
         for _ in revision + 1..number(&pair["mod_revision"]) {
             etcd.ask(0, "kv/put", &json!({ "key": "AQ==" })).await;
         }
-        let method = if event["type"] == "DELETE" { "kv/deleterange" } else { "kv/put" };
-        let done =
-            etcd.ask(0, method, &json!({ "key": pair["key"], "value": pair["value"] })).await;
+        let operation = |event: &Value| {
+            let name =
+                if event["type"] == "DELETE" { "request_delete_range" } else { "request_put" };
+            json!({ name: { "key": event["kv"]["key"], "value": event["kv"]["value"] } })
+        };
+        let success: Vec<_> = together.iter().map(operation).collect();
+        let done = etcd.ask(0, "kv/txn", &json!({ "success": success })).await;
         revision = number(&done["header"]["revision"]);
         assert_eq!(revision, number(&pair["mod_revision"]));
     }
@@ -88,7 +83,7 @@ async fn has_recorded_state(gateway: &Server, next_number: u64) {
 async fn migrates(kind: &str, store: &str) {
     let refused = try_resume(store, &["--force"]).await;
     assert!(refused.stderr.contains("no snapshot for the trimmed part"), "{refused:?}");
-    let (_directory, data) = data_directory(kind);
+    let (_directory, data) = data_directory("3", kind);
     let upgraded = start(store, data, &[]).await;
     has_recorded_state(&upgraded, 1011).await;
     upgraded.says(SNAPSHOT_WRITTEN).await;
@@ -99,26 +94,67 @@ async fn migrates(kind: &str, store: &str) {
 
 #[tokio::test]
 async fn a_trimmed_etcd_needs_the_old_data_directory_only_once() {
-    let etcd = released_etcd().await;
+    let etcd = released_etcd("3").await;
     migrates("etcd", &etcd.address("it")).await;
 }
 
 #[tokio::test]
 async fn a_trimmed_postgresql_needs_the_old_data_directory_only_once() {
-    let postgres = released_postgres().await;
+    let postgres = released_postgres("3").await;
     migrates("postgres", &postgres.address("it")).await;
+}
+
+/// Starts a gateway on a store of format 4, then replaces it with an empty one.
+async fn opens_whole(kind: &str, store: &str, keeps: Keeps) {
+    let recording = Recording::new(&format!("gateway/{kind}/state.json.gz"));
+    let first = start(store, keeps, &[&recording.flag()]).await;
+    recording.assert_webhooks(&first).await;
+    recording.assert_state(&first).await;
+    stop(first).await;
+    recording.assert_state(&start(store, Keeps::OnDisk, &[&recording.flag()]).await).await;
+}
+
+#[tokio::test]
+async fn an_etcd_and_a_data_directory_of_format_4_open_whole() {
+    let (etcd, (_directory, data)) = (released_etcd("4").await, data_directory("4", "etcd"));
+    opens_whole("etcd", &etcd.address("it"), data).await;
+}
+
+#[tokio::test]
+async fn a_postgresql_and_a_data_directory_of_format_4_open_whole() {
+    let (postgres, (_directory, data)) =
+        (released_postgres("4").await, data_directory("4", "postgres"));
+    opens_whole("postgres", &postgres.address("it"), data).await;
+}
+
+/// The backup's revisions are far ahead of this machine's clock.
+#[tokio::test]
+async fn a_backup_of_format_4_is_restored_into_gateways() {
+    let (etcd, home, recording) =
+        (Etcd::start(1).await, new_directory(), Recording::new("backup.json.gz"));
+    std::fs::write(home.path().join("backup"), unpack(&data("4").join("backup.gz"))).unwrap();
+    let restored = run_with(&["restore", "backup", "--data-dir", "data"], &[], home.path()).await;
+    assert_eq!(restored.code, Some(0), "{restored:?}");
+    let (store, flag) = (etcd.address("it"), recording.flag());
+    let first = start(&store, Keeps::In(home.path().join("data")), &[&flag]).await;
+    recording.assert_webhooks(&first).await;
+    first.says(SNAPSHOT_WRITTEN).await;
+    stop(first).await;
+    recording.assert_state(&start(&store, Keeps::OnDisk, &[&flag]).await).await;
 }
 
 #[tokio::test]
 async fn a_data_directory_without_a_checkpoint_detects_a_shorter_log() {
-    let (postgres, (_directory, data)) = (released_postgres().await, data_directory("postgres"));
+    let (postgres, (_directory, data)) =
+        (released_postgres("3").await, data_directory("3", "postgres"));
     postgres.execute("DELETE FROM rollcall.entry; UPDATE rollcall.directory SET newest = 1");
     spawn(&postgres.address("it"), data, &[]).says(FENCED).await;
 }
 
 #[tokio::test]
 async fn a_failed_trim_is_counted_and_retried() {
-    let (postgres, (_directory, data)) = (released_postgres().await, data_directory("postgres"));
+    let (postgres, (_directory, data)) =
+        (released_postgres("3").await, data_directory("3", "postgres"));
     postgres.execute(
         "CREATE FUNCTION deny() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'not today'; END $$;
          CREATE TRIGGER deny BEFORE DELETE ON rollcall.entry EXECUTE FUNCTION deny()",

@@ -1,18 +1,13 @@
 //! What earlier builds have written is read by this one: the folders of a cluster, a backup, and frames
 //! between servers. `tests/data/README.md` says what they hold and how to add those of a new format.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    io::Read as _,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, fs, path::Path};
 
-use flate2::read::GzDecoder;
 use rollcall_replica::{Format, wire};
 use rollcall_tests::{
     cluster::Cluster,
     command::run,
+    released::{Recording, data, lay_out, unpack},
     server::{Keeps, Server, new_directory},
     wire::Client,
 };
@@ -21,44 +16,22 @@ use serde_json::{Value, json};
 /// Keeps the stored sessions from expiring during a test.
 const LASTING: &[&str] = &["--session-grace-ms", "3600000"];
 
-/// Where the data of a format is.
-fn data(format: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("data/format-{format}"))
-}
-
-fn unpack(file: &Path) -> Vec<u8> {
-    let packed = fs::File::open(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-    let mut bytes = Vec::new();
-    GzDecoder::new(packed).read_to_end(&mut bytes).expect("it was packed by gzip");
-    bytes
-}
-
-/// Lays out the folder of a server as it was left.
-fn lay_out(from: &Path, to: &Path) {
-    fs::create_dir(to).expect("its parent is there");
-    for entry in fs::read_dir(from).expect("there is a folder for each server") {
-        let file = entry.expect("it can be read").path();
-        fs::write(to.join(file.file_stem().expect("files have names")), unpack(&file))
-            .expect("the folder is ours");
-    }
-}
-
 /// Starts three servers on copies of a format's data directories.
-async fn cluster_of(format: &str, home: &Path) -> Cluster {
+async fn cluster_of(format: &str, home: &Path, flags: &[&str]) -> Cluster {
     for id in 1..=3 {
         lay_out(&data(format).join(format!("server-{id}")), &home.join(id.to_string()));
     }
-    Cluster::keeping(3, LASTING, |id| Keeps::In(home.join(id.to_string()))).await
+    Cluster::keeping(3, &[LASTING, flags].concat(), |id| Keeps::In(home.join(id.to_string()))).await
 }
 
 /// Restores a format's backup of this many users and starts a server on it.
-async fn restored(format: &str, users: u32, home: &Path) -> Server {
+async fn restored(format: &str, users: u32, home: &Path, flags: &[&str]) -> Server {
     let (backup, folder) = (home.join("backup"), home.join("data"));
     fs::write(&backup, unpack(&data(format).join("backup.gz"))).expect("the folder is ours");
     let [backup, into] = [&backup, &folder].map(|path| path.display().to_string());
     let restored = run(&["restore", &backup, "--data-dir", &into]).await;
     assert!(restored.stdout.contains(&format!("{users} users")), "{restored:?}");
-    Server::keeping(Keeps::In(folder), LASTING)
+    Server::keeping(Keeps::In(folder), &[LASTING, flags].concat())
 }
 
 /// Compares all users and messages with those that the release reported.
@@ -81,7 +54,7 @@ async fn data_directories_of_formats_2_and_3_open_whole() {
 
 async fn check_directories(format: &str) {
     let home = new_directory();
-    let mut cluster = cluster_of(format, home.path()).await;
+    let mut cluster = cluster_of(format, home.path(), &[]).await;
     for id in 1..=3 {
         assert_state(cluster.server(id), format, "servers.json.gz").await;
     }
@@ -96,14 +69,38 @@ async fn check_directories(format: &str) {
 async fn backups_of_formats_2_and_3_are_restored() {
     for (format, users) in [("2", 19), ("2-extended", 20), ("3", 21)] {
         let home = new_directory();
-        assert_state(&restored(format, users, home.path()).await, format, "backup.json.gz").await;
+        assert_state(&restored(format, users, home.path(), &[]).await, format, "backup.json.gz")
+            .await;
     }
+}
+
+#[tokio::test]
+async fn data_directories_of_format_4_open_whole() {
+    let (home, recording) = (new_directory(), Recording::new("servers.json.gz"));
+    let mut cluster = cluster_of("4", home.path(), &[&recording.flag()]).await;
+    recording.assert_webhooks(cluster.server(1)).await;
+    for id in 1..=3 {
+        recording.assert_state(cluster.server(id)).await;
+    }
+    // The directories now also hold entries of this build.
+    (1..=3).for_each(|id| cluster.kill9(id));
+    cluster.restart_all(&[1, 2, 3]).await;
+    cluster.wait_ready().await;
+    recording.assert_state(cluster.server(1)).await;
+}
+
+#[tokio::test]
+async fn a_backup_of_format_4_is_restored_whole() {
+    let (home, recording) = (new_directory(), Recording::new("backup.json.gz"));
+    let server = restored("4", 11, home.path(), &[&recording.flag()]).await;
+    recording.assert_webhooks(&server).await;
+    recording.assert_state(&server).await;
 }
 
 #[tokio::test]
 async fn a_cluster_goes_on_with_folders_of_format_1() {
     let home = new_directory();
-    let cluster = cluster_of("1", home.path()).await;
+    let cluster = cluster_of("1", home.path(), &[]).await;
     for id in 1..=3 {
         let mut client = Client::new(cluster.server(id)).await;
         let all = client.call("Subscribe", json!({ "all": true })).await;
@@ -124,14 +121,14 @@ async fn a_cluster_goes_on_with_folders_of_format_1() {
 #[tokio::test]
 async fn a_backup_of_format_1_is_restored() {
     let home = new_directory();
-    let server = restored("1", 99, home.path()).await;
+    let server = restored("1", 99, home.path(), &[]).await;
     let found = Client::new(&server).await.lookup(&["early-0", "early-99", "early-1"]).await;
     assert_eq!(found["unknown"], json!(["early-1"]), "{found}");
 }
 
 #[test]
 fn released_frames_decode_and_encode_unchanged() {
-    (1..=3).map(Format).for_each(check_frames);
+    (1..=4).map(Format).for_each(check_frames);
 }
 
 fn check_frames(format: Format) {

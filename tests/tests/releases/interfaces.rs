@@ -11,19 +11,27 @@ use rollcall_tests::{
 };
 use tokio::process::Command;
 
-fn frozen(name: &str) -> String {
-    fs::read_to_string(format!("{}/releases/4d150c8/{name}", env!("CARGO_MANIFEST_DIR")))
-        .expect(name)
+const RELEASES: [&str; 2] = ["4d150c8", "6aee268"];
+
+fn read(path: &str) -> String {
+    fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
+}
+
+/// This file of each release.
+fn frozen(name: &str) -> [String; 2] {
+    RELEASES.map(|release| read(&format!("releases/{release}/{name}")))
 }
 
 #[tokio::test]
-async fn the_shell_script_works() {
-    let (server, directory) = (Server::on_disk(&[]), new_directory());
-    let mut shell = Command::new("sh");
-    shell.args(["-c", &frozen("script.sh")]).current_dir(&directory);
-    shell.env("ROLLCALL_BIN", binary()).env("ROLLCALL_SERVER", server.url());
-    let output = shell.output().await.expect("sh starts");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+async fn the_shell_scripts_work() {
+    for script in frozen("script.sh") {
+        let (server, directory) = (Server::on_disk(&[]), new_directory());
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script]).current_dir(&directory);
+        shell.env("ROLLCALL_BIN", binary()).env("ROLLCALL_SERVER", server.url());
+        let output = shell.output().await.expect("sh starts");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
 }
 
 #[tokio::test]
@@ -35,7 +43,7 @@ async fn every_flag_is_accepted() {
         !errors.contains("unexpected argument") && !errors.contains("unrecognized subcommand")
     };
     assert!(!is_known("serve", "--made-up").await && !is_known("made-up", "--config").await);
-    for line in frozen("flags.txt").lines() {
+    for line in frozen("flags.txt").concat().lines() {
         let (command, flags) = line.split_once(": ").expect("a command and its flags");
         let help = run(&command.split(' ').chain(["-h"]).collect::<Vec<_>>()).await.stdout;
         // The help does not list deprecated aliases.
@@ -48,32 +56,40 @@ async fn every_flag_is_accepted() {
 #[tokio::test]
 async fn every_configuration_key_is_known() {
     let directory = new_directory();
-    let file = (frozen("keys.txt") + "made_up\n").replace('\n', " = 1\n");
-    fs::write(directory.path().join("rollcall.toml"), file).expect("writable");
-    let errors = run_with(&["check-config", "rollcall.toml"], &[], directory.path()).await.stderr;
-    let unknown: Vec<_> = errors.lines().filter(|line| line.contains("unknown key")).collect();
-    assert!(matches!(unknown[..], [line] if line.contains("made_up")), "{errors}");
+    for keys in frozen("keys.txt") {
+        let file = (keys + "made_up\n").replace('\n', " = 1\n");
+        fs::write(directory.path().join("rollcall.toml"), file).expect("writable");
+        let errors =
+            run_with(&["check-config", "rollcall.toml"], &[], directory.path()).await.stderr;
+        let unknown: Vec<_> = errors.lines().filter(|line| line.contains("unknown key")).collect();
+        assert!(matches!(unknown[..], [line] if line.contains("made_up")), "{errors}");
+    }
 }
 
 #[test]
 fn every_variable_is_known() {
     // These pages are generated from the settings, and another test keeps them current.
-    let pages = ["configuration", "cli"]
-        .map(|page| frozen(&format!("../../../docs/reference/{page}.md")))
-        .concat();
+    let pages =
+        ["configuration", "cli"].map(|page| read(&format!("../docs/reference/{page}.md"))).concat();
     let words: Vec<_> = pages.split(|c: char| !c.is_ascii_uppercase() && c != '_').collect();
-    for name in frozen("variables.txt").lines() {
+    for name in frozen("variables.txt").concat().lines() {
         assert!(words.contains(&name), "{name} is missing");
     }
 }
 
 #[tokio::test]
 async fn every_route_responds() {
+    for routes in frozen("routes.txt") {
+        check_routes(&routes).await;
+    }
+}
+
+async fn check_routes(routes: &str) {
     let server = Server::on_disk(&[]);
     let mut client = Client::new(&server).await;
     client.register("ann", 1).await;
     let headers = format!("Authorization: Bearer {}\r\n", operator_key(&server).await);
-    for line in frozen("routes.txt").lines() {
+    for line in routes.lines() {
         let [method, path, _] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
         let status = request(&server, method, path, &headers).await.status;
         assert_eq!(format!("{method} {path} {status}"), line);
@@ -91,8 +107,22 @@ async fn every_metric_keeps_its_name_and_type() {
         client.leave(1000).await;
         metrics += &get_as_operator(server, "/metrics").await.text();
     }
-    for line in frozen("metrics.txt").lines() {
+    for line in read("releases/4d150c8/metrics.txt").lines() {
         assert!(metrics.contains(&format!("# TYPE {line}\n")), "{line} is missing");
+    }
+}
+
+/// Covers the metrics that only gateways, webhooks or TLS produce. The page is generated from the registry.
+#[test]
+fn every_metric_keeps_its_labels() {
+    let page = read("../docs/reference/metrics.md");
+    for line in read("releases/6aee268/metrics.txt").lines() {
+        let [name, kind, labels @ ..] = &line.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
+        let row = page.lines().find_map(|row| row.strip_prefix(&format!("| `{name}` | {kind} |")));
+        let (current, _) = row.and_then(|row| row.split_once('|')).expect(line);
+        assert!(labels.iter().all(|label| current.contains(&format!("`{label}`"))), "{line}");
     }
 }
 

@@ -75,7 +75,11 @@ mod tests {
 
     #[test]
     fn reports_of_earlier_builds_are_understood() {
-        let reports = include_str!("../../../../tests/data/format-1/reports");
+        let reports = concat!(
+            include_str!("../../../../tests/data/format-1/reports"),
+            include_str!("../../../../tests/data/format-3/reports"),
+            include_str!("../../../../tests/data/format-4/reports")
+        );
         assert!(reports.lines().all(|report| Report::decode(report).is_some()));
         assert!(reports.lines().count() > 1);
     }
