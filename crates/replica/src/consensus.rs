@@ -32,6 +32,7 @@ mod offer;
 pub mod peer;
 pub mod quorum;
 mod read;
+pub mod retry;
 pub mod silence;
 pub mod timers;
 pub mod timings;
@@ -446,7 +447,7 @@ impl Consensus {
             Timer::Beat => self.beat(),
             Timer::Suspect => self.suspect(),
             Timer::Gather => self.elect_from_opinions(),
-            Timer::Retry => self.retry_election(),
+            Timer::Retry => self.handle_retry_timeout(),
             Timer::Commit => self.advance_commit(),
             Timer::Leave => self.stop(StopReason::Shutdown),
             Timer::Stay => self.lead_on(),
@@ -468,7 +469,7 @@ impl Consensus {
             Message::Promise(promise) => self.handle_promise(node, promise),
             Message::Nack { epoch, promised } => {
                 self.handle_refused_copy(node, epoch);
-                self.handle_nack(epoch, promised);
+                self.handle_nack(node, epoch, promised);
             }
             Message::Fetch { epoch, from } => {
                 // The response may include entries that are held back (R48).
@@ -523,6 +524,9 @@ impl Consensus {
         if matches!(record, Record::Adopt(_) | Record::Compact { .. }) {
             self.copies.offers.forget_useless(&self.stored.log);
         }
+        if self.marks.promise == lsn {
+            self.election.begin_sync(self.now);
+        }
         if self.stored.voter && !voter {
             self.marks.voter = lsn;
         }
@@ -547,6 +551,9 @@ impl Consensus {
         let done = |mark: Lsn| before < mark && mark <= through;
         let (boot, cluster, voter) =
             (done(self.marks.boot), done(self.marks.cluster), done(self.marks.voter));
+        if done(self.marks.promise) {
+            self.handle_promise_stored();
+        }
         if boot {
             self.say_hello_to_all();
             self.try_first_start();

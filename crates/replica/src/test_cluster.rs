@@ -1,5 +1,5 @@
-//! A tidy little world for scenarios: links and disks answer at once, and time passes only when told
-//! to.
+//! A tidy little world for scenarios: links answer at once, as do disks unless a test slows them, and
+//! time passes only when told to.
 //!
 //! Owns no test; random faults are the simulator's, in the crate `rollcall-tests`.
 
@@ -13,7 +13,7 @@ use crate::Format;
 use crate::command::{Command, Generation, Principal, Write};
 use crate::consensus::config::{Config as ConsensusConfig, Genesis, Members};
 use crate::consensus::ids::{Boot, ClusterId, Index, Lsn, PeerLink, ProcessId, ReadId};
-use crate::consensus::journal::Stored;
+use crate::consensus::journal::{Record, Stored};
 use crate::consensus::message::{Frame, Message};
 use crate::consensus::timings::Timings;
 use crate::consensus::{Consensus, MemberChange, RoleKind, StopReason, Unchanged};
@@ -55,16 +55,50 @@ pub(crate) struct Server {
     /// What the server said to its clients and shards, since it was asked last.
     pub(crate) outputs: Vec<Output>,
     pub(crate) stopped: Option<StopReason>,
+    /// How long each sync that starts from now on takes.
+    pub(crate) sync_time: Duration,
+    /// The number of completed syncs.
+    pub(crate) syncs: u64,
+    /// The end of the running sync, and how many of the `unsynced` records it covers.
+    syncing: Option<(Instant, usize)>,
+    unsynced: Vec<Record>,
+}
+
+impl Server {
+    fn new(id: u32) -> Self {
+        Self {
+            replica: None,
+            disk: Stored::empty(NodeId(id)),
+            links: BTreeMap::new(),
+            lsn: 0,
+            outputs: Vec::new(),
+            stopped: None,
+            sync_time: Duration::ZERO,
+            syncs: 0,
+            syncing: None,
+            unsynced: Vec::new(),
+        }
+    }
+
+    /// Completes the syncs that are due. Records that arrive during one sync share the next.
+    fn sync(&mut self, now: Instant) {
+        while !self.unsynced.is_empty() {
+            let next = (now + self.sync_time, self.unsynced.len());
+            let (end, count) = *self.syncing.get_or_insert(next);
+            if end > now {
+                return;
+            }
+            self.unsynced.drain(..count).for_each(|record| self.disk.apply(&record));
+            (self.syncing, self.syncs, self.lsn) = (None, self.syncs + 1, self.lsn + count as u64);
+            self.replica.as_mut().unwrap().handle(now, Input::Stored { through: Lsn(self.lsn) });
+        }
+    }
 }
 
 impl World {
     pub(crate) fn new(members: u32) -> Self {
         let members: Vec<u32> = (1..=members).collect();
-        let server = |&id: &u32| {
-            let (links, outputs) = Default::default();
-            let disk = Stored::empty(NodeId(id));
-            (id, Server { replica: None, disk, links, lsn: 0, outputs, stopped: None })
-        };
+        let server = |&id: &u32| (id, Server::new(id));
         Self {
             now: Instant::from_millis(1000),
             servers: members.iter().map(server).collect(),
@@ -96,10 +130,7 @@ impl World {
 
     /// A new server starts, which is told of all there are and of itself.
     pub(crate) fn come(&mut self, id: u32) {
-        let (links, outputs) = Default::default();
-        let disk = Stored::empty(NodeId(id));
-        let server = Server { replica: None, disk, links, lsn: 0, outputs, stopped: None };
-        self.servers.insert(id, server);
+        self.servers.insert(id, Server::new(id));
         self.members.push(id);
         self.start(id);
         self.pass(300);
@@ -170,7 +201,8 @@ impl World {
 
     /// Ends a process; its links end too.
     pub(crate) fn crash(&mut self, id: u32) {
-        self.server(id).replica = None;
+        let server = self.server(id);
+        (server.replica, server.syncing, server.unsynced) = (None, None, Vec::new());
         for other in self.members.clone() {
             self.unlink(id, other);
         }
@@ -284,11 +316,8 @@ impl World {
                     }
                     Output::Store(record) => {
                         let server = self.server(id);
-                        server.disk.apply(&record);
-                        server.lsn += 1;
-                        let through = Lsn(server.lsn);
-                        let core = server.replica.as_mut().unwrap();
-                        core.handle(now, Input::Stored { through });
+                        server.unsynced.push(record);
+                        server.sync(now);
                     }
                     Output::Stop(why) => {
                         self.server(id).stopped = Some(why);
@@ -305,12 +334,14 @@ impl World {
         let end = Instant::from_micros(self.now.as_micros() + millis * 1000);
         loop {
             let next = |server: &Server| server.replica.as_ref().and_then(Replica::poll_timeout);
-            let next = self.servers.values().filter_map(next).min();
+            let syncs = self.servers.values().filter_map(|server| Some(server.syncing?.0));
+            let next = self.servers.values().filter_map(next).chain(syncs).min();
             let Some(at) = next.filter(|at| *at <= end) else { break };
             self.now = self.now.max(at);
             self.resting.clear();
             for id in self.members.clone() {
                 let now = self.now;
+                self.server(id).sync(now);
                 if let Some(core) = &mut self.server(id).replica
                     && core.poll_timeout().is_some_and(|at| at <= now)
                 {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
@@ -16,11 +17,16 @@ use super::ids::{Boot, Epoch, Index};
 use super::journal::{Adopt, Base, Record};
 use super::message::{Message, Position, Promise};
 use super::quorum::{ElectionRecord, elects};
+use super::retry::Delay;
 use super::timers::Timer;
 use super::timings::Timings;
 use super::transfer::Staging;
 use super::{Consensus, Entry, Output, Role};
 use crate::fault::{Fault, planted};
+
+/// The longest wait for voters' disks (R8a). A promise can queue behind one other write, and a server
+/// exits when a write takes 10 s.
+const VOTER_DISK_WAIT: Duration = Duration::from_secs(20);
 
 /// A server that asks for promises.
 #[derive(Clone, Debug)]
@@ -30,6 +36,12 @@ pub(super) struct Candidate {
     promises: BTreeMap<NodeId, Reply>,
     /// Servers whose log was to be fetched and that are gone.
     gone: BTreeSet<NodeId>,
+    /// Servers that restarted after promising this epoch, and now refuse it (R7).
+    pub(super) refused: BTreeSet<NodeId>,
+    /// When the phase began.
+    since: Instant,
+    /// Whether its own sync has outlasted the retry interval in this phase (R8a).
+    pub(super) stalled: bool,
 }
 
 /// How far a candidate is.
@@ -99,8 +111,15 @@ impl Consensus {
     pub(super) fn prepare(&mut self, epoch: Epoch) {
         self.raise(epoch);
         self.promised_to = Some(self.config.process);
-        let (promises, gone) = Default::default();
-        self.role = Role::Candidate(Candidate { epoch, phase: Phase::Storing, promises, gone });
+        self.role = Role::Candidate(Candidate {
+            epoch,
+            phase: Phase::Storing,
+            promises: BTreeMap::new(),
+            gone: BTreeSet::new(),
+            refused: BTreeSet::new(),
+            since: self.now,
+            stalled: false,
+        });
         self.timers.stop(Timer::Suspect);
         self.timers.stop(Timer::Gather);
         self.extend_retry();
@@ -136,14 +155,51 @@ impl Consensus {
     }
 
     /// Asks `node` for its promise. Repeated with every heartbeat, which counts as contact, so that
-    /// others do not start a rival election (R3).
+    /// others do not start a rival election (R3). A stalled candidate stops, so that they can (R8a).
     pub(super) fn send_prepare(&mut self, node: NodeId) {
+        self.announce_candidacy(node);
         if let Role::Candidate(candidate) = &self.role
             && !matches!(candidate.phase, Phase::Storing)
+            && !candidate.stalled
         {
             let epoch = candidate.epoch;
             self.send(node, Message::Prepare { epoch });
         }
+    }
+
+    /// While PREPARE must wait for the disk, sends a DISAGREE that answers no proposal, so that the
+    /// candidate of a lower epoch yields (R8a). Proposals are numbered from 1.
+    pub(super) fn announce_candidacy(&mut self, node: NodeId) {
+        if matches!(&self.role, Role::Candidate(Candidate { phase: Phase::Storing, .. })) {
+            self.send(node, Message::Opinion(self.opinion(0)));
+        }
+    }
+
+    /// Why `candidate` has not won yet.
+    pub(super) fn candidate_delay(&self, candidate: &Candidate) -> Delay {
+        match candidate.phase {
+            Phase::Storing | Phase::Adopting { .. } => Delay::OwnDisk,
+            Phase::Fetching { .. } => Delay::TransferStalled,
+            Phase::Gathering => {
+                self.awaited_voter(candidate).map_or(Delay::TooFewPromises, Delay::VoterDisk)
+            }
+        }
+    }
+
+    /// A connected voter that has not responded, if such voters can complete the quorum. A connection
+    /// loses no message, so that voter is still persisting its promise.
+    fn awaited_voter(&self, candidate: &Candidate) -> Option<NodeId> {
+        let is_awaited = |node: &NodeId| {
+            self.config.members.contains(*node)
+                && self.peers.get(node).is_some_and(|peer| peer.voter || peer.agreed)
+                && !candidate.promises.contains_key(node)
+                && !candidate.refused.contains(node)
+        };
+        let awaited: Vec<_> = self.linked().into_iter().filter(is_awaited).collect();
+        let promised = self.unsuperseded().difference(&candidate.gone).count();
+        let can_win = 2 * (promised + awaited.len()) >= self.config.members.count();
+        let is_in_time = self.now.since(candidate.since) < VOTER_DISK_WAIT;
+        awaited.first().copied().filter(|_| can_win && is_in_time)
     }
 
     pub(super) fn handle_promise(&mut self, node: NodeId, promise: Promise) {
@@ -250,10 +306,14 @@ impl Consensus {
 
     /// Makes progress: the election may take a while longer (R8).
     fn enter(&mut self, phase: Phase) {
+        let syncs = matches!(phase, Phase::Adopting { .. });
         if let Role::Candidate(candidate) = &mut self.role {
-            candidate.phase = phase;
+            (candidate.phase, candidate.since, candidate.stalled) = (phase, self.now, false);
         }
         self.extend_retry();
+        if syncs {
+            self.timers.delay(Timer::Retry, self.election.sync_allowance);
+        }
     }
 
     /// Goes on without a server whose log was to be fetched: any other set that elects will do (R10).
@@ -281,12 +341,6 @@ impl Consensus {
         if candidate.staging().is_some_and(|staging| staging.source == node) {
             self.without(node);
         }
-    }
-
-    /// The election makes progress: it may take a while longer.
-    pub(super) fn extend_retry(&mut self) {
-        let wait = self.retry_wait();
-        self.timers.set(Timer::Retry, self.now + wait);
     }
 
     /// Makes the log that of `epoch`, in one record.

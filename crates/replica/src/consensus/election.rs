@@ -8,10 +8,12 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use rollcall_shared::id::NodeId;
+use rollcall_shared::time::Instant;
 
 use super::ids::{Epoch, Index};
 use super::message::{Message, Opinion};
 use super::quorum::{ElectionRecord, elects};
+use super::retry::Delay;
 use super::timers::Timer;
 use super::{Consensus, Follower, Role};
 
@@ -33,6 +35,19 @@ pub(super) struct Election {
     pub(super) failures: u32,
     /// The number of the last proposal.
     pub(super) round: u64,
+    /// When this server last gave a promise to its storage.
+    pub(super) promised_at: Instant,
+    /// The time allowed for another sync: twice what that promise took, or zero until it is durable.
+    pub(super) sync_allowance: Duration,
+    /// See [`Consensus::election_delays`].
+    pub(super) delays: Option<(u64, Delay)>,
+}
+
+impl Election {
+    /// Starts timing the sync of a promise.
+    pub(super) const fn begin_sync(&mut self, now: Instant) {
+        (self.promised_at, self.sync_allowance) = (now, Duration::ZERO);
+    }
 }
 
 /// A server that asks whether the leader is gone for others too.
@@ -41,7 +56,7 @@ pub(super) struct Proposer {
     pub(super) round: u64,
     opinions: BTreeMap<NodeId, Opinion>,
     /// Whether a candidate was chosen in this round.
-    decided: bool,
+    pub(super) decided: bool,
 }
 
 impl Proposer {
@@ -61,6 +76,10 @@ impl Consensus {
 
     /// The leader or candidate said nothing for too long (R3).
     pub(super) fn suspect(&mut self) {
+        if self.awaits_own_promise() {
+            self.timers.set(Timer::Suspect, self.now + self.config.timings.elect_retry);
+            return;
+        }
         if let Some(Contact { with, .. }) = self.contact {
             self.give_up(with);
             self.silences.doubt = Some(self.why_gone(with));
@@ -86,32 +105,11 @@ impl Consensus {
         self.timers.stop(Timer::Gather);
         let opinions = BTreeMap::from([(self.config.me, self.opinion(round))]);
         self.role = Role::Proposer(Proposer { round, opinions, decided: false });
-        let wait = self.retry_wait();
-        self.timers.set(Timer::Retry, self.now + wait);
+        self.extend_retry();
         for node in self.linked() {
             self.send(node, Message::Propose { round });
         }
         self.weigh_opinions();
-    }
-
-    /// The election did not succeed in time (R8).
-    pub(super) fn retry_election(&mut self) {
-        if matches!(self.role, Role::Proposer(_) | Role::Candidate(_)) {
-            self.election.failures += 1;
-            if matches!(self.role, Role::Candidate(_)) {
-                self.break_off_copy();
-            }
-            self.propose_election();
-        }
-    }
-
-    /// How long an election may take: random, so that rivals part, and doubling with each failure,
-    /// so that disks slower than the first value can still elect (R8).
-    pub(super) fn retry_wait(&mut self) -> Duration {
-        let timings = &self.config.timings;
-        let doubled = timings.elect_retry.saturating_mul(1 << self.election.failures.min(10));
-        let least = doubled.min(timings.elect_retry_max / 2);
-        least + self.random.up_to(least)
     }
 
     pub(super) fn handle_propose(&mut self, node: NodeId, round: u64) {
@@ -126,7 +124,7 @@ impl Consensus {
         self.seek_vote(node);
     }
 
-    fn opinion(&self, round: u64) -> Opinion {
+    pub(super) fn opinion(&self, round: u64) -> Opinion {
         let busy = matches!(self.role, Role::Candidate(_) | Role::Leader(_));
         Opinion {
             round,
@@ -141,13 +139,34 @@ impl Consensus {
 
     pub(super) fn handle_opinion(&mut self, node: NodeId, opinion: Opinion) {
         self.election.seen = self.election.seen.max(opinion.promised);
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.agreed |= opinion.agrees;
+        }
         self.start_catch_up(node, &opinion);
+        self.yield_to_rival(node, &opinion);
         if let Role::Proposer(proposer) = &mut self.role
             && proposer.round == opinion.round
         {
             proposer.opinions.insert(node, opinion);
             self.weigh_opinions();
         }
+    }
+
+    /// Withdraws this server's candidacy if `node` is the candidate of a higher epoch. Proposing
+    /// instead would elect a third candidate while the rival syncs, and so on without end.
+    fn yield_to_rival(&mut self, node: NodeId, opinion: &Opinion) {
+        let Role::Candidate(candidate) = &self.role else { return };
+        let is_rival = |epoch| self.config.members.leader(epoch) == node;
+        if opinion.agrees || opinion.promised <= candidate.epoch || !is_rival(opinion.promised) {
+            return;
+        }
+        self.record_delay(Delay::HigherEpoch);
+        self.break_off_copy();
+        self.role = Role::Follower(Follower::default());
+        self.contact = Some(Contact { with: node, leads: false });
+        self.timers.stop(Timer::Retry);
+        let wait = self.retry_wait() + self.election.sync_allowance;
+        self.timers.set(Timer::Suspect, self.now + wait);
     }
 
     /// Chooses a candidate as soon as all who are linked have answered, or a moment after enough

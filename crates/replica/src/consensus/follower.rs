@@ -118,6 +118,7 @@ impl Consensus {
             self.raise(epoch);
             self.promised_to = Some(process);
         } else if epoch < promised || self.promised_to != Some(process) {
+            self.announce_candidacy(node);
             // A candidate that restarted does not resume: its promises may be those of entries it
             // no longer has (R7).
             self.send(node, Message::Nack { epoch, promised });

@@ -20,6 +20,7 @@ use super::journal::Record;
 use super::message::{Heartbeat, Message};
 use super::peer::Violation;
 use super::quorum::commits;
+use super::retry::Delay;
 use super::silence::Doubt;
 use super::timers::Timer;
 use super::timings::Timings;
@@ -443,7 +444,8 @@ impl Consensus {
         let Role::Leader(leader) = &self.role else { return };
         let Some((since, promised)) = leader.stuck else { return };
         let waits = self.leases.forced.is_some_and(|at| self.now.since(at) < PENALTY);
-        if confirmed <= since || waits {
+        // During a transfer, the higher promise is the successor's, which is still syncing it (R24).
+        if confirmed <= since || waits || leader.leaving {
             return;
         }
         let mine = BTreeSet::from([self.config.me]);
@@ -454,13 +456,16 @@ impl Consensus {
         }
     }
 
-    pub(super) fn handle_nack(&mut self, epoch: Epoch, promised: Epoch) {
+    pub(super) fn handle_nack(&mut self, node: NodeId, epoch: Epoch, promised: Epoch) {
         self.election.seen = self.election.seen.max(promised);
         let now = self.now;
         match &mut self.role {
-            // One that restarted has forgotten to whom it promised: it is only one promise less.
             Role::Candidate(candidate) if candidate.epoch == epoch && promised > epoch => {
-                self.retry_election();
+                self.retry_election(Delay::HigherEpoch);
+            }
+            // A voter that restarted has forgotten to whom it promised: only its promise is missing.
+            Role::Candidate(candidate) if candidate.epoch == epoch => {
+                candidate.refused.insert(node);
             }
             Role::Leader(leader) if leader.epoch == epoch && promised > epoch => {
                 let since = leader.stuck.map_or(now, |(since, _)| since);

@@ -32,6 +32,8 @@ pub(super) struct Peer {
     pub(super) hello: Option<Hello>,
     /// Whether it says that it is a voter, in HELLO or since.
     pub(super) voter: bool,
+    /// Whether it has agreed to an election, so that a candidate can expect its promise (R8a).
+    pub(super) agreed: bool,
     /// When something came last.
     pub(super) heard: Instant,
     /// When something was sent last.
@@ -154,6 +156,7 @@ impl Consensus {
             format,
             hello: None,
             voter: false,
+            agreed: false,
             heard: self.now,
             sent: self.now,
             received: 0,

@@ -6,6 +6,7 @@ mod election;
 mod large;
 mod peers;
 mod scripted;
+mod slow_disks;
 mod start;
 
 use super::entry::Op;

@@ -16,7 +16,7 @@ pub enum Timer {
     Suspect,
     /// Enough agree to an election, and the others had their time to answer (R5).
     Gather,
-    /// An election did not succeed; it is tried again (R8).
+    /// An election is overdue; it is tried again unless it waits for a disk (R8, R8a).
     Retry,
     /// A lease that a commit waits for has ended (R13.2, R15).
     Commit,

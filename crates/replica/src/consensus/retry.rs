@@ -1,0 +1,124 @@
+//! Election retries (R8, R8a): when an election that takes long is repeated, and when it only waits.
+//!
+//! A new round needs the same disks as the current one and queues behind their syncs, so a slow disk is
+//! no reason to retry. Only timing is decided here; no safety rule depends on it.
+
+use std::time::Duration;
+
+use rollcall_shared::id::NodeId;
+
+use super::timers::Timer;
+use super::{Consensus, Role};
+
+/// Why an election did not finish within its retry interval.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Delay {
+    /// The candidate waits for its own disk.
+    OwnDisk,
+    /// The candidate waits for the promise of this voter, and possibly of others.
+    VoterDisk(NodeId),
+    /// Too few servers agreed to an election.
+    TooFewAgree,
+    /// The chosen candidate sent no PREPARE.
+    CandidateSilent,
+    /// Too few servers promised.
+    TooFewPromises,
+    /// The transfer of the best log stopped.
+    TransferStalled,
+    /// Another server has promised a higher epoch.
+    HigherEpoch,
+}
+
+impl Delay {
+    /// Its name in server logs.
+    #[must_use]
+    pub const fn cause(self) -> &'static str {
+        match self {
+            Self::OwnDisk => "own_disk",
+            Self::VoterDisk(_) => "voter_disk",
+            Self::TooFewAgree => "too_few_agree",
+            Self::CandidateSilent => "candidate_silent",
+            Self::TooFewPromises => "too_few_promises",
+            Self::TransferStalled => "transfer_stalled",
+            Self::HigherEpoch => "higher_epoch",
+        }
+    }
+
+    /// Whether the round continues instead of being repeated.
+    #[must_use]
+    pub const fn is_disk_wait(self) -> bool {
+        matches!(self, Self::OwnDisk | Self::VoterDisk(_))
+    }
+}
+
+impl Consensus {
+    /// The number of election delays since this process started, and the latest one.
+    #[must_use]
+    pub const fn election_delays(&self) -> Option<(u64, Delay)> {
+        self.election.delays
+    }
+
+    pub(super) fn record_delay(&mut self, delay: Delay) {
+        let count = self.election.delays.map_or(0, |(count, _)| count);
+        self.election.delays = Some((count + 1, delay));
+    }
+
+    /// Handles the end of the retry interval.
+    pub(super) fn handle_retry_timeout(&mut self) {
+        let delay = match &self.role {
+            Role::Proposer(proposer) if proposer.decided => Delay::CandidateSilent,
+            Role::Proposer(_) => Delay::TooFewAgree,
+            Role::Candidate(candidate) => self.candidate_delay(candidate),
+            Role::Follower(_) | Role::Leader(_) => return,
+        };
+        if let Role::Candidate(candidate) = &mut self.role
+            && delay.is_disk_wait()
+        {
+            candidate.stalled = delay == Delay::OwnDisk;
+            self.record_delay(delay);
+            self.extend_retry();
+        } else {
+            self.retry_election(delay);
+        }
+    }
+
+    /// Abandons the current round and proposes again (R8).
+    pub(super) fn retry_election(&mut self, cause: Delay) {
+        self.record_delay(cause);
+        self.election.failures += 1;
+        if matches!(self.role, Role::Candidate(_)) {
+            self.break_off_copy();
+        }
+        self.propose_election();
+    }
+
+    /// The retry interval: random, so that rivals separate, and doubling with each failure, so that
+    /// an election also succeeds on a slow network (R8).
+    pub(super) fn retry_wait(&mut self) -> Duration {
+        let timings = &self.config.timings;
+        let doubled = timings.elect_retry.saturating_mul(1 << self.election.failures.min(10));
+        let least = doubled.min(timings.elect_retry_max / 2);
+        least + self.random.up_to(least)
+    }
+
+    /// Restarts the retry interval.
+    pub(super) fn extend_retry(&mut self) {
+        let wait = self.retry_wait();
+        self.timers.set(Timer::Retry, self.now + wait);
+    }
+
+    /// Whether this server keeps its contact with a silent candidate: until its own promise is
+    /// durable, it could not help to elect another one.
+    pub(super) fn awaits_own_promise(&self) -> bool {
+        self.contact.is_some_and(|contact| !contact.leads) && !self.is_durable(self.marks.promise)
+    }
+
+    /// Takes the time that this server's promise needed as the estimate for the election's other syncs.
+    pub(super) fn handle_promise_stored(&mut self) {
+        self.election.sync_allowance = 2 * self.now.since(self.election.promised_at);
+        if self.contact.is_some_and(|contact| !contact.leads) {
+            self.timers.delay(Timer::Suspect, self.election.sync_allowance);
+        }
+    }
+}
