@@ -11,6 +11,19 @@ use rollcall_shared::time::Instant;
 
 use crate::runtime::clock;
 
+/// Like [`ThrottledLog::warn`], for an event with fields: `throttled_warn!(log, kind, key, fields, phrase)`.
+/// Events with the same key count as repeats, whatever their fields.
+macro_rules! throttled_warn {
+    ($log:expr, $kind:expr, $key:expr, $($event:tt)+) => {
+        if $log.is_due($kind, $key) {
+            tracing::warn!($($event)+);
+        } else {
+            tracing::debug!($($event)+);
+        }
+    };
+}
+pub(crate) use throttled_warn;
+
 /// What was complained of lately, by kind.
 #[derive(Debug, Default)]
 pub(crate) struct ThrottledLog(Mutex<HashMap<&'static str, Complaints>>);
@@ -27,11 +40,12 @@ impl ThrottledLog {
     /// Logs what an operator must know, the same again only after [`AGAIN`]. Many different ones of
     /// one kind leave room for those of others, and are counted.
     pub(crate) fn warn(&self, kind: &'static str, text: &str) {
-        if self.is_news(clock::now(), kind, text) {
-            tracing::warn!("{text}");
-        } else {
-            tracing::debug!("{text}");
-        }
+        throttled_warn!(self, kind, text, "{text}");
+    }
+
+    /// Whether the warning that `key` identifies is due. See [`throttled_warn`].
+    pub(crate) fn is_due(&self, kind: &'static str, key: &str) -> bool {
+        self.is_news(clock::now(), kind, key)
     }
 
     /// Says now and then how many were left out.

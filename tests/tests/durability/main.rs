@@ -16,6 +16,7 @@ mod kills;
 mod load;
 mod readmit;
 mod slow;
+mod stalls;
 mod trace;
 
 use std::{

@@ -5,7 +5,7 @@ use crate::project::{File, project_files};
 
 /// What of the consensus the server may name: what it must be told, and numbers that it passes on. A frame
 /// is carried and a record is stored unseen.
-const MAY_NAME: [&str; 8] = [
+const MAY_NAME: [&str; 9] = [
     "RoleKind",
     "StopReason",
     "config",
@@ -13,6 +13,7 @@ const MAY_NAME: [&str; 8] = [
     "journal",
     "message::Frame",
     "peer::CloseReason",
+    "retry::Delay",
     "timings",
 ];
 

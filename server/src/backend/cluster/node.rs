@@ -7,6 +7,7 @@
 //! heartbeats and acknowledgements do not wait for it, however many clients come at once.
 
 mod round;
+mod stalls;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -29,6 +30,7 @@ use crate::error::RunError;
 use crate::runtime::clock;
 use crate::runtime::timer::Timer;
 use round::Round;
+use stalls::Stalls;
 
 /// What the node hears.
 pub(crate) struct Inbox {
@@ -70,6 +72,7 @@ pub(crate) struct Node {
     storage_failed: bool,
     /// What the replica had passed on at the last round.
     relayed: Relayed,
+    stalls: Stalls,
     /// Told when another server leads, or none took over.
     successions: Vec<oneshot::Sender<()>>,
     /// Told why the server ends, once.
@@ -118,6 +121,7 @@ impl Node {
             gave_up: false,
             storage_failed: false,
             relayed: Relayed::default(),
+            stalls: Stalls::new(clock::now()),
             successions: Vec::new(),
             over: Some(over),
         }
@@ -130,6 +134,7 @@ impl Node {
         let mut timer = Timer::new();
         loop {
             let event = self.next(&mut inbox, &mut timer, clients_gone).await;
+            self.stalls.handle_wakeup(clock::now(), self.replica.poll_timeout());
             if self.is_overdue() {
                 // The links to other servers, on the same thread, read what has come: before a deadline is
                 // judged that it would have met.
@@ -190,6 +195,8 @@ impl Node {
     /// Waits until something happens. While a shard is behind, no more of the clients is taken in;
     /// the other servers and the time go on.
     async fn next(&mut self, inbox: &mut Inbox, timer: &mut Timer, clients_gone: bool) -> Event {
+        self.stalls.handle_round_end(clock::now());
+        self.stalls.log(&self.published.context.throttled_log, &self.replica);
         let Self { replica, storage, shards, calls, waiting, storage_failed, .. } = self;
         let deadline = replica.poll_timeout();
         if let Some(deadline) = deadline {
@@ -294,7 +301,10 @@ impl Node {
 
     fn feed_stored(&mut self, stored: Result<Lsn, StorageFailed>) {
         let input = match stored {
-            Ok(through) => Input::Stored { through },
+            Ok(through) => {
+                self.stalls.handle_stored(through);
+                Input::Stored { through }
+            }
             Err(StorageFailed) => {
                 self.storage_failed = true;
                 Input::StorageFailed
@@ -318,7 +328,10 @@ impl Node {
         loop {
             while let Some(output) = self.replica.poll_output() {
                 match output {
-                    Output::Store(record) => self.storage.store(record),
+                    Output::Store(record) => {
+                        self.stalls.handle_store();
+                        self.storage.store(record);
+                    }
                     output => round.take(output),
                 }
             }
