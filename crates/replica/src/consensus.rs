@@ -421,7 +421,7 @@ impl Consensus {
     pub fn role(&self) -> RoleKind {
         match &self.role {
             Role::Leader(_) => RoleKind::Leader,
-            _ if !self.has_vote() => RoleKind::Blank,
+            _ if !self.has_vote() || !self.is_durable(self.marks.voter) => RoleKind::Blank,
             Role::Candidate(_) | Role::Proposer(_) => RoleKind::Candidate,
             Role::Follower(_) => RoleKind::Follower,
         }

@@ -192,3 +192,17 @@ fn a_leader_that_hands_over_does_not_compete_with_its_slow_successor() {
         assert_eq!((world.leader(), cost.rounds), (Some(members - 1), 1), "{stall} ms: {cost:?}");
     }
 }
+
+#[test]
+fn a_readmitted_server_reports_itself_blank_until_its_vote_is_durable() {
+    let mut world = cluster(3, 0);
+    world.crash(1);
+    world.lose_disk(1);
+    slow_down(&mut world, [1], 100);
+    world.start(1);
+    for _ in 0..200 {
+        assert_eq!(world.core(1).role() != RoleKind::Blank, world.servers[&1].disk.voter);
+        world.pass(10);
+    }
+    assert_eq!(world.core(1).role(), RoleKind::Follower);
+}
