@@ -310,14 +310,11 @@ impl Cluster {
         .await
     }
 
-    /// Waits until a server that came back blank is a full member, which answers lookups.
+    /// Waits until a server that came back blank votes and answers lookups. It need not hold a read
+    /// lease (`readable`), which a starved server may never get.
     pub async fn is_admitted(&self, id: u64) {
-        eventually("the server is admitted", async || {
-            let state = self.status(id).await.ok_or_else(|| format!("server {id} is silent"))?;
-            let takes_part = state["role"] == "follower" || state["role"] == "leader";
-            if takes_part && state["readable"] == true { Ok(()) } else { Err(state.to_string()) }
-        })
-        .await;
+        self.takes_part(id).await;
+        self.wait_ready_of(id).await;
     }
 
     /// Waits until a server counts as one of those that the cluster needs: it is not blank, and has a

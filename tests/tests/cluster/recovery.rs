@@ -112,9 +112,13 @@ impl Deployment {
         status["leader"].as_u64().expect("checked above")
     }
 
+    /// Waits until every running server votes and answers lookups, with or without a read lease.
     async fn await_voters(&self) {
+        let votes = |it: &Value| it["role"] == "follower" || it["role"] == "leader";
         for id in self.running.keys() {
-            self.ask(*id, "GetStatus", json!({}), |it| it["readable"] == true).await;
+            self.ask(*id, "GetStatus", json!({}), votes).await;
+            let names = json!({ "usernames": ["ann"] });
+            self.ask(*id, "GetUserAddress", names, |it| it["users"].is_array()).await;
         }
     }
 
