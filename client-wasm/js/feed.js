@@ -19,7 +19,7 @@ import { Roster } from "./roster.js";
  * @property {() => Promise<void>} ping
  * @property {() => Promise<void>} refreshToken
  * @property {(filter: Options) => Promise<[Watch, Watch]>} subscribePair
- * @property {(options: Options) => Promise<{ messages: Change[], more: boolean }>} getMessagePage
+ * @property {(type: "GetMessages", options: Options) => Promise<{ messages: Change[], more: boolean }>} sendRequest
  */
 
 /**
@@ -56,7 +56,7 @@ export async function notifications(client, options) {
  */
 export async function getMessages(client, given, username) {
   const options = readOptions("getMessages", given, ["room", "before", "limit"]);
-  const { messages, more } = await client.getMessagePage(options);
+  const { messages, more } = await client.sendRequest("GetMessages", options);
   const roster = new Roster(`${options.room}/`, username, { users: [], revision: 0 });
   return { messages: messages.map((message) => ({ ...roster.apply({ ...message, type: "Message" }), history: true })), more };
 }

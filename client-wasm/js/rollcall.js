@@ -45,9 +45,6 @@ const CHECKS = {
   getUserAddress: (names) => [toNames(names)],
   sendMessage: (name, data, options) => [toName("username", name), data, readOptions("sendMessage", options, ["to", "device", "event", "store"])],
   subscribe: (filter) => [readOptions("subscribe", filter, ["prefix", "usernames", "all", "room", "user", "messages", "inbox", "presence", "deletions", "since"])],
-  publish: (message) => [readOptions("publish", message, ["room", "user", "data", "event", "from", "store"])],
-  getRooms: (options) => [readOptions("getRooms", options, ["prefix", "after", "limit"])],
-  deleteMessage: (message) => [readOptions("deleteMessage", message, ["room", "revision"])],
 };
 
 for (const [name, check] of Object.entries(CHECKS)) {
@@ -58,6 +55,19 @@ for (const [name, check] of Object.entries(CHECKS)) {
     } catch (error) {
       return Promise.reject(error);
     }
+  };
+}
+
+// Methods whose argument is the payload of a request: its type and its fields.
+const REQUESTS = {
+  publish: ["Publish", ["room", "user", "data", "event", "from", "store"]],
+  getRooms: ["GetRooms", ["prefix", "after", "limit"]],
+  deleteMessage: ["DeleteMessage", ["room", "revision"]],
+};
+
+for (const [name, [type, fields]] of Object.entries(REQUESTS)) {
+  Rollcall.prototype[name] = async function (payload) {
+    return this.sendRequest(type, readOptions(name, payload, fields));
   };
 }
 

@@ -4,9 +4,9 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use js_sys::{Array, Function, JSON, Object};
+use rollcall_shared::client_session::{Config, Cursor, Error, Token};
 use rollcall_shared::id::ClientId;
-use rollcall_shared::message::api::{Request, RequestKind, Subscribe};
-use rollcall_shared::session::{Config, Cursor, Error, Token};
+use rollcall_shared::wire::{Request, RequestKind, Subscribe};
 use wasm_bindgen::prelude::*;
 
 use crate::{host, types};
@@ -104,7 +104,7 @@ pub(crate) fn subscription(filter: &JsValue) -> Result<(Subscribe, Option<Cursor
     let since = Args::new(filter.clone()).find("since").map(|value| {
         let number = || value.as_f64().and_then(|_| JSON::stringify(&value).ok()?.as_string());
         let text = value.as_string().or_else(number);
-        Cursor::parse(&text.ok_or_else(|| fault("since", "must be a watch.cursor or a revision"))?)
+        Cursor::read(&text.ok_or_else(|| fault("since", "must be a watch.cursor or a revision"))?)
     });
     match request(RequestKind::Subscribe, &[("since", &JsValue::UNDEFINED)], filter)? {
         Request::Subscribe(wanted) => Ok((wanted, since.transpose()?)),

@@ -11,12 +11,12 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use js_sys::{Function, Promise};
-use rollcall_shared::message::api::{Request, Subscribe};
-use rollcall_shared::session::{
-    Baseline, CallId, Code, Cursor, Error, Event, LinkId, Output, Polled, Session, State, Table,
+use rollcall_shared::client_session::{
+    Baseline, CallId, Code, Cursor, Error, Event, LinkId, Output, Session, State, Table,
     WatchEvent, WatchId,
 };
 use rollcall_shared::time::Instant;
+use rollcall_shared::wire::{Request, Subscribe};
 use wasm_bindgen::prelude::*;
 
 use crate::args::Options;
@@ -224,7 +224,7 @@ impl Driver {
     ) -> Promise {
         let (promise, settle) = host::promise();
         self.post(move |core, now| {
-            let (call, watch) = core.session.subscribe_since(now, wanted, since);
+            let (call, watch) = core.session.subscribe(now, wanted, since);
             core.waiting.insert(call, (Answer::Watch(watch, granted), settle));
         });
         promise
@@ -313,15 +313,9 @@ impl Core {
     }
 
     /// Does what the session says, until it says no more.
+    #[warn(clippy::wildcard_enum_match_arm)]
     fn carry_out(&mut self, driver: &Driver) {
-        while let Some(polled) = self.session.poll() {
-            let output = match polled {
-                Polled::Output(output) => output,
-                Polled::Watch(watch, event) => {
-                    self.deliver(watch, event);
-                    continue;
-                }
-            };
+        while let Some(output) = self.session.poll() {
             match output {
                 Output::Token { link } => {
                     if let Some(get_token) = &self.get_token {
@@ -353,6 +347,7 @@ impl Core {
                     }
                 }
                 Output::Event(event) => self.tell(event, driver),
+                _ => {}
             }
         }
         while let Some(error) = self.session.poll_error() {
@@ -372,10 +367,11 @@ impl Core {
         }
     }
 
+    #[warn(clippy::wildcard_enum_match_arm)]
     fn tell(&mut self, event: Event, driver: &Driver) {
         match event {
             Event::Done { call, result } => self.done(call, result, driver),
-            Event::Change { watch, change } => self.deliver(watch, change.into()),
+            Event::Change { watch, change } => self.deliver(watch, change),
             Event::WatchEnded { watch, error } => {
                 if let Some(inbox) = self.watches.remove(&watch) {
                     inbox.end(Some(error), &mut self.calls_out);
@@ -415,6 +411,7 @@ impl Core {
                 let code = Some(error.code);
                 self.emit("registrationlost", || types::registration(&username, &device, code));
             }
+            _ => {}
         }
     }
 

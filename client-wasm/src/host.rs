@@ -4,7 +4,7 @@
 //! Every access is guarded: workers, Node.js and old browsers each lack something.
 
 use js_sys::{Function, JSON, Object, Promise, Reflect};
-use rollcall_shared::session::{Error, LinkId};
+use rollcall_shared::client_session::{Error, LinkId};
 use rollcall_shared::time::Instant;
 use wasm_bindgen::prelude::*;
 

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use js_sys::Promise;
-use rollcall_shared::session::{Baseline, Code, Error, WatchEvent, WatchQueue};
+use rollcall_shared::client_session::{Baseline, Code, Error, WatchEvent, WatchQueue};
 use wasm_bindgen::prelude::*;
 
 use crate::host::{self, CallOut, Settle};

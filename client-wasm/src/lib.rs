@@ -13,8 +13,8 @@ mod types;
 mod watch;
 
 use js_sys::{Function, Promise};
-use rollcall_shared::message::api::RequestKind;
-use rollcall_shared::session::Error;
+use rollcall_shared::client_session::Error;
+use rollcall_shared::wire::RequestKind;
 use wasm_bindgen::prelude::*;
 
 use args::Args;
@@ -106,28 +106,17 @@ impl Rollcall {
         self.ask(RequestKind::SendMessage, &named, &options, Answer::Payload)
     }
 
-    /// Publishes to a room or a user.
-    #[wasm_bindgen(js_name = publish, skip_typescript)]
-    pub fn publish(&self, options: &JsValue) -> Promise {
-        self.ask(RequestKind::Publish, &[], options, Answer::Payload)
-    }
-
-    /// Reads a page of a room's history. Internal: `getMessages` converts it to room events.
-    #[wasm_bindgen(js_name = getMessagePage, skip_typescript)]
-    pub fn get_messages(&self, options: &JsValue) -> Promise {
-        self.ask(RequestKind::GetMessages, &[], options, Answer::Payload)
-    }
-
-    /// Lists the rooms that have members.
-    #[wasm_bindgen(js_name = getRooms, skip_typescript)]
-    pub fn get_rooms(&self, options: &JsValue) -> Promise {
-        self.ask(RequestKind::GetRooms, &[], options, Answer::Payload)
-    }
-
-    /// Deletes a message from a room's history.
-    #[wasm_bindgen(js_name = deleteMessage, skip_typescript)]
-    pub fn delete_message(&self, options: &JsValue) -> Promise {
-        self.ask(RequestKind::DeleteMessage, &[], options, Answer::Payload)
+    /// Sends a request of this type, and resolves to the response's payload. Internal: `rollcall.js` defines the
+    /// methods that take only a payload.
+    #[wasm_bindgen(js_name = sendRequest, skip_typescript)]
+    pub fn send_request(&self, kind: &str, payload: &JsValue) -> Promise {
+        match RequestKind::from_word(kind) {
+            // The session sends these itself.
+            Some(RequestKind::Hello | RequestKind::Subscribe | RequestKind::Unsubscribe) | None => {
+                rejected(&Error::invalid("type", "unknown request type".to_owned()))
+            }
+            Some(kind) => self.ask(kind, &[], payload, Answer::Payload),
+        }
     }
 
     /// Calls `getToken` once and renews all connections with its result. If that fails, the previous token stays in use.

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 use futures::{Sink as _, Stream as _};
 use gloo_net::websocket::futures::WebSocket;
 use gloo_net::websocket::{Message, WebSocketError};
-use rollcall_shared::message::SUBPROTOCOL;
+use rollcall_shared::wire::SUBPROTOCOL;
 
 use crate::host::{self, Listener};
 

@@ -1,10 +1,10 @@
 //! The TypeScript types of results and events, and the making of event objects.
 
+use rollcall_shared::client_session::{Code, State, WatchEvent};
 use rollcall_shared::id::{Device, Username};
-use rollcall_shared::json::{self, Members};
-use rollcall_shared::message::tag;
-use rollcall_shared::session::{Code, State, WatchEvent};
+use rollcall_shared::json;
 use rollcall_shared::time::Instant;
+use rollcall_shared::wire::tag;
 use wasm_bindgen::prelude::*;
 
 use crate::host;
@@ -49,21 +49,18 @@ pub(crate) fn traced(direction: &str, text: &str) -> JsValue {
 }
 
 /// A change as it is pushed: its payload, with the message's type and origin beside it.
+#[warn(clippy::wildcard_enum_match_arm)]
 pub(crate) fn change(event: &WatchEvent) -> JsValue {
-    let (change, extras) = match event {
-        WatchEvent::Change(change, extras) => (change, extras),
+    let change = match event {
+        WatchEvent::Change(change) => change,
         WatchEvent::Deleted(deletion) => {
             let value = host::json(&json::text(deletion));
             host::set(&value, "type", &tag::MESSAGE_DELETED.into());
             return value;
         }
+        _ => return JsValue::UNDEFINED,
     };
-    let mut text = String::with_capacity(256);
-    let mut payload = Members::new(&mut text);
-    change.change.add_members(&mut payload);
-    extras.add_members(&mut payload);
-    payload.end();
-    let value = host::json(&text);
+    let value = host::json(&json::text(&change.change));
     host::set(&value, "type", &change.kind.tag().into());
     host::set(&value, "origin", &(&*change.origin).into());
     if change.history {

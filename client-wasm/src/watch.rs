@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use js_sys::{Array, Promise};
+use rollcall_shared::client_session::{Baseline, WatchId};
 use rollcall_shared::json;
-use rollcall_shared::message::User;
-use rollcall_shared::session::{Baseline, WatchId};
+use rollcall_shared::wire::User;
 use wasm_bindgen::prelude::*;
 
 use crate::driver::Driver;

@@ -10,21 +10,19 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use rollcall_shared::id::ClientId;
-use rollcall_shared::message::api::{Request, Subscribe};
-use rollcall_shared::message::{ConnectUser, User};
-use rollcall_shared::session::{
-    CallId, Config, Error, Event as Told, LinkId, Output, Polled, Session, State, WatchEvent,
-    WatchId,
+use rollcall_shared::client_session::{
+    CallId, Code, Config, Error, Event as Told, LinkId, Output, Session, State, WatchEvent, WatchId,
 };
+use rollcall_shared::id::ClientId;
 use rollcall_shared::time::Instant;
+use rollcall_shared::wire::{ConnectUser, ErrorCode, Request, Subscribe, User};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use crate::builder::{self, Means};
 use crate::inbox::{Feed, Inbox};
 use crate::memberships::{Membership, Memberships};
 use crate::socket::{Happened, Socket};
-use crate::{Code, Cursor, ErrorCode, Event};
+use crate::{Cursor, Event};
 
 /// What a handle asks of the driver.
 #[derive(Debug)]
@@ -43,7 +41,7 @@ pub(crate) enum Command {
 pub(crate) type Done<T> = oneshot::Sender<Result<T, Error>>;
 
 /// An event, or an error that the session retries.
-pub(crate) type Notice = Result<Event, Error>;
+pub(crate) type Notice = Result<Event, crate::Error>;
 
 /// How the session stands, for every handle to see.
 #[derive(Clone, Debug)]
@@ -51,11 +49,11 @@ pub(crate) struct SessionInfo {
     pub(crate) state: State,
     pub(crate) welcome: Option<Arc<str>>,
     /// Why it has ended for good.
-    pub(crate) ended: Option<Error>,
+    pub(crate) ended: Option<crate::Error>,
     /// Why the last link came to nothing.
     pub(crate) last_failure: String,
     /// Why the server that was reached last did not welcome the client, unless one has since.
-    pub(crate) refusal: Option<Error>,
+    pub(crate) refusal: Option<crate::Error>,
 }
 
 /// Starts a driver and gives what a handle needs to talk to it.
@@ -180,7 +178,7 @@ impl Driver {
             Command::RoomCall { handle, request, done } => {
                 match self.memberships.admit(&handle, &request) {
                     Ok(()) => self.handle_command(Command::Call { request, done }),
-                    Err(error) => drop(done.send(Err(error))),
+                    Err(error) => drop(done.send(Err(error.into()))),
                 }
             }
             Command::Leave { handle, done } => match self.memberships.leave(&handle) {
@@ -194,7 +192,7 @@ impl Driver {
                 let _ = done.send(Ok(users.unwrap_or_default()));
             }
             Command::Subscribe { wanted, since, done } => {
-                let (call, watch) = self.session.subscribe_since(now, wanted, since);
+                let (call, watch) = self.session.subscribe(now, wanted, since);
                 self.waiting.insert(call, Waiting::Watch(watch, done));
             }
             Command::Unsubscribe { watch, done } => {
@@ -230,15 +228,9 @@ impl Driver {
     }
 
     /// Does what the session says, until it says no more.
+    #[warn(clippy::wildcard_enum_match_arm)]
     fn carry_out(&mut self) {
-        while let Some(polled) = self.session.poll() {
-            let output = match polled {
-                Polled::Output(output) => output,
-                Polled::Watch(watch, event) => {
-                    self.deliver(watch, event);
-                    continue;
-                }
-            };
+        while let Some(output) = self.session.poll() {
             match output {
                 Output::Token { link } => {
                     if let Some(get_token) = &self.means.get_token {
@@ -262,11 +254,12 @@ impl Driver {
                     self.goodbyes.extend(goodbye);
                 }
                 Output::Event(event) => self.tell(event),
+                _ => {}
             }
         }
         if let Some(error) = self.session.poll_error() {
             tracing::warn!(%error, "authentication failed; retrying");
-            let _ = self.events.send(Err(error));
+            let _ = self.events.send(Err(error.into()));
         }
         // A primary link that is left for a better one is no event.
         if self.primary.is_none() || self.primary != self.session.primary_link() {
@@ -295,16 +288,17 @@ impl Driver {
         if error.code == Code::Refused(ErrorCode::Forbidden)
             && let Some(handle) = self.memberships.reader_of(&inbox)
         {
-            handle.end(error.clone());
+            handle.end(error.clone().into());
             self.handle_command(Command::Leave { handle, done: oneshot::channel().0 });
         }
-        inbox.end(error);
+        inbox.end(error.into());
     }
 
+    #[warn(clippy::wildcard_enum_match_arm)]
     fn tell(&mut self, event: Told) {
         let told = match event {
             Told::Done { call, result } => return self.done(call, result),
-            Told::Change { watch, change } => return self.deliver(watch, change.into()),
+            Told::Change { watch, change } => return self.deliver(watch, change),
             Told::WatchEnded { watch, error } => return self.end_watch(watch, error),
             Told::State { state, previous, retry_at } => {
                 self.publish(state);
@@ -327,16 +321,18 @@ impl Driver {
             Told::SessionReplaced { username, device } => {
                 let message = format!("another session took over {username}");
                 let error = Error::new(Code::Refused(ErrorCode::NotOwner), &message);
-                self.memberships.end(&username, &device, &error);
+                self.memberships.end(&username, &device, &error.into());
                 Event::SessionReplaced { username, device }
             }
             Told::RegistrationRenewed { username, device } => {
                 Event::RegistrationRenewed { username, device }
             }
             Told::RegistrationLost { username, device, error } => {
+                let error = error.into();
                 self.memberships.end(&username, &device, &error);
                 Event::RegistrationLost { username, device, error }
             }
+            _ => return,
         };
         // An error says that nobody listens.
         let _ = self.events.send(Ok(told));
@@ -349,8 +345,8 @@ impl Driver {
         self.info.send_modify(|info| {
             info.state = state;
             info.welcome = welcome;
-            info.ended = ended;
-            info.refusal = refusal;
+            info.ended = ended.map(Into::into);
+            info.refusal = refusal.map(Into::into);
         });
     }
 

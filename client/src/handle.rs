@@ -5,13 +5,15 @@ use futures::future::ready;
 use futures::stream::BoxStream;
 use rollcall_shared::id::{ClientId, Device, Username};
 use rollcall_shared::json::Json;
-use rollcall_shared::message::api::{self, Request, SendMessage, WelcomeExtras};
+use rollcall_shared::message::api::{self, WelcomeExtras};
 use rollcall_shared::message::{
-    DisconnectUser, EndSession, GetSequenceNumber, GetUserAddress, Registered, Sent,
-    SequenceNumber, SessionEnded, Status, Subscribe, UserAddress, Welcome,
+    Registered, Sent, SequenceNumber, SessionEnded, Status, Subscribe, UserAddress, Welcome,
 };
 use rollcall_shared::meta::Data;
 use rollcall_shared::session::Config;
+use rollcall_shared::wire::{
+    self, DisconnectUser, EndSession, GetSequenceNumber, GetUserAddress, Request, SendMessage,
+};
 use serde::Serialize;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -117,7 +119,7 @@ impl Client {
         device: Option<Device>,
     ) -> Result<SessionEnded, Error> {
         let username = username.clone();
-        self.call(Request::EndSession(EndSession { username, device })).await
+        self.call(Request::EndSession(EndSession::new(username).device(device))).await
     }
 
     /// Ends a registration; without a device, the one of device `"default"`.
@@ -131,7 +133,7 @@ impl Client {
     ) -> Result<Registered, Error> {
         let username = username(name)?;
         let device = self::device(device)?;
-        self.call(Request::DisconnectUser(DisconnectUser { username, device })).await
+        self.call(Request::DisconnectUser(DisconnectUser::new(username, device))).await
     }
 
     /// Looks up 1 … 1000 names, all at one revision.
@@ -154,7 +156,7 @@ impl Client {
     ) -> Result<UserAddress, Error> {
         let usernames: Vec<Username> =
             names.into_iter().map(|name| username(name.as_ref())).collect::<Result<_, _>>()?;
-        self.call(Request::GetUserAddress(GetUserAddress { usernames })).await
+        self.call(Request::GetUserAddress(GetUserAddress::new(usernames))).await
     }
 
     /// Takes the next number of the cluster's one order.
@@ -170,7 +172,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get_sequence_number`].
     pub async fn get_sequence_numbers(&self, count: u32) -> Result<SequenceNumber, Error> {
-        self.call(Request::GetSequenceNumber(GetSequenceNumber { count: Some(count) })).await
+        self.call(Request::GetSequenceNumber(GetSequenceNumber::new().count(count))).await
     }
 
     /// Joins a room: registers as `room/name`, and tells who else is there, comes, goes and speaks.
@@ -213,15 +215,7 @@ impl Client {
         let data = json("data", data, Data::new)?;
         let to = to.map(|to| name_in("to", to)).transpose()?;
         let (username, device) = (username(name)?, self::device(device)?);
-        self.call(Request::SendMessage(SendMessage {
-            username,
-            device,
-            data,
-            to,
-            event: None,
-            store: None,
-        }))
-        .await
+        self.call(Request::SendMessage(SendMessage::new(username, device, data).to(to))).await
     }
 
     /// Watches who matches: who is there now, then every change. What is said there comes too, in the same order,
@@ -268,6 +262,14 @@ impl Client {
     pub async fn subscribe_with(
         &self,
         wanted: api::Subscribe,
+        since: Option<Cursor>,
+    ) -> Result<Watch, Error> {
+        self.watch(wanted.into(), since).await
+    }
+
+    pub(crate) async fn watch(
+        &self,
+        wanted: wire::Subscribe,
         since: Option<Cursor>,
     ) -> Result<Watch, Error> {
         let subscribe = || {
@@ -387,7 +389,7 @@ impl Client {
         let (done, answer) = oneshot::channel();
         self.send(command(done)).await?;
         let answer = answer.await.map_err(|_| self.closed())?;
-        answer.map_err(|error| {
+        answer.map_err(Error::from).map_err(|error| {
             let why = &self.info.borrow().last_failure;
             if error.code == Code::Unreachable && !why.is_empty() {
                 return Error::new(error.code, &format!("{}: {why}", error.message));

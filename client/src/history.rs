@@ -1,8 +1,8 @@
 //! Requests about rooms that need no subscription: history pages, the room list and deletion.
 
-use rollcall_shared::message::api::{
-    DeleteMessage, Deleted, GetMessages, GetRooms, Messages, Request, Rooms,
-};
+use rollcall_shared::id::{Prefix, RoomName};
+use rollcall_shared::message::api::Rooms;
+use rollcall_shared::wire::{DeleteMessage, Deleted, GetMessages, GetRooms, Messages, Request};
 
 use crate::registration::name_in;
 use crate::{Client, Error, Revision, RoomChange};
@@ -28,8 +28,9 @@ impl Client {
         before: Option<Revision>,
         limit: u32,
     ) -> Result<History, Error> {
-        let request = GetMessages { room: name_in("room", room)?, before, limit: Some(limit) };
-        let Messages { messages, more } = self.call(Request::GetMessages(request)).await?;
+        let request =
+            GetMessages::new(name_in::<RoomName>("room", room)?.into()).before(before).limit(limit);
+        let Messages { messages, more, .. } = self.call(Request::GetMessages(request)).await?;
         let prefix = format!("{room}/");
         let messages = messages.into_iter().map(|it| RoomChange::retained(&prefix, it)).collect();
         Ok(History { messages, more })
@@ -45,9 +46,9 @@ impl Client {
         after: Option<&str>,
         limit: u32,
     ) -> Result<Rooms, Error> {
-        let prefix = prefix.map(|it| name_in("prefix", it)).transpose()?;
-        let after = after.map(|it| name_in("after", it)).transpose()?;
-        self.call(Request::GetRooms(GetRooms { prefix, after, limit: Some(limit) })).await
+        let prefix = prefix.map(|it| name_in::<Prefix>("prefix", it)).transpose()?;
+        let after = after.map(|it| name_in::<RoomName>("after", it)).transpose()?;
+        self.call(Request::GetRooms(GetRooms::new().prefix(prefix).after(after).limit(limit))).await
     }
 
     /// Deletes a message from a room's history, and returns the revision of the deletion.
@@ -55,7 +56,7 @@ impl Client {
     /// # Errors
     /// `not_found` if the room retains no such message, `forbidden` without the `publish` permission.
     pub async fn delete_message(&self, room: &str, revision: Revision) -> Result<Revision, Error> {
-        let request = DeleteMessage { room: name_in("room", room)?, revision };
-        self.call(Request::DeleteMessage(request)).await.map(|Deleted { revision }| revision)
+        let request = DeleteMessage::new(name_in::<RoomName>("room", room)?.into(), revision);
+        self.call(Request::DeleteMessage(request)).await.map(|Deleted { revision, .. }| revision)
     }
 }

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
+use rollcall_shared::client_session::{Baseline, WatchEvent, WatchId, WatchQueue};
 use rollcall_shared::id::Revision;
-use rollcall_shared::message::User;
-use rollcall_shared::session::{Baseline, WatchEvent, WatchId, WatchQueue};
+use rollcall_shared::wire::User;
 
 use crate::Error;
 

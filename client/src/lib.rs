@@ -1,6 +1,6 @@
 //! The native client of Rollcall: who is online, where to reach them, what they say, and in which order.
 //!
-//! Owns the driver of [`rollcall_shared::session::Session`] on tokio and the types an application
+//! Owns the driver of [`rollcall_shared::client_session::Session`] on tokio and the types an application
 //! sees. What to send when, retries and subscriptions over several links are the session's.
 //!
 //! ```no_run

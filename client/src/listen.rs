@@ -2,7 +2,7 @@
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rollcall_shared::message::api::{Filter, Subscribe};
+use rollcall_shared::wire::{Filter, Subscribe};
 
 use crate::registration::name_in;
 use crate::room::check_history;
@@ -66,13 +66,9 @@ impl Listen {
             Source::User(user) => (Filter::User(name_in("user", user)?), String::new()),
             Source::Subject => (self.own_subject().await?, String::new()),
         };
-        let wanted = Subscribe {
-            messages: Some(self.history),
-            presence: Some(self.presence),
-            deletions: Some(true),
-            ..filter.into()
-        };
-        Ok(RoomEvents::listening(self.client.subscribe_with(wanted, None).await?, prefix))
+        let wanted =
+            Subscribe::new(filter).messages(self.history).presence(self.presence).deletions(true);
+        Ok(RoomEvents::listening(self.client.watch(wanted, None).await?, prefix))
     }
 
     async fn own_subject(&self) -> Result<Filter, Error> {

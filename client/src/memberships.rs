@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 use rollcall_shared::id::{Device, Username};
-use rollcall_shared::message::api::Request;
-use rollcall_shared::message::{ConnectUser, DisconnectUser};
+use rollcall_shared::wire::{ConnectUser, DisconnectUser, Request};
 
 use crate::inbox::Inbox;
 use crate::{Code, Error, ErrorCode};
@@ -99,7 +98,7 @@ impl Memberships {
         handles.retain(|it| !Arc::ptr_eq(it, handle));
         handles.is_empty().then(|| {
             self.0.remove(&key);
-            Request::DisconnectUser(DisconnectUser { username: key.0, device: key.1 })
+            Request::DisconnectUser(DisconnectUser::new(key.0, key.1))
         })
     }
 

@@ -2,8 +2,9 @@
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rollcall_shared::message::api::{self, Request, SendMessage};
-use rollcall_shared::session::DROPPED;
+use rollcall_shared::client_session::{self, DROPPED};
+use rollcall_shared::id::{EventName, RoomName, Subject, Username};
+use rollcall_shared::wire::{self, Request, SendMessage};
 use serde::Serialize;
 
 use crate::driver::Command;
@@ -14,20 +15,20 @@ use crate::{Client, Data, Error, Revision, Sent, Speaker};
 impl Client {
     /// Publishes to a room without joining it. Requires the `publish` permission.
     pub fn publish(&self, room: &str, data: impl Serialize) -> Publish {
-        let publish = |it| Ok(api::Publish { room: Some(name_in("room", room)?), ..it });
+        let publish = |it: wire::Publish| Ok(it.room(name_in::<RoomName>("room", room)?));
         Publish { client: self.clone(), request: untargeted(data).and_then(publish) }
     }
 
     /// Publishes to the [`Client::notifications`] of a token subject. Requires the `publish_users` permission.
     pub fn publish_to_user(&self, user: &str, data: impl Serialize) -> Publish {
-        let publish = |it| Ok(api::Publish { user: Some(name_in("user", user)?), ..it });
+        let publish = |it: wire::Publish| Ok(it.user(name_in::<Subject>("user", user)?));
         Publish { client: self.clone(), request: untargeted(data).and_then(publish) }
     }
 }
 
-fn untargeted(data: impl Serialize) -> Result<api::Publish, Error> {
+fn untargeted(data: impl Serialize) -> Result<wire::Publish, Error> {
     let data = json("data", data, Data::new)?;
-    Ok(api::Publish { room: None, user: None, data, event: None, from: None, store: None })
+    Ok(wire::Publish::new(data))
 }
 
 /// A message to publish. Awaiting it yields its revision, or `None` if it has `store(false)` and was dropped.
@@ -35,25 +36,25 @@ fn untargeted(data: impl Serialize) -> Result<api::Publish, Error> {
 #[must_use = "a message is not published unless it is awaited"]
 pub struct Publish {
     client: Client,
-    request: Result<api::Publish, Error>,
+    request: Result<wire::Publish, Error>,
 }
 
 impl Publish {
     /// Sets the application's name for the message, 1 to 200 bytes.
     pub fn event(self, event: &str) -> Self {
-        let set = |it| Ok(api::Publish { event: Some(name_in("event", event)?), ..it });
+        let set = |it: wire::Publish| Ok(it.event(name_in::<EventName>("event", event)?));
         Self { request: self.request.and_then(set), ..self }
     }
 
     /// Sets the sender's name, without a slash. The default is `server`.
     pub fn from(self, name: &str) -> Self {
-        let set = |it| Ok(api::Publish { from: Some(name_in("from", name)?), ..it });
+        let set = |it: wire::Publish| Ok(it.from(name_in::<Username>("from", name)?));
         Self { request: self.request.and_then(set), ..self }
     }
 
     /// With `false`, only live subscribers receive the message, and it is dropped instead of queued or retried.
     pub fn store(self, store: bool) -> Self {
-        Self { request: self.request.map(|it| api::Publish { store: Some(store), ..it }), ..self }
+        Self { request: self.request.map(|it| it.store(store)), ..self }
     }
 }
 
@@ -63,7 +64,8 @@ impl IntoFuture for Publish {
 
     fn into_future(self) -> Self::IntoFuture {
         async move {
-            let request = Request::Publish(self.request?).checked()?;
+            let request =
+                Request::Publish(self.request?).checked().map_err(client_session::Error::from)?;
             revision(&self.client.ask(|done| Command::Call { request, done }).await?)
         }
         .boxed()
@@ -81,19 +83,19 @@ pub struct Outgoing {
 impl Outgoing {
     /// Sends the message to this member only.
     pub fn to(self, name: &str) -> Self {
-        let set = |it| Ok(SendMessage { to: Some(self.speaker.recipient(name)?), ..it });
+        let set = |it: SendMessage| Ok(it.to(self.speaker.recipient(name)?));
         Self { request: self.request.and_then(set), ..self }
     }
 
     /// Sets the application's name for the message, 1 to 200 bytes.
     pub fn event(self, event: &str) -> Self {
-        let set = |it| Ok(SendMessage { event: Some(name_in("event", event)?), ..it });
+        let set = |it: SendMessage| Ok(it.event(name_in::<EventName>("event", event)?));
         Self { request: self.request.and_then(set), ..self }
     }
 
     /// With `false`, only live subscribers receive the message, and it is dropped instead of queued or retried.
     pub fn store(self, store: bool) -> Self {
-        Self { request: self.request.map(|it| SendMessage { store: Some(store), ..it }), ..self }
+        Self { request: self.request.map(|it| it.store(store)), ..self }
     }
 
     pub(crate) async fn send(self) -> Result<String, Error> {

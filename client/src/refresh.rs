@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::FutureExt as _;
 use futures::future::Shared;
+use rollcall_shared::client_session;
 use tokio::sync::oneshot;
 
 use crate::driver::Command;
@@ -11,7 +12,7 @@ use crate::{Client, Code, Error, ErrorCode};
 
 /// The latest refresh that a forbidden call started.
 pub(crate) type LastRefresh = Arc<Mutex<Option<Refresh>>>;
-type Refresh = Shared<oneshot::Receiver<Result<(), Error>>>;
+type Refresh = Shared<oneshot::Receiver<Result<(), client_session::Error>>>;
 
 impl Client {
     /// Calls the token callback once and renews all connections with its result.

@@ -3,11 +3,11 @@
 use std::str::FromStr;
 
 use rollcall_shared::id::{Device, InvalidName, Username};
-use rollcall_shared::message::{ConnectUser, ErrorCode, Ip};
 use rollcall_shared::meta::{InvalidMeta, Meta};
+use rollcall_shared::wire::{ConnectUser, Ip};
 use serde::Serialize;
 
-use crate::{Code, Error};
+use crate::{Code, Error, ErrorCode};
 
 /// Where a user is reached, on which device, and what the application keeps with it.
 ///
@@ -66,13 +66,8 @@ impl Registration {
         if port == Some(0) {
             return Err(Error::invalid("port", "port must be from 1 to 65535, got 0".to_owned()));
         }
-        Ok(ConnectUser {
-            username: username(name)?,
-            ip,
-            port,
-            device: device(self.device.as_deref())?,
-            meta: self.meta.transpose()?,
-        })
+        let request = ConnectUser::new(username(name)?, device(self.device.as_deref())?);
+        Ok(request.ip(ip).port(port).meta(self.meta.transpose()?))
     }
 }
 

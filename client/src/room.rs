@@ -11,11 +11,11 @@ use std::task::{Context, Poll, ready};
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _};
+use rollcall_shared::client_session::WatchId;
 use rollcall_shared::id::{Device, Username};
 use rollcall_shared::limits;
-use rollcall_shared::message::api::{Filter, Request, SendMessage, Subscribe};
 use rollcall_shared::message::{Registered, Sent, User};
-use rollcall_shared::session::WatchId;
+use rollcall_shared::wire::{Filter, Request, SendMessage, Subscribe};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
@@ -91,12 +91,7 @@ impl Join {
         };
         let replaces = registration.has_details();
         let request = registration.of(username.as_str())?;
-        let wanted = Subscribe {
-            messages: Some(history),
-            inbox: Some(username),
-            deletions: Some(true),
-            ..filter.into()
-        };
+        let wanted = Subscribe::new(filter).messages(history).inbox(username).deletions(true);
 
         let me = Arc::new(Membership::new(&request));
         let guard = LeaveOnDrop(Speaker {
@@ -206,8 +201,7 @@ impl Speaker {
     /// Builds a message with options: `room.message(point).event("cursor").store(false).await`.
     pub fn message(&self, data: impl Serialize) -> Outgoing {
         let (username, device) = (self.me.username.clone(), self.me.device.clone());
-        let request =
-            |data| SendMessage { username, device, data, to: None, event: None, store: None };
+        let request = |data| SendMessage::new(username, device, data);
         Outgoing { speaker: self.clone(), request: json("data", data, Data::new).map(request) }
     }
 

@@ -1,7 +1,7 @@
 //! A room event with all its details.
 
-use rollcall_shared::message::api::{Message, MessageDeleted, MessageExtras};
-use rollcall_shared::session::WatchChange;
+use rollcall_shared::client_session::WatchChange;
+use rollcall_shared::wire::{Message, MessageDeleted};
 use serde_json::{Value, json};
 
 use crate::{Device, Presence, Reason, Revision, RoomEvent, Username};
@@ -86,7 +86,6 @@ impl RoomChange {
         prefix: &str,
         kind: RoomEventKind,
         WatchChange { change, history, lost, .. }: WatchChange,
-        extras: MessageExtras,
     ) -> Self {
         Self {
             name: member_name(prefix, &change.username),
@@ -94,11 +93,11 @@ impl RoomChange {
             presence: change.presence,
             reason: change.reason,
             data: json!(change.data),
-            event: extras.event.map(|event| event.to_string()),
+            event: change.event.map(|event| event.to_string()),
             to: change.to.map(|to| member_name(prefix, &to)),
             sent_at_ms: change.sent_at_ms.unwrap_or_default(),
-            published: extras.published == Some(true),
-            transient: extras.store == Some(false),
+            published: change.published == Some(true),
+            transient: change.store == Some(false),
             history,
             lost,
             ..Self::empty(kind, change.revision)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::Stream;
-use rollcall_shared::session::{WatchChange, WatchEvent};
+use rollcall_shared::client_session::{WatchChange, WatchEvent};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -156,15 +156,18 @@ impl RoomEvents {
         self.membership.as_ref()?.ended()
     }
 
-    fn apply(&mut self, event: WatchEvent) -> RoomChange {
-        let (it, extras) = match event {
-            WatchEvent::Change(it, extras) => (it, extras),
-            WatchEvent::Deleted(deletion) => return RoomChange::deletion(&deletion),
+    /// `None` for an event that rooms do not report.
+    #[warn(clippy::wildcard_enum_match_arm)]
+    fn apply(&mut self, event: WatchEvent) -> Option<RoomChange> {
+        let it = match event {
+            WatchEvent::Change(it) => it,
+            WatchEvent::Deleted(deletion) => return Some(RoomChange::deletion(&deletion)),
+            _ => return None,
         };
         let me = self.membership.as_ref().map(|me| &me.username);
-        let own = extras.published != Some(true) && me == Some(&it.change.username);
+        let own = it.change.published != Some(true) && me == Some(&it.change.username);
         let kind = self.update_members(&it);
-        RoomChange { own, ..RoomChange::received(&self.prefix, kind, it, extras) }
+        Some(RoomChange { own, ..RoomChange::received(&self.prefix, kind, it) })
     }
 
     fn update_members(&mut self, WatchChange { kind, change, .. }: &WatchChange) -> RoomEventKind {
@@ -193,8 +196,12 @@ impl Stream for RoomEvents {
         if self.left_because().is_some() {
             return Poll::Ready(None);
         }
-        let next = ready!(self.inbox.poll_next(cx));
-        Poll::Ready(next.map(|(change, _)| self.apply(change)))
+        while let Some((event, _)) = ready!(self.inbox.poll_next(cx)) {
+            if let Some(change) = self.apply(event) {
+                return Poll::Ready(Some(change));
+            }
+        }
+        Poll::Ready(None)
     }
 }
 

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::Stream;
+use rollcall_shared::client_session::{self, ChangeKind, WatchId, WatchQueue};
 use rollcall_shared::id::Revision;
 use rollcall_shared::message::{self, Address, User};
-use rollcall_shared::session::{ChangeKind, WatchChange, WatchEvent, WatchId, WatchQueue};
+use rollcall_shared::wire;
 use tokio::sync::oneshot;
 
 use crate::driver::Command;
 use crate::inbox::{Feed, Inbox};
-use crate::{Client, Cursor, Error};
+use crate::{Client, Cursor, Error, WatchChange, WatchEvent};
 
 /// A change of who is there, or something that was said.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +95,7 @@ impl Watch {
         let (done, answer) = oneshot::channel();
         let client = self.client.clone();
         client.send(Command::Unsubscribe { watch: self.id, done: Some(done) }).await?;
-        answer.await.unwrap_or(Ok(()))
+        Ok(answer.await.unwrap_or(Ok(()))?)
     }
 
     /// The next event. Unlike the stream, this includes deletions and the `event` and `published` fields of messages.
@@ -103,21 +104,23 @@ impl Watch {
     }
 
     fn poll_event(&mut self, cx: &Context<'_>) -> Poll<Option<WatchEvent>> {
-        let Some((event, is_replayed)) = ready!(self.inbox.poll_next(cx)) else {
-            return Poll::Ready(None);
-        };
-        if !event.is_history() {
-            self.revision = event.revision();
+        while let Some((event, is_replayed)) = ready!(self.inbox.poll_next(cx)) {
+            if !event.is_history() {
+                self.revision = event.revision();
+            }
+            if let client_session::WatchEvent::Change(it) = &event
+                && !is_replayed
+            {
+                self.apply(it.kind, &it.change);
+            }
+            if let Some(event) = WatchEvent::from_current(event) {
+                return Poll::Ready(Some(event));
+            }
         }
-        if let WatchEvent::Change(it, _) = &event
-            && !is_replayed
-        {
-            self.apply(it.kind, &it.change);
-        }
-        Poll::Ready(Some(event))
+        Poll::Ready(None)
     }
 
-    fn apply(&mut self, kind: ChangeKind, change: &message::Change) {
+    fn apply(&mut self, kind: ChangeKind, change: &wire::Change) {
         let at = self.users.binary_search_by(|user| user.username.cmp(&change.username));
         let at = match at {
             Ok(at) => at,
@@ -136,7 +139,7 @@ impl Watch {
 }
 
 /// Applies a change to the devices of one user.
-pub(crate) fn apply_to_user(user: &mut User, kind: ChangeKind, change: &message::Change) {
+pub(crate) fn apply_to_user(user: &mut User, kind: ChangeKind, change: &wire::Change) {
     let address = || Address {
         device: change.device.clone(),
         presence: change.presence.clone(),

@@ -28,7 +28,7 @@ use rollcall_replica::{
     ClientInput, ClientOutput, Directory, History, LinkId, MemberChange, ReadId, Unchanged, Users,
 };
 use rollcall_shared::id::{NodeId, Revision};
-use rollcall_shared::message::{MemberStatus, Role};
+use rollcall_shared::wire::{MemberStatus, Role};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use announcement::Announcement;

@@ -4,42 +4,14 @@
 //! It is the view of the server that answers; another one may see more.
 
 use rollcall_shared::id::NodeId;
-use rollcall_shared::json::{Fault, Field, Json, Members, Object};
-use rollcall_shared::message::{Health, MemberState, MemberStatus, Role, Status};
+use rollcall_shared::wire::{self, Health, MemberState, MemberStatus, Role, Status};
 
-/// What `GET /v1/status` answers.
-#[derive(Clone, Debug)]
-pub struct Checkup {
-    /// How the cluster is.
-    pub health: Health,
-    /// The same in words, with what is missing.
-    pub why: String,
-    /// What the server says of itself and the others; its fields stand beside those above.
-    pub status: Status,
-}
+pub use crate::compat::Checkup;
 
-impl Json for Checkup {
-    fn read(text: &str) -> Result<Self, Fault> {
-        let object = Object::read(text)?;
-        let (health, why) = (Field::find(&object, "health")?, Field::find(&object, "why")?);
-        Ok(Self { health, why, status: Status::from_members(&object)? })
-    }
-
-    fn write(&self, out: &mut String) {
-        let mut object = Members::new(out);
-        self.health.put(&mut object, "health");
-        self.why.put(&mut object, "why");
-        self.status.add_members(&mut object);
-        object.end();
-    }
-}
-
-impl Checkup {
-    /// `answered` says whether a lookup was just answered by the server whose status it is.
-    pub(crate) fn new(status: Status, answered: bool) -> Self {
-        let (health, why) = judge(&status, answered);
-        Self { health, why, status }
-    }
+/// `answered` says whether a lookup was just answered by the server whose status it is.
+pub(crate) fn check(status: Status, answered: bool) -> wire::Checkup {
+    let (health, why) = judge(&status, answered);
+    wire::Checkup::new(health, why, status)
 }
 
 fn judge(status: &Status, answered: bool) -> (Health, String) {
@@ -147,43 +119,35 @@ mod tests {
 
     /// One letter for each member: Leader, Follower, Candidate, Blank, or down.
     fn status(members: &str) -> Status {
-        let member = |(node, letter): (u32, char)| MemberStatus {
-            node: NodeId(node),
-            url: String::new(),
-            state: if letter == '-' { MemberState::Down } else { MemberState::Up },
-            role: match letter {
+        let member = |(node, letter): (u32, char)| {
+            MemberStatus::new(
+                NodeId(node),
+                String::new(),
+                if letter == '-' { MemberState::Down } else { MemberState::Up },
+            )
+            .role(match letter {
                 'L' => Some(Role::Leader),
                 'F' => Some(Role::Follower),
                 'C' => Some(Role::Candidate),
                 'B' => Some(Role::Blank),
                 _ => None,
-            },
-            epoch: None,
-            lag: None,
-            links: None,
-            version: None,
+            })
         };
         let members: Vec<_> = (1..).zip(members.chars()).map(member).collect();
         let leader = members.iter().find(|member| member.role == Some(Role::Leader));
-        Status {
-            node: NodeId(1),
-            cluster: "d76ae6ee3c12a369".to_owned(),
-            role: members[0].role.unwrap_or(Role::Follower),
-            leader: leader.map(|leader| leader.node),
-            epoch: 1,
-            readable: true,
-            commit: 1,
-            revision: Revision(1),
+        let (leader, role) =
+            (leader.map(|leader| leader.node), members[0].role.unwrap_or(Role::Follower));
+        Status::new(
+            NodeId(1),
+            "d76ae6ee3c12a369".to_owned(),
+            role,
+            1,
+            true,
+            1,
+            Revision(1),
             members,
-            version: None,
-            ends_in_ms: None,
-            uptime_ms: None,
-            connections: None,
-            sessions: None,
-            registrations: None,
-            users: None,
-            subscriptions: None,
-        }
+        )
+        .leader(leader)
     }
 
     #[track_caller]
@@ -245,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_cluster_begins_when_all_have_met() {
-        let blank = |members| judge(&Status { cluster: String::new(), ..status(members) }, false).1;
+        let blank = |members| judge(&status(members).cluster(String::new()), false).1;
         assert_eq!(
             blank("B-B"),
             "Starting: 2 of 3 servers. Server 2 is down. A new cluster starts once all its servers are connected"

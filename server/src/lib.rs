@@ -9,6 +9,7 @@
 mod access;
 pub mod auth;
 mod backend;
+mod compat;
 pub mod config;
 mod context;
 mod error;

@@ -29,7 +29,7 @@ pub(crate) use url_choice::url_at;
 
 use std::sync::Arc;
 
-use rollcall_shared::message::Error;
+use rollcall_shared::wire::Error;
 use tokio::sync::Semaphore;
 
 use crate::backend::Backend;

@@ -8,18 +8,15 @@ mod typescript;
 
 use serde_json::{Map, Value, json};
 
-use crate::message::{self, api, tag};
-use crate::schema::{Known, Message, Schema as _, Sort};
+use crate::schema::{Known, Message, Sort};
+use crate::wire::{self, tag};
 
 /// The files: names and contents.
 #[must_use]
 pub fn all() -> [(&'static str, String); 4] {
     let mut known = Known::default();
-    // The first definition of a name wins, so the complete types replace their subsets.
-    api::Message::schema(&mut known);
-    api::Rights::schema(&mut known);
-    let requests = api::Request::schemas(&mut known);
-    let sent = message::sent_schemas(&mut known);
+    let requests = wire::Request::schemas(&mut known);
+    let sent = wire::sent_schemas(&mut known);
     let schema = schema(&requests, &sent, &known.named);
     let mut asyncapi = asyncapi(&requests, &sent, known.named);
     add_event_stream(&mut asyncapi, &sent);
@@ -60,7 +57,7 @@ fn asyncapi(requests: &[Message], sent: &[Message], named: Map<String, Value>) -
         let message = json!({ "summary": schema["description"], "payload": schema });
         messages.insert((*name).into(), message);
         places.insert((*name).into(), json!({ "$ref": format!("#/components/messages/{name}") }));
-        let Sort::Request { reply } = *sort else { continue };
+        let Sort::Request { reply, .. } = *sort else { continue };
         let mut replies = vec![on_link(reply), on_link(tag::ERROR)];
         if [tag::USER_ADDRESS, tag::SUBSCRIBED].contains(&reply) {
             replies.push(on_link(tag::USERS));

@@ -6,17 +6,23 @@
 
 #![warn(missing_docs)]
 
+#[macro_use]
+pub mod wire;
+
+pub mod client_session;
 pub mod close;
 pub mod codec;
+mod compat;
 #[cfg(feature = "schema")]
 pub mod documents;
+mod envelope;
 pub mod id;
 pub mod json;
 pub mod limits;
-pub mod message;
 pub mod meta;
 pub mod order;
 #[cfg(feature = "schema")]
 mod schema;
-pub mod session;
 pub mod time;
+
+pub use compat::{message, session};

@@ -1,6 +1,6 @@
 //! JSON Schemas of messages, made from the table by which they are read and written.
 //!
-//! The words of that table (`message/table.rs`) call what is here. Whether a field may be left out is not written down
+//! The words of that table (`wire/table.rs`) call what is here. Whether a field may be left out is not written down
 //! once more: the codec is asked. What is published of it is [`crate::documents`]'s.
 
 use std::net::IpAddr;
@@ -72,7 +72,7 @@ pub(crate) struct Message {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sort {
     /// A client asks. The reply has this type, or is an error.
-    Request { reply: &'static str },
+    Request { reply: &'static str, is_ordered: bool },
     /// A server answers a request, whose number it repeats.
     Answer,
     /// A server tells something that was not asked just now.
@@ -138,7 +138,7 @@ impl Known {
         } else if name == "Ping" {
             let about = "Switch this connection to the standby heartbeat interval, or back.";
             properties["standby"] = described(json!({ "type": "boolean" }), about);
-        } else if matches!(name, "SendMessage" | "Publish") {
+        } else if matches!(sort, Sort::Request { is_ordered: true, .. }) {
             let about = "Apply the message only if this earlier write of the session has a result.";
             properties["after"] = described(properties["id"].clone(), about);
         }

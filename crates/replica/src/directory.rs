@@ -29,7 +29,7 @@ use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::{
     ClientId, Device, RequestId, Revision, SessionNumber, Subject, Username,
 };
-use rollcall_shared::message::Reason;
+use rollcall_shared::wire::Reason;
 use serde::{Deserialize, Serialize};
 
 use crate::Format;

@@ -146,7 +146,7 @@ impl<C: Kept> Past<'_, C> {
 #[cfg(test)]
 mod tests {
     use rollcall_shared::id::{Device, Username};
-    use rollcall_shared::message::Reason;
+    use rollcall_shared::wire::Reason;
 
     use super::*;
 

@@ -5,8 +5,8 @@
 use std::net::SocketAddr;
 
 use rollcall_shared::id::{ClientId, Device, Subject, Username};
-use rollcall_shared::message::{Presence, Reason};
 use rollcall_shared::meta::{Data, Meta};
+use rollcall_shared::wire::{Presence, Reason};
 
 use crate::command::{Applied, Principal, Write, Written};
 use crate::directory::{Change, Event, Registration};
@@ -115,10 +115,8 @@ fn applied_text(applied: &Applied) -> String {
         }
         Applied::Ended { username, revision, .. } => format!("ended {username} @{revision}"),
         Applied::Sent { revision } => format!("sent @{revision}"),
-        Applied::Published { .. } | Applied::Deleted { .. } | Applied::Closed => {
-            format!("{applied:?}")
-        }
         Applied::Refused { kind, refusal, .. } => format!("{kind:?}: {refusal:?}"),
+        _ => format!("{applied:?}"),
     }
 }
 

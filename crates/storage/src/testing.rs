@@ -16,8 +16,8 @@ use rollcall_replica::consensus::journal::{Adopt, Base, Record, Stored};
 use rollcall_replica::consensus::log::Snapshot;
 use rollcall_replica::directory::{Bounds, Directory};
 use rollcall_shared::id::{ClientId, Device, NodeId, RequestId, Revision, Username};
-use rollcall_shared::message::Presence;
 use rollcall_shared::meta::Meta;
+use rollcall_shared::wire::Presence;
 
 use crate::salts::Salts;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rollcall_shared::id::RoomName;
-use rollcall_shared::message::api;
+use rollcall_shared::wire;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
@@ -150,19 +150,19 @@ impl Permissions {
     }
 
     /// The permissions as `Welcome` lists them.
-    pub(crate) fn to_wire(&self) -> api::Rights {
+    pub(crate) fn to_wire(&self) -> wire::Rights {
         let if_any = |patterns: &[String]| (!patterns.is_empty()).then(|| patterns.to_vec());
-        api::Rights {
-            register: self.register.clone(),
-            look_up: self.look_up.clone(),
-            watch: self.watch.clone(),
-            numbers: self.numbers,
-            admin: self.admin,
-            publish: if_any(&self.publish),
-            publish_users: if_any(&self.publish_users),
-            rooms: self.rooms.as_ref().map(|rooms| rooms.iter().map(ToString::to_string).collect()),
-            revoke: self.revoke.then_some(true),
-        }
+        wire::Rights::new(
+            self.register.clone(),
+            self.look_up.clone(),
+            self.watch.clone(),
+            self.numbers,
+            self.admin,
+        )
+        .publish(if_any(&self.publish))
+        .publish_users(if_any(&self.publish_users))
+        .rooms(self.rooms.as_ref().map(|rooms| rooms.iter().map(ToString::to_string).collect()))
+        .revoke(self.revoke.then_some(true))
     }
 }
 

@@ -8,7 +8,7 @@ use rollcall_replica::Directory;
 use rollcall_replica::command::{Call, CallId, Command, Opened, Principal, Submitted, Write};
 use rollcall_replica::directory::{Bounds, Effect, Outcome};
 use rollcall_shared::id::{ClientId, RequestId};
-use rollcall_shared::message::{MemberState, Presence};
+use rollcall_shared::wire::{MemberState, Presence};
 
 use super::*;
 use crate::net::remote::Remote;
@@ -93,16 +93,7 @@ impl Backend for InMemory {
     }
 
     fn cluster(&self) -> Cluster {
-        let status = MemberStatus {
-            node: NodeId(2),
-            url: String::new(),
-            state: MemberState::Up,
-            role: None,
-            epoch: None,
-            lag: Some(0),
-            links: None,
-            version: None,
-        };
+        let status = MemberStatus::new(NodeId(2), String::new(), MemberState::Up).lag(0);
         Cluster {
             id: String::new(),
             role: Role::Leader,

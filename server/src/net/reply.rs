@@ -23,7 +23,12 @@ pub(crate) fn text(status: StatusCode, body: impl Into<Bytes>) -> Reply {
 
 /// A reply in JSON.
 pub(crate) fn in_json(status: StatusCode, value: &impl Json) -> Reply {
-    let mut reply = text(status, json::text(value));
+    json_text(status, json::text(value))
+}
+
+/// A reply whose body is already encoded as JSON.
+pub(crate) fn json_text(status: StatusCode, body: String) -> Reply {
+    let mut reply = text(status, body);
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     reply
 }

@@ -12,12 +12,11 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use rollcall_shared::close::CloseCode;
-use rollcall_shared::codec::encode;
-use rollcall_shared::codec::request::{Incoming, Rejected};
+use rollcall_shared::codec::{self, encode};
 use rollcall_shared::id::{RequestId, SubscriptionId};
 use rollcall_shared::json::Json;
-use rollcall_shared::message::api::RequestKind;
-use rollcall_shared::message::{Empty, Error, tag};
+use rollcall_shared::wire::decode::{Incoming, Rejected};
+use rollcall_shared::wire::{Empty, Error, RequestKind, tag};
 
 use super::Protocol;
 use crate::backend::Announcement;
@@ -52,9 +51,9 @@ impl Protocol for Native {
         let (service, started) = (&shard.service, Instant::now());
         link.state().spoke = true;
         let charge = || limits::charge(service, link, cost, started);
-        let incoming = match Incoming::parse_api(text) {
+        let incoming = match Incoming::parse(text) {
             Ok(incoming) => incoming,
-            Err(Rejected { id, kind, error }) => {
+            Err(Rejected { id, kind, error, .. }) => {
                 let _ = charge();
                 self.context.metrics.answered(kind, Some(error.code), started.elapsed());
                 return self.send(link, id, tag::ERROR, &error);
@@ -100,13 +99,11 @@ impl Sink for Native {
         match result {
             Err(error) => self.send(link, id, tag::ERROR, &error),
             Ok(Response::Welcome(it)) => self.send(link, id, tag::WELCOME, &*it),
-            Ok(Response::Connected(it)) => self.send(link, id, tag::CONNECTED, &it),
-            Ok(Response::Disconnected(it)) => self.send(link, id, tag::DISCONNECTED, &it),
-            Ok(Response::SequenceNumber(it)) => self.send(link, id, tag::SEQUENCE_NUMBER, &it),
-            Ok(Response::SessionEnded(it)) => self.send(link, id, tag::SESSION_ENDED, &it),
-            Ok(Response::Sent(it)) => self.send(link, id, tag::SENT, &it),
-            Ok(Response::Published(it)) => self.send(link, id, tag::PUBLISHED, &it),
-            Ok(Response::Deleted(it)) => self.send(link, id, tag::DELETED, &it),
+            Ok(Response::Written(it)) => {
+                link.send(codec::envelope(it.tag(), Some(&self.context.origin), id, |out| {
+                    it.write(out)
+                }));
+            }
             Ok(Response::Messages(it)) => link.send_parts(Page(envelope(), tag::MESSAGES, it)),
             Ok(Response::Rooms(it)) => link.send_parts(Page(envelope(), tag::ROOMS, it)),
             Ok(Response::Members(_) | Response::Closed) => {

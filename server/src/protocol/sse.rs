@@ -9,7 +9,7 @@ use rollcall_replica::history::Kept as _;
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{RequestId, Revision, SubscriptionId};
 use rollcall_shared::json::{self, Json as _};
-use rollcall_shared::message::{Error, tag};
+use rollcall_shared::wire::{Error, tag};
 
 use super::json::events;
 use super::json::parts::{Answer, Envelope};

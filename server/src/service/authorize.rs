@@ -3,8 +3,7 @@
 //! A refusal never depends on whether a name or room exists.
 
 use rollcall_shared::id::{Prefix, RoomName, Subject, Username};
-use rollcall_shared::message::api::{Filter, Request, RequestKind};
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode, Filter, Request, RequestKind};
 
 use super::link::Link;
 use super::topic::Topic;
@@ -58,11 +57,12 @@ fn denied(service: &Service, link: &Link, request: &str, error: Error) -> Error 
     service.context.throttled_log.warn("forbidden", &text);
     // HTTP asks for a missing token with 401.
     if !link.sink.is_connection() && grant.as_ref().is_some_and(Grant::is_anonymous) {
-        return Error { code: ErrorCode::Unauthenticated, ..error };
+        return error.code(ErrorCode::Unauthenticated);
     }
     error
 }
 
+#[warn(clippy::wildcard_enum_match_arm)]
 fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error> {
     let rights = &grant.rights;
     let by = |patterns: &[String], field, name: &str, right| {
@@ -95,8 +95,10 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
             let mut user = publish.user.iter().map(Subject::as_str);
             user.try_for_each(|user| by(&rights.publish_users, "user", user, "`publish_users`"))
         }
-        Request::DeleteMessage(delete) => may_publish(&delete.room),
-        Request::GetMessages(page) => may_read_room(service, grant, &page.room, false),
+        Request::DeleteMessage(delete) => may_publish(error_texts::room_of(&delete.target)?),
+        Request::GetMessages(page) => {
+            may_read_room(service, grant, error_texts::room_of(&page.target)?, false)
+        }
         Request::GetRooms(page) => {
             let prefix = page.prefix.as_ref().map_or("", Prefix::as_str);
             let refusal = || forbidden("prefix", &format!("{prefix}*"), "`watch` or `rooms`");
@@ -107,6 +109,7 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
         }
         Request::EndSession(_) => require(rights.admin, not_admin),
         Request::Hello(_) | Request::Unsubscribe(_) | Request::GetStatus | Request::Ping => Ok(()),
+        _ => Err(error_texts::unsupported()),
     }
 }
 
@@ -124,6 +127,7 @@ pub(super) fn covers(service: &Service, grant: &Grant, topic: &Topic) -> bool {
         && service.isolation(Some(grant)).covers(topic)
 }
 
+#[warn(clippy::wildcard_enum_match_arm)]
 pub(super) fn may_follow(
     service: &Service,
     grant: &Grant,
@@ -146,6 +150,7 @@ pub(super) fn may_follow(
             forbidden("user", user.as_str(), "this subject (`sub`)")
         }),
         Filter::All => require(watches(grant, ""), || forbidden("all", "*", "`watch`")),
+        _ => Err(error_texts::unsupported()),
     }
 }
 
@@ -226,5 +231,5 @@ fn not_admin() -> Error {
 
 fn forbidden(field: &str, name: &str, needed: &str) -> Error {
     let message = format!("permission denied for {name:?}; use a token that grants {needed}");
-    Error { code: ErrorCode::Forbidden, ..Error::in_field(field, message) }
+    Error::in_field(field, message).code(ErrorCode::Forbidden)
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rollcall_replica::command::Refusal;
 use rollcall_replica::{NoSession, Refused};
-use rollcall_shared::id::{Device, Username};
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::id::{Device, RoomName, Username};
+use rollcall_shared::wire::{Error, ErrorCode, Target};
 
 /// Why nothing can be read.
 pub(crate) const NOT_READABLE: &str =
@@ -36,7 +36,7 @@ pub(crate) fn rate_limited(setting: &str, wait: Duration) -> Error {
     let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1);
     let message =
         format!("rate limit exceeded (`{setting}`); request not applied, retry in {wait} ms");
-    Error { retry_after_ms: Some(wait), ..Error::new(ErrorCode::RateLimited, message) }
+    Error::new(ErrorCode::RateLimited, message).retry_after_ms(wait)
 }
 
 /// Why a request did not come as far as the state, or did so unseen.
@@ -88,7 +88,17 @@ pub(crate) fn refused(refusal: Refusal, about: Option<&(Username, Device)>) -> (
 
 pub(crate) fn no_such_message() -> Error {
     let message = "the room's history has no message with this revision";
-    Error { code: ErrorCode::NotFound, ..Error::in_field("revision", message) }
+    Error::in_field("revision", message).code(ErrorCode::NotFound)
+}
+
+/// The error for a request, filter or target that `wire` declares and this server does not handle.
+pub(crate) fn unsupported() -> Error {
+    Error::new(ErrorCode::UnknownType, "this server does not support the request")
+}
+
+/// The room of a request that this server supports only for rooms.
+pub(crate) fn room_of(target: &Target) -> Result<&RoomName, Error> {
+    target.room().ok_or_else(unsupported)
 }
 
 /// A result that does not belong to its request, which is a bug.
@@ -99,6 +109,8 @@ pub(crate) fn unexpected() -> Error {
 /// Attributes an error to one message of a batch.
 pub(crate) fn in_batch(index: usize, error: Error) -> Error {
     let item = format!("messages[{index}]");
-    let field = error.field.map_or_else(|| item.clone(), |field| format!("{item}.{field}"));
-    Error { field: Some(field), message: format!("{item}: {}", error.message), ..error }
+    let field =
+        error.field.as_ref().map_or_else(|| item.clone(), |field| format!("{item}.{field}"));
+    let message = format!("{item}: {}", error.message);
+    error.field(field).message(message)
 }

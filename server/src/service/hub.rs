@@ -14,8 +14,7 @@ use std::sync::Arc;
 use rollcall_replica::Said;
 use rollcall_replica::resume::ResumeIndex;
 use rollcall_shared::id::{Revision, SubscriptionId, Username};
-use rollcall_shared::message::api::{Filter, Subscribe};
-use rollcall_shared::message::{Error, ErrorCode, Subscribed, Unsubscribe};
+use rollcall_shared::wire::{Error, ErrorCode, Filter, Subscribe, Subscribed, Unsubscribe};
 use tokio::sync::Semaphore;
 
 use super::Service;
@@ -142,14 +141,9 @@ impl Hub {
         let kept = since.filter(has_all);
         let number = account(&link, &topic, bytes);
         let feed = if let Some(since) = kept {
-            let payload = Subscribed {
-                subscription: number,
-                revision: since,
-                recovered: Some(true),
-                users: Vec::new(),
-                messages: topic.hears_messages().then(Vec::new),
-                messages_lost: None,
-            };
+            let payload = Subscribed::new(number, since, Vec::new())
+                .recovered(true)
+                .messages(topic.hears_messages().then(Vec::new));
             self.service.respond(&link, ticket, Ok(Response::Resumed(payload)));
             link.state().catching_up.push_back(number);
             Feed::CatchingUp(since)
@@ -217,7 +211,7 @@ impl Hub {
             let message =
                 format!("{inbox} is not registered by this session; send ConnectUser first");
             let error = Error::in_field("inbox", message);
-            return Err(Error { code: ErrorCode::NotOwner, ..error });
+            return Err(error.code(ErrorCode::NotOwner));
         }
         if let Some((grant, inbox)) = grant.as_ref().zip(subscribe.inbox.as_ref()) {
             may_register(grant, "inbox", inbox)?;
@@ -322,6 +316,7 @@ fn account(link: &Link, topic: &Topic, bytes: usize) -> SubscriptionId {
 }
 
 /// Estimates the memory of a subscription: its names, and an entry for each in every index that it uses.
+#[warn(clippy::wildcard_enum_match_arm)]
 fn memory_of(subscribe: &Subscribe) -> usize {
     let indexes =
         [subscribe.wants_presence(), subscribe.messages.is_some(), subscribe.wants_deletions()];
@@ -333,6 +328,7 @@ fn memory_of(subscribe: &Subscribe) -> usize {
         Filter::Room(room) => of_name(room.as_str()),
         Filter::User(user) => of_name(user.as_str()),
         Filter::All => 0,
+        _ => 0,
     };
     let inbox = subscribe.inbox.as_ref().map_or(0, |name| of_name(name.as_str()));
     2 * size_of::<Subscription>() + filter + inbox

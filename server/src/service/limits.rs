@@ -5,10 +5,9 @@ use std::time::Instant;
 use rollcall_replica::User;
 use rollcall_replica::command::Write;
 use rollcall_shared::id::{Device, Username};
-use rollcall_shared::message::api::{
-    Filter, GetMessages, GetRooms, Request, RequestKind, page_size,
+use rollcall_shared::wire::{
+    Error, ErrorCode, Filter, GetMessages, GetRooms, Request, RequestKind, page_size,
 };
-use rollcall_shared::message::{Error, ErrorCode};
 
 use super::link::{Link, Pending};
 use super::{Service, error_texts};

@@ -19,8 +19,8 @@ use rollcall_shared::id::{
     ClientId, Device, RequestId, Revision, SessionNumber, Subject, SubscriptionId, Username,
 };
 use rollcall_shared::limits;
-use rollcall_shared::message::api::RequestKind;
 use rollcall_shared::time::Instant as Micros;
+use rollcall_shared::wire::RequestKind;
 use tokio::task::JoinHandle;
 
 use crate::auth::Grant;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rollcall_replica::LinkId;
 use rollcall_shared::close::CloseCode;
-use rollcall_shared::message::{GoingAway, MemberState, MembersChanged};
+use rollcall_shared::wire::{GoingAway, MemberState, MembersChanged};
 use tokio::sync::{Notify, watch};
 use tokio::time::{interval, sleep, timeout};
 
@@ -138,10 +138,8 @@ impl Links {
         };
         let away =
             self.service.context.drain().map(|drain| drain.keeps_away(clock::now(), is_alone()));
-        let payload = GoingAway {
-            reason: if away.is_some() { "drain" } else { "shutdown" }.to_owned(),
-            retry_after_ms: away.map(|away| u64::try_from(away.as_millis()).unwrap_or(u64::MAX)),
-        };
+        let payload = GoingAway::new(if away.is_some() { "drain" } else { "shutdown" }.to_owned())
+            .retry_after_ms(away.map(|away| u64::try_from(away.as_millis()).unwrap_or(u64::MAX)));
         link.sink.notify(link, Notice::GoingAway(payload));
         link.close(Closing::AfterQueue(CloseCode::Shutdown));
     }
@@ -156,7 +154,7 @@ impl Links {
             let (node, cluster) = (self.service.context.node(), self.service.backend.cluster());
             let links = self.all();
             for link in links.iter().filter(|link| link.state().follows_members) {
-                let payload = MembersChanged { node, members: members(&cluster, node, link.way) };
+                let payload = MembersChanged::new(node, members(&cluster, node, link.way));
                 link.sink.notify(link, Notice::MembersChanged(payload));
             }
         }

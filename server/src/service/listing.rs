@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rollcall_replica::{Said, User, Users};
 use rollcall_shared::id::{Revision, RoomName, SubscriptionId, Username};
-use rollcall_shared::message::api::Filter;
+use rollcall_shared::wire::Filter;
 
 /// The items that are not encoded yet.
 pub(crate) struct Listing {
@@ -61,6 +61,7 @@ impl Listing {
 
     /// The first answer to a subscription: who matches now, and what was said before, where that is wanted, with whether
     /// some of it is gone.
+    #[warn(clippy::wildcard_enum_match_arm)]
     pub(crate) fn subscribed(
         subscription: SubscriptionId,
         filter: &Filter,
@@ -83,6 +84,7 @@ impl Listing {
             }
             Filter::User(_) => Source::Names(Vec::new().into_iter()),
             Filter::All => Source::prefix(users, ""),
+            _ => Source::Names(Vec::new().into_iter()),
         };
         Self {
             head: Head::Subscribed { recovered, messages_lost },

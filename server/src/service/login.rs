@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rollcall_replica::Users;
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode};
 use tokio::time::timeout;
 
 use super::{Service, error_texts};
@@ -104,10 +104,10 @@ pub(crate) fn refusal(cause: Cause) -> Error {
         Cause::NoKeys => {
             let message = "the identity provider's keys are not available yet; retry later";
             let error = Error::new(ErrorCode::Overloaded, message);
-            return Error { retry_after_ms: Some(1000), ..error };
+            return error.retry_after_ms(1000);
         }
     };
-    Error { field: Some(field.to_owned()), ..Error::new(ErrorCode::Unauthenticated, message) }
+    Error::new(ErrorCode::Unauthenticated, message).field(field.to_owned())
 }
 
 /// How long a login waits for keys.

@@ -2,7 +2,7 @@
 //! much is used of each limit.
 
 use rollcall_replica::directory::Bounds;
-use rollcall_shared::message::{MemberState, Role};
+use rollcall_shared::wire::{MemberState, Role};
 
 use super::Service;
 use crate::backend::Cluster;

@@ -1,27 +1,18 @@
 //! The typed output of the service, before a protocol encodes it.
 
-use rollcall_shared::message::api::{
-    Deleted, Messages, Published, RoomPresence, Rooms, WelcomeExtras, With,
-};
-use rollcall_shared::message::{
-    GoingAway, MembersChanged, Registered, Sent, SequenceNumber, SessionEnded, SessionReplaced,
-    Status, Subscribed, Unsubscribe, Welcome,
+use rollcall_shared::wire::{
+    GoingAway, MembersChanged, Messages, RoomPresence, Rooms, SessionReplaced, Status, Subscribed,
+    Unsubscribe, Welcome, WriteReply,
 };
 
 use super::listing::Listing;
 
 /// The result of a successful request.
 pub(crate) enum Response {
-    Welcome(Box<With<Welcome, WelcomeExtras>>),
-    Connected(Registered),
-    Disconnected(Registered),
-    SequenceNumber(SequenceNumber),
-    SessionEnded(SessionEnded),
+    Welcome(Box<Welcome>),
+    Written(WriteReply),
     /// An adapter has ended its own session.
     Closed,
-    Sent(Sent),
-    Published(Published),
-    Deleted(Deleted),
     Messages(Messages),
     Rooms(Rooms),
     Members(RoomPresence),

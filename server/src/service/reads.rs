@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use rollcall_replica::{ClientInput, ReadId, Users};
 use rollcall_shared::id::{RoomName, Username};
-use rollcall_shared::message::api::{GetMessages, GetRooms, Room, Rooms, Subscribe, page_size};
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{
+    Error, ErrorCode, GetMessages, GetRooms, Room, Rooms, Subscribe, page_size,
+};
 use tokio::sync::oneshot;
 
 use super::authorize::watches;
@@ -155,9 +156,15 @@ impl Reads {
         }
         let result = match query {
             Query::Users(names) => Ok(Response::Listing(Listing::lookup(names, users))),
-            Query::Messages(GetMessages { room, before, limit }) => page_size(limit)
-                .map(|limit| Response::Messages(users.messages_page(&room, before, limit))),
-            Query::Rooms(GetRooms { prefix, after, limit }) => page_size(limit).map(|limit| {
+            Query::Messages(GetMessages { target, before, limit, .. }) => page_size(limit)
+                .and_then(|limit| {
+                    Ok(Response::Messages(users.messages_page(
+                        error_texts::room_of(&target)?,
+                        before,
+                        limit,
+                    )))
+                }),
+            Query::Rooms(GetRooms { prefix, after, limit, .. }) => page_size(limit).map(|limit| {
                 let prefix = prefix.as_ref().map_or("", |prefix| prefix.as_str());
                 Response::Rooms(visible_rooms(&link, users, prefix, after.as_ref(), limit))
             }),
@@ -186,7 +193,7 @@ impl Query {
     fn check(&self, isolation: Isolation<'_>) -> Result<(), Error> {
         match self {
             Self::Users(names) => isolation.look_up("usernames", names),
-            Self::Messages(page) => isolation.read_room(&page.room, false),
+            Self::Messages(page) => isolation.read_room(error_texts::room_of(&page.target)?, false),
             Self::Members(page) => isolation.read_room(&page.room, true),
             Self::Rooms(page) => isolation.list_rooms(page.prefix.as_ref()),
             // The hub checks a subscription when it starts.
@@ -223,9 +230,9 @@ fn visible_rooms(
     let own = grant.rights.rooms.iter().flatten().skip_while(|room| Some(*room) <= after);
     let mut own = own
         .filter(|room| room.prefix().as_str().starts_with(prefix))
-        .map(|room| Room { room: room.clone(), members: users.room_size(room) as u64 })
+        .map(|room| Room::new(room.clone(), users.room_size(room) as u64))
         .filter(|room| room.members > 0);
-    Rooms { rooms: own.by_ref().take(limit).collect(), more: own.next().is_some() }
+    Rooms::new(own.by_ref().take(limit).collect(), own.next().is_some())
 }
 
 /// An item of a page costs about as much as this many usernames.

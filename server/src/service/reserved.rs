@@ -10,8 +10,7 @@ use rollcall_replica::command::{Call, Called};
 use rollcall_replica::{Refused, Users};
 use rollcall_shared::id::{Prefix, RoomName, Username};
 use rollcall_shared::limits::{RESERVED_PREFIX, USERNAME_BYTES};
-use rollcall_shared::message::api::{Filter, Request};
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode, Filter, Request};
 use tokio::time::sleep;
 
 use super::authorize::{narrow, watches};
@@ -73,6 +72,7 @@ pub(super) struct Isolation<'a> {
 }
 
 impl Isolation<'_> {
+    #[warn(clippy::wildcard_enum_match_arm)]
     pub(super) fn check(self, request: &Request) -> Result<(), Error> {
         match request {
             Request::ConnectUser(connect) => self.register("username", &connect.username),
@@ -99,15 +99,19 @@ impl Isolation<'_> {
                 _ => Ok(()),
             },
             Request::DeleteMessage(delete) => {
-                self.publish(&delete.room, delete.room.prefix().as_str())
+                let room = error_texts::room_of(&delete.target)?;
+                self.publish(room, room.prefix().as_str())
             }
-            Request::GetMessages(page) => self.read_room(&page.room, false),
+            Request::GetMessages(page) => {
+                self.read_room(error_texts::room_of(&page.target)?, false)
+            }
             Request::GetRooms(page) => self.list_rooms(page.prefix.as_ref()),
             Request::GetSequenceNumber(_)
             | Request::Hello(_)
             | Request::Unsubscribe(_)
             | Request::GetStatus
             | Request::Ping => Ok(()),
+            _ => Err(error_texts::unsupported()),
         }
     }
 
@@ -116,6 +120,7 @@ impl Isolation<'_> {
             && topic.inbox.iter().all(|inbox| self.register("inbox", inbox).is_ok())
     }
 
+    #[warn(clippy::wildcard_enum_match_arm)]
     pub(super) fn follow(
         self,
         filter: &Filter,
@@ -136,6 +141,7 @@ impl Isolation<'_> {
             }
             Filter::Room(room) => self.read_room(room, presence),
             Filter::All | Filter::User(_) => Ok(()),
+            _ => Err(error_texts::unsupported()),
         }
     }
 
@@ -192,7 +198,7 @@ impl Isolation<'_> {
             "permission denied for the reserved name {name:?}; use a token that grants `{right}` \
              with a pattern that starts with {RESERVED_PREFIX:?}"
         );
-        Err(Error { code: ErrorCode::Forbidden, ..Error::in_field(field, message) })
+        Err(Error::in_field(field, message).code(ErrorCode::Forbidden))
     }
 
     /// Fails for a name that has the length of a reserved one although the prefix is not reserved.

@@ -7,8 +7,9 @@ use rollcall_replica::command::Principal;
 use rollcall_replica::{ClientInput, LinkId};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{ClientId, RequestId, SessionNumber};
-use rollcall_shared::message::api::{RequestKind, WelcomeExtras, With, feature};
-use rollcall_shared::message::{Endpoint, Error, ErrorCode, Hello, Limits, VERSION, Welcome};
+use rollcall_shared::wire::{
+    Endpoint, Error, ErrorCode, Hello, Limits, RequestKind, VERSION, Welcome, feature,
+};
 
 use super::authorize::covers;
 use super::heartbeat::standby_interval;
@@ -213,31 +214,30 @@ impl Sessions<'_> {
         let subject = link.state().grant.as_ref().and_then(|grant| grant.subject.clone());
         // Clients move between servers, so a feature counts only once all servers have it.
         let features: &[&str] =
-            if self.service.backend.state().users.supports_app_api() { &feature::ALL } else { &[] };
-        let features = Some(features.iter().map(ToString::to_string).collect());
+            if self.service.backend.state().users.supports_app_api() { feature::ALL } else { &[] };
+        let features: Vec<_> = features.iter().map(ToString::to_string).collect();
         let (cluster, tuning) =
             (self.service.backend.cluster(), &self.service.context.config.tuning);
-        let welcome = Welcome {
-            node: self.service.context.node(),
+        let welcome = Welcome::new(
+            self.service.context.node(),
             client,
-            version: VERSION,
+            VERSION,
+            cluster.id.clone(),
             session,
-            resumed: pending.named == Some(session),
+            pending.named == Some(session),
             next_id,
-            observed: Endpoint { ip: link.peer.ip().to_canonical(), port: link.peer.port() },
-            leader: cluster.leader,
-            members: members(&cluster, self.service.context.node(), link.way),
-            limits: Limits { subscriptions: tuning.link_subscriptions as u32, ..Limits::V1 },
-            session_grace_ms: cluster.session_grace_ms,
-            cluster: cluster.id,
-            heartbeat_ms: u64::try_from(tuning.heartbeat.as_millis()).unwrap_or(0),
-            rights: None,
-            token_expires_in_ms: left.map(|left| u64::try_from(left.as_millis()).unwrap_or(0)),
-        };
-        let standby_heartbeat_ms = standby_interval(tuning.heartbeat).as_millis().try_into().ok();
-        let extras =
-            WelcomeExtras { features, subject, rights: Some(rights), standby_heartbeat_ms };
-        let welcome = With(welcome, extras);
+            Endpoint { ip: link.peer.ip().to_canonical(), port: link.peer.port() },
+            members(&cluster, self.service.context.node(), link.way),
+            Limits::V1.subscriptions(tuning.link_subscriptions as u32),
+            cluster.session_grace_ms,
+            u64::try_from(tuning.heartbeat.as_millis()).unwrap_or(0),
+        )
+        .leader(cluster.leader)
+        .features(features)
+        .subject(subject)
+        .rights(rights)
+        .standby_heartbeat_ms(u64::try_from(standby_interval(tuning.heartbeat).as_millis()).ok())
+        .token_expires_in_ms(left.map(|left| u64::try_from(left.as_millis()).unwrap_or(0)));
         self.service.respond(link, pending.ticket, Ok(Response::Welcome(Box::new(welcome))));
     }
 }

@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use rollcall_replica::{ClientInput, ClientOutput};
 use rollcall_shared::close::CloseCode;
-use rollcall_shared::message::api::Request;
-use rollcall_shared::message::{Error, SessionReplaced};
+use rollcall_shared::wire::{Error, Request, SessionReplaced};
 use tokio::sync::{mpsc, watch};
 
 use super::hub::Hub;
@@ -194,7 +193,7 @@ impl Shard {
                 links.with(link, |link| results::refuse(service, link, request, why));
             }
             ClientOutput::Replaced { link, username, device } => {
-                let notice = Notice::Replaced(SessionReplaced { username, device });
+                let notice = Notice::Replaced(SessionReplaced::new(username, device));
                 links.with(link, |link| link.sink.notify(link, notice));
             }
             ClientOutput::SessionEnded { link } => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper::http::uri::Uri;
 use rollcall_shared::id::NodeId;
-use rollcall_shared::message::{Member, MemberStatus, Status};
+use rollcall_shared::wire::{Member, Status};
 
 use super::Service;
 use super::url_choice::{self, UrlChoice};
@@ -50,32 +50,33 @@ impl Service {
         let users = &state.users;
         let Cluster { id, role, leader, epoch, commit, members, readable, .. } =
             self.backend.cluster();
-        let members = members.into_iter().map(|member| MemberStatus {
-            url: way.choose(&member.urls),
-            links: member.status.links.filter(|_| whole),
-            version: member.status.version.filter(|_| whole),
-            ..member.status
+        let members = members.into_iter().map(|member| {
+            let mut status = member.status.url(way.choose(&member.urls));
+            if !whole {
+                (status.links, status.version) = (None, None);
+            }
+            status
         });
         let uptime = clock::now().since(self.context.started);
-        Status {
-            node: self.context.node(),
-            cluster: id,
+        Status::new(
+            self.context.node(),
+            id,
             role,
-            leader,
             epoch,
             readable,
             commit,
-            revision: users.revision(),
-            members: members.collect(),
-            version: whole.then(|| VERSION.to_owned()),
-            ends_in_ms: self.context.drain().map(|drain| millis(drain.left(clock::now()))),
-            uptime_ms: whole.then(|| millis(uptime)),
-            connections: whole.then(|| metrics.connections()),
-            sessions: whole.then(|| metrics.sessions()),
-            registrations: whole.then(|| users.registrations() as u64),
-            users: whole.then(|| users.len() as u64),
-            subscriptions: whole.then(|| metrics.subscriptions()),
-        }
+            users.revision(),
+            members.collect(),
+        )
+        .leader(leader)
+        .version(whole.then(|| VERSION.to_owned()))
+        .ends_in_ms(self.context.drain().map(|drain| millis(drain.left(clock::now()))))
+        .uptime_ms(whole.then(|| millis(uptime)))
+        .connections(whole.then(|| metrics.connections()))
+        .sessions(whole.then(|| metrics.sessions()))
+        .registrations(whole.then(|| users.registrations() as u64))
+        .users(whole.then(|| users.len() as u64))
+        .subscriptions(whole.then(|| metrics.subscriptions()))
     }
 }
 
@@ -92,10 +93,8 @@ fn origin_of(url: &str, tls: bool) -> Option<String> {
 /// The servers that a client keeps links to, as somebody is told of them who came this way: this one and those that
 /// follow it, so that many servers have about as many clients.
 pub(crate) fn members(cluster: &Cluster, me: NodeId, way: UrlChoice) -> Vec<Member> {
-    let member = |member: &crate::backend::Member| Member {
-        node: member.status.node,
-        url: way.choose(&member.urls),
-    };
+    let member =
+        |member: &crate::backend::Member| Member::new(member.status.node, way.choose(&member.urls));
     let all = &cluster.members;
     let own = all.iter().position(|member| member.status.node == me).unwrap_or_default();
     let linked = all.iter().cycle().skip(own).take(cluster.linked.min(all.len()));

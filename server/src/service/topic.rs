@@ -4,7 +4,7 @@ use rollcall_replica::resume::Interest;
 use rollcall_replica::{Change, Event, Messages, Said};
 use rollcall_shared::id::{Revision, Username};
 use rollcall_shared::limits::RESERVED_PREFIX;
-use rollcall_shared::message::api::Filter;
+use rollcall_shared::wire::Filter;
 
 /// What a subscription is about.
 #[derive(Clone, Debug)]

@@ -20,8 +20,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use rollcall_replica::Relayed;
 use rollcall_shared::id::NodeId;
-use rollcall_shared::message::ErrorCode;
-use rollcall_shared::message::api::RequestKind;
+use rollcall_shared::wire::{ErrorCode, RequestKind};
 
 pub(crate) use moment::Moment;
 pub(crate) use storage::StorageMetrics;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use rollcall_shared::close::CloseCode;
-use rollcall_shared::message::api::{Request, RequestKind, Subscribe};
+use rollcall_shared::wire::{Request, RequestKind, Subscribe};
 use tokio::io::{AsyncRead as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use rollcall_replica::webhooks::Backlog;
-use rollcall_shared::message::api::WebhookStatus;
 use rollcall_shared::time::Instant;
+use rollcall_shared::wire::WebhookStatus;
 
 use super::lag::Lag;
 use crate::backend::{Backend, WebhookView};
@@ -56,20 +56,19 @@ impl Monitor {
         let status = |backlog: &Backlog| {
             let name = backlog.endpoint().name.clone();
             let observed = all.get(&name).unwrap_or(&unobserved);
-            WebhookStatus {
-                name,
-                backlog_events: backlog.len() as u64,
-                backlog_bytes: backlog.bytes(),
-                dropped_events: backlog.dropped(),
-                cursor: backlog.cursor(),
-                lag_ms: observed.lag.after(backlog.cursor(), clock::now()).as_millis() as u64,
-                sender,
-                requests: observed.requests,
-                failed_requests: observed.failed_requests,
-                failures: observed.consecutive_failures,
-                last_error: observed.last_error.clone(),
-                removed: backlog.missing_since_ms().map(|_| true),
-            }
+            WebhookStatus::default()
+                .name(name)
+                .backlog_events(backlog.len() as u64)
+                .backlog_bytes(backlog.bytes())
+                .dropped_events(backlog.dropped())
+                .cursor(backlog.cursor())
+                .lag_ms(observed.lag.after(backlog.cursor(), clock::now()).as_millis() as u64)
+                .sender(sender)
+                .requests(observed.requests)
+                .failed_requests(observed.failed_requests)
+                .failures(observed.consecutive_failures)
+                .last_error(observed.last_error.clone())
+                .removed(backlog.missing_since_ms().map(|_| true))
         };
         state.users.webhooks().iter().map(status).collect()
     }

@@ -5,12 +5,11 @@ use serde_json::{Value, json};
 use super::{ABOUT, VERSION};
 use crate::id::{Prefix, Revision, RoomName, Subject, Username};
 use crate::limits;
-use crate::message::api::{
-    Deleted, HttpError, Messages, Publish, PublishBatch, Published, PublishedBatch, Revoke,
-    Revoked, RoomPresence, Rooms, StatusExtras,
+use crate::schema::{Known, Schema};
+use crate::wire::{
+    Checkup, Deleted, Error, GetSequenceNumber, HttpError, Messages, Publish, PublishBatch,
+    Published, PublishedBatch, Revoke, Revoked, RoomPresence, Rooms, SequenceNumber, UserAddress,
 };
-use crate::message::{Error, GetSequenceNumber, Health, SequenceNumber, Status, UserAddress};
-use crate::schema::{Fields, Known, Member as _, Schema};
 
 pub(super) fn document() -> Value {
     let known = &mut Known::default();
@@ -153,9 +152,7 @@ fn user(known: &mut Known) -> Value {
 }
 
 fn status(known: &mut Known) -> Value {
-    let checkup = known.refer("Checkup", |known| {
-        known.object(&[describe_health, Status::describe_fields, StatusExtras::describe_fields])
-    });
+    let checkup = Checkup::schema(known);
     let about = "The status, returned even if the cluster is unavailable.";
     json!({
         "operationId": "getStatus",
@@ -165,12 +162,6 @@ fn status(known: &mut Known) -> Value {
 }
 
 /// What `/v1/status` says beside the fields of `Status`.
-fn describe_health(object: &mut Fields<'_>) {
-    object.about("A server's status and its assessment of cluster health.");
-    Health::describe(object, "health", "The health of the cluster.");
-    String::describe(object, "why", "A human-readable explanation of `health`.");
-}
-
 /// Builds the description of an authenticated route.
 struct Operation<'a> {
     known: &'a mut Known,

@@ -18,10 +18,11 @@ use rollcall_server::auth::AuthError;
 use rollcall_server::auth::issue::Judge;
 use rollcall_server::{config, pusher_fuzzing};
 use rollcall_shared::codec;
-use rollcall_shared::codec::request::Incoming;
 use rollcall_shared::id::NodeId;
-use rollcall_shared::message::api::{self, RequestKind};
-use rollcall_shared::message::{Change, Greeting, Part, Status};
+use rollcall_shared::wire::decode::Incoming;
+use rollcall_shared::wire::{
+    Change, Greeting, MessageDeleted, Messages, Part, RequestKind, Rooms, Status,
+};
 use rollcall_storage::memory::Memory;
 use rollcall_storage::{backup, recover};
 use tempfile::TempDir;
@@ -84,12 +85,12 @@ impl Target {
 /// What a server makes of what a client sends.
 fn client_messages(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    if let Ok(incoming) = Incoming::parse_api(text)
+    if let Ok(incoming) = Incoming::parse(text)
         && let Ok(request) = incoming.request()
     {
         // What was understood can be said again, and means the same.
         let again = request.encode(None, incoming.id);
-        let again = Incoming::parse_api(&again).ok().and_then(|it| it.request().ok());
+        let again = Incoming::parse(&again).ok().and_then(|it| it.request().ok());
         assert_eq!(again, Some(request));
     }
 }
@@ -102,9 +103,9 @@ fn server_messages(bytes: &[u8]) {
     let _ = incoming.read::<Part>();
     let _ = incoming.read::<Change>();
     let _ = incoming.read::<Status>();
-    let _ = incoming.read::<api::Messages>();
-    let _ = incoming.read::<api::Rooms>();
-    let _ = incoming.read::<api::MessageDeleted>();
+    let _ = incoming.read::<Messages>();
+    let _ = incoming.read::<Rooms>();
+    let _ = incoming.read::<MessageDeleted>();
 }
 
 /// What a server makes of what another one sends: the first byte says in which format.
@@ -208,5 +209,5 @@ const KEYS: &str = include_str!("../keys.json");
 
 /// What a request is called; here so that a new one is not forgotten among the seeds.
 pub fn requests() -> impl Iterator<Item = &'static str> {
-    RequestKind::ALL.into_iter().map(RequestKind::as_str)
+    RequestKind::ALL.iter().copied().map(RequestKind::as_str)
 }

@@ -2,14 +2,14 @@
 //!
 //! The source is read as text, so that the browser bindings need no build for the host.
 
-use rollcall_shared::message::ErrorCode;
-use rollcall_shared::session::{Code, State};
+use rollcall_shared::client_session::{Code, State};
+use rollcall_shared::wire::ErrorCode;
 
 const SOURCE: &str = include_str!("../../../client-wasm/src/types.rs");
 
 #[test]
 fn the_error_codes_are_declared() {
-    let codes = ErrorCode::ALL.into_iter().map(Code::Refused);
+    let codes = ErrorCode::ALL.iter().copied().map(Code::Refused);
     let codes = codes.chain([Code::Timeout, Code::Closed, Code::Unreachable]);
     let mut codes: Vec<_> = codes.map(Code::as_str).collect();
     codes.sort_unstable();

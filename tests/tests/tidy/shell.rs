@@ -28,7 +28,7 @@ fn imports_run_from_transport_to_backend() {
         "rollcall_storage",
         "rollcall_log_store",
     ];
-    let client_json = ["shared::codec", "message::tag", "tag::"];
+    let client_json = ["shared::codec", "shared::wire::decode", "wire::tag", "tag::"];
     let rules: [(&str, &[&[&str]]); 5] = [
         ("transport", &[&internals, &["ClientInput"]]),
         ("protocol", &[&internals, &["crate::transport", "ClientInput", "tokio", "hyper", "axum"]]),

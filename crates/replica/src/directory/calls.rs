@@ -2,7 +2,7 @@
 
 use rollcall_shared::id::{ClientId, Subject, Username};
 use rollcall_shared::limits;
-use rollcall_shared::message::Reason;
+use rollcall_shared::wire::Reason;
 
 use super::keys::{Key, KeyRecord};
 use super::revocations::Revocation;

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use rollcall_shared::id::{Device, Revision, Username};
-use rollcall_shared::message::Reason;
-use rollcall_shared::message::api::MessageDeleted;
+use rollcall_shared::wire::{MessageDeleted, Reason};
 use serde::{Deserialize, Serialize};
 
 use super::Registration;
@@ -81,7 +80,7 @@ impl Change {
             }
             Event::Disconnected { .. } => 0,
             Event::Said(said) => said.bytes(),
-            Event::Deleted(deleted) => deleted.room.as_str().len(),
+            Event::Deleted(deleted) => deleted.target.as_str().len(),
         };
         FIXED_BYTES + self.username.as_str().len() + self.device.as_str().len() + meta
     }

@@ -9,9 +9,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision, RoomName, Subject, Username};
-use rollcall_shared::message::Presence;
-use rollcall_shared::message::api::RequestKind;
 use rollcall_shared::meta::{Data, Meta};
+use rollcall_shared::wire::{Presence, RequestKind};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::consensus::member_list::Members;
@@ -360,6 +359,19 @@ impl Applied {
         Self::Refused { kind, refusal, registration: None }
     }
 
+    /// The revision that the result reports, if it has one.
+    pub(crate) const fn revision(&self) -> Option<Revision> {
+        match self {
+            Self::Connected { revision, .. }
+            | Self::Disconnected { revision, .. }
+            | Self::Ended { revision, .. }
+            | Self::Sent { revision }
+            | Self::Published { revision }
+            | Self::Deleted { revision } => Some(*revision),
+            Self::Numbers { .. } | Self::Refused { .. } | Self::Closed => None,
+        }
+    }
+
     /// What was asked.
     #[must_use]
     pub const fn kind(&self) -> RequestKind {
@@ -390,7 +402,7 @@ pub enum Refusal {
 /// The kind of a write as one of those there are: the requests of clients are no part of what
 /// servers tell each other and store.
 mod write_kind {
-    use rollcall_shared::message::api::RequestKind;
+    use rollcall_shared::wire::RequestKind;
     use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
     #[derive(Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::{Device, Revision, RoomName, Username};
-use rollcall_shared::message::api::Message;
+use rollcall_shared::wire::Message;
 use serde::{Deserialize, Serialize};
 
 use super::pages::count_visit;
@@ -109,19 +109,10 @@ impl Said {
     pub(super) fn new(publication: Publication, revision: Revision, sent_at_ms: u64) -> Self {
         let Publication { username, user, data, options } = publication;
         let MessageOptions { event, transient, except } = options;
-        let (device, to, published) = Default::default();
-        let message = Message {
-            username,
-            device,
-            to,
-            data,
-            revision,
-            sent_at_ms,
-            event,
-            published,
-            user,
-            store: transient.then_some(false),
-        };
+        let message = Message::new(username, Device::default(), data, revision, sent_at_ms)
+            .event(event)
+            .user(user)
+            .store(transient.then_some(false));
         Self { message, heard_by: Vec::new(), transient, except }
     }
 

@@ -3,7 +3,7 @@
 use rollcall_shared::id::{Revision, RoomName, Username};
 use rollcall_shared::json::Json;
 use rollcall_shared::limits;
-use rollcall_shared::message::{self, Address, api};
+use rollcall_shared::wire::{self, Address};
 
 use super::Users;
 
@@ -15,21 +15,20 @@ impl Users {
         room: &RoomName,
         before: Option<Revision>,
         limit: usize,
-    ) -> api::Messages {
+    ) -> wire::Messages {
         let newest = self.messages().page(room, before).map(|said| said.message.clone());
         let (mut messages, more) = take_page(newest, limit);
         messages.reverse();
-        api::Messages { messages, more }
+        wire::Messages::new(messages, more)
     }
 
     /// The first `limit` of [`Users::rooms`], without the reserved ones unless `prefix` is reserved too.
     #[must_use]
-    pub fn rooms_page(&self, prefix: &str, after: Option<&RoomName>, limit: usize) -> api::Rooms {
+    pub fn rooms_page(&self, prefix: &str, after: Option<&RoomName>, limit: usize) -> wire::Rooms {
         let rooms = self.visible_rooms(prefix, after);
-        let rooms =
-            rooms.map(|(room, size)| api::Room { room: room.clone(), members: size as u64 });
+        let rooms = rooms.map(|(room, size)| wire::Room::new(room.clone(), size as u64));
         let (rooms, more) = take_page(rooms, limit);
-        api::Rooms { rooms, more }
+        wire::Rooms::new(rooms, more)
     }
 
     /// The first `limit` of [`Users::members`]. A user is never split across pages.
@@ -39,17 +38,17 @@ impl Users {
         room: &RoomName,
         after: Option<&Username>,
         limit: usize,
-    ) -> api::RoomPresence {
+    ) -> wire::RoomPresence {
         let members = self.members(room, after).map(|(username, user)| {
             let addresses = user.devices().iter().map(|(device, registration)| Address {
                 device: device.clone(),
                 presence: registration.presence.clone(),
                 revision: registration.revision,
             });
-            message::User { username: username.clone(), addresses: addresses.collect() }
+            wire::User { username: username.clone(), addresses: addresses.collect() }
         });
         let (users, more) = take_page(members, limit);
-        api::RoomPresence { users, more, revision: self.revision() }
+        wire::RoomPresence::new(users, more, self.revision())
     }
 }
 

@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_shared::id::{ClientId, Device, EventName, RequestId, Revision, Subject, Username};
-use rollcall_shared::message::Presence;
-use rollcall_shared::message::api::Message;
 use rollcall_shared::meta::Data;
+use rollcall_shared::wire::{Message, Presence};
 use serde::{Deserialize, Serialize};
 
 use super::session::Session;
@@ -286,18 +285,11 @@ impl MessageItem {
     fn said(self) -> Said {
         let Self { username, device, to, data, revision, sent_at_ms, heard_by, extras } = self;
         let MessageExtras { event, published, user, except } = extras;
-        let message = Message {
-            username,
-            device,
-            to,
-            data,
-            revision,
-            sent_at_ms,
-            event,
-            published,
-            user,
-            store: None,
-        };
+        let message = Message::new(username, device, data, revision, sent_at_ms)
+            .to(to)
+            .event(event)
+            .published(published)
+            .user(user);
         Said { message, heard_by, transient: false, except }
     }
 }
@@ -375,9 +367,9 @@ fn result_bytes(result: &Applied) -> usize {
             TAG + text(username.as_str()) + TAG + device + NUMBER
         }
         Applied::Numbers { .. } => TAG + 2 * NUMBER,
-        Applied::Refused { .. } => encoded_bytes(result),
         Applied::Closed => TAG,
         Applied::Sent { .. } | Applied::Published { .. } | Applied::Deleted { .. } => TAG + NUMBER,
+        _ => encoded_bytes(result),
     }
 }
 

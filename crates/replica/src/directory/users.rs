@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use rollcall_shared::id::{ClientId, Device, Prefix, Revision, Subject, Username};
-use rollcall_shared::message::Presence;
+use rollcall_shared::wire::Presence;
 use smallvec::{SmallVec, smallvec};
 
 use super::messages::{Messages, Said};

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use rollcall_shared::id::{ClientId, Device, Revision, RoomName, Username};
 use rollcall_shared::limits;
-use rollcall_shared::message::Reason;
-use rollcall_shared::message::api::{MessageDeleted, RequestKind};
+use rollcall_shared::wire::{MessageDeleted, Reason, RequestKind};
 
 use super::{Change, Directory, Effect, Event, Holder, Registration, Said};
 use crate::Format;
@@ -106,7 +105,7 @@ impl Directory {
         let said = self.users.messages_mut().delete(&room, deleted)?;
         let revision = self.revision().next();
         self.users.go_on_from(revision);
-        let event = Event::Deleted(MessageDeleted { room, deleted, revision });
+        let event = Event::Deleted(MessageDeleted::new(room.into(), deleted, revision));
         self.emit(Change { revision, event, ..said.into() }, effects);
         Some(revision)
     }

@@ -4,7 +4,7 @@ mod calls;
 mod standby;
 
 use rollcall_shared::id::{ClientId, NodeId, Username};
-use rollcall_shared::message::Presence;
+use rollcall_shared::wire::Presence;
 
 use super::entry::About;
 use super::sums::SUM_EVERY;

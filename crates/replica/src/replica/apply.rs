@@ -1,7 +1,7 @@
 //! What committed entries do here: to the state, and to those who wait for them.
 
 use rollcall_shared::id::{ClientId, RequestId};
-use rollcall_shared::message::api::RequestKind;
+use rollcall_shared::wire::RequestKind;
 
 use crate::ClientOutput;
 use crate::command::{Command, Generation, Written};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use rollcall_shared::id::{NodeId, RequestId};
 use rollcall_shared::limits;
-use rollcall_shared::message::Presence;
 use rollcall_shared::meta::Meta;
+use rollcall_shared::wire::Presence;
 
 use super::*;
 use crate::Config;

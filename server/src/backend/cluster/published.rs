@@ -15,8 +15,8 @@ use rollcall_replica::consensus::ids::ClusterId;
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::{Format, Replica};
 use rollcall_shared::id::NodeId;
-use rollcall_shared::message::{MemberState, MemberStatus, Role};
 use rollcall_shared::time::Instant;
+use rollcall_shared::wire::{MemberState, MemberStatus, Role};
 use tokio::sync::{Notify, watch};
 
 use super::report::Report;
@@ -389,28 +389,24 @@ impl Published {
         let other = |(node, other): (&NodeId, &Arc<Other>)| {
             let is_up = other.linked.load(Ordering::Relaxed);
             let report = other.report().filter(|_| is_up);
-            let status = MemberStatus {
-                node: *node,
-                url: String::new(),
-                state: if is_up { MemberState::Up } else { MemberState::Down },
-                role: report.as_ref().map(|report| report.role),
-                epoch: report.as_ref().map(|report| report.epoch),
-                lag: lags.get(node).copied().filter(|_| is_up),
-                links: report.as_ref().map(|report| report.links),
-                version: report.and_then(|report| report.version),
-            };
+            let status = MemberStatus::new(
+                *node,
+                String::new(),
+                if is_up { MemberState::Up } else { MemberState::Down },
+            )
+            .role(report.as_ref().map(|report| report.role))
+            .epoch(report.as_ref().map(|report| report.epoch))
+            .lag(lags.get(node).copied().filter(|_| is_up))
+            .links(report.as_ref().map(|report| report.links))
+            .version(report.and_then(|report| report.version));
             Member { urls: other.urls(), status }
         };
-        let own = MemberStatus {
-            node: me,
-            url: String::new(),
-            state: MemberState::Up,
-            role: Some(role),
-            epoch: Some(epoch),
-            lag: lags.get(&me).copied(),
-            links: Some(self.context.metrics.connections()),
-            version: Some(VERSION.to_owned()),
-        };
+        let own = MemberStatus::new(me, String::new(), MemberState::Up)
+            .role(role)
+            .epoch(epoch)
+            .lag(lags.get(&me).copied())
+            .links(self.context.metrics.connections())
+            .version(VERSION.to_owned());
         let own = Member { urls: self.context.urls.clone(), status: own };
         let own = Some(own).filter(|_| servers.members.contains(me));
         let mut members: Vec<_> = servers.others.iter().map(other).chain(own).collect();

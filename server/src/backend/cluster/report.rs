@@ -3,7 +3,7 @@
 
 use rollcall_replica::consensus::config::MAX_MEMBERS;
 use rollcall_shared::id::NodeId;
-use rollcall_shared::message::Role;
+use rollcall_shared::wire::Role;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{MAX_URLS, URL_BYTES};

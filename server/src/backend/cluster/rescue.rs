@@ -50,7 +50,7 @@ impl Remains {
         (self.stored().established, self.stored().log.last())
     }
 
-    /// The life of the cluster, as [`Status`](rollcall_shared::message::Status) says it.
+    /// The life of the cluster, as [`Status`](rollcall_shared::wire::Status) says it.
     #[must_use]
     pub fn cluster(&self) -> String {
         format!("{:016x}", self.cluster.0)

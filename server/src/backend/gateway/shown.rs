@@ -9,8 +9,8 @@ use rollcall_replica::directory::Bounds;
 use rollcall_replica::gateway::entry::About;
 use rollcall_replica::gateway::state::State as Agreed;
 use rollcall_shared::id::NodeId;
-use rollcall_shared::message::{MemberState, MemberStatus, Role};
 use rollcall_shared::time::Instant;
+use rollcall_shared::wire::{MemberState, MemberStatus, Role};
 
 use super::checkpoint::Checkpoint;
 use crate::backend::{Cluster, Member, State};
@@ -126,16 +126,11 @@ impl Shown {
         let keeper = standing.keeper.filter(|_| standing.is_up_to_date);
         let role = |node| if keeper == Some(node) { Role::Leader } else { Role::Follower };
         let member = |(node, joined, about): &(NodeId, Position, About)| {
-            let status = MemberStatus {
-                node: *node,
-                url: String::new(),
-                state: MemberState::Up,
-                role: Some(role(*node)),
-                epoch: Some(joined.0),
-                lag: None,
-                links: (*node == me).then_some(links),
-                version: Some(about.version.clone()),
-            };
+            let status = MemberStatus::new(*node, String::new(), MemberState::Up)
+                .role(role(*node))
+                .epoch(joined.0)
+                .links((*node == me).then_some(links))
+                .version(about.version.clone());
             Member { urls: about.urls.clone(), status }
         };
         Cluster {

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock, RwLock, RwLockReadGuard, Weak};
 use rollcall_replica::directory::Registration;
 use rollcall_shared::id::Device;
 use rollcall_shared::json::Json as _;
-use rollcall_shared::message::Address;
+use rollcall_shared::wire::Address;
 
 pub(super) static CACHE: LazyLock<RwLock<Cache>> = LazyLock::new(RwLock::default);
 

@@ -1,10 +1,9 @@
 //! Decodes HTTP request bodies. Unlike WebSocket payloads, they must not have unknown fields.
 
-use rollcall_shared::codec::request::normalize;
 use rollcall_shared::json::Object;
 use rollcall_shared::limits::BATCH_MESSAGES;
-use rollcall_shared::message::api::{Publish, PublishBatch, Request};
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::decode::normalize;
+use rollcall_shared::wire::{Error, ErrorCode, Publish, PublishBatch, Request};
 use serde_json::value::RawValue;
 
 use crate::service::error_texts::{in_batch, unexpected};
@@ -49,8 +48,7 @@ fn publish(object: &Object<'_>) -> Result<Publish, Error> {
 }
 
 fn parse(body: &[u8]) -> Result<Object<'_>, Error> {
-    let malformed =
-        |message| Error { code: ErrorCode::Malformed, ..Error::in_field("body", message) };
+    let malformed = |message| Error::in_field("body", message).code(ErrorCode::Malformed);
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let value: &RawValue = serde_json::from_slice(body)
         .map_err(|why| malformed(format!("the body is not valid JSON in UTF-8: {why}")))?;

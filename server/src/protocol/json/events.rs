@@ -7,7 +7,7 @@ use rollcall_replica::history::Kept as _;
 use rollcall_replica::{Change, Event};
 use rollcall_shared::id::SubscriptionId;
 use rollcall_shared::json;
-use rollcall_shared::message::{Gone, Present, tag};
+use rollcall_shared::wire::{Gone, Present, tag};
 
 use crate::backend::Announcement;
 
@@ -45,11 +45,11 @@ fn body(change: &Change) -> Box<str> {
     let text = match &change.event {
         Event::Connected(registration) | Event::Updated(registration) => {
             let presence = registration.presence.clone();
-            json::text(&Present { username, device, presence, revision, online: true })
+            json::text(&Present::new(username, device, presence, revision, true))
         }
         Event::Disconnected { reason, online } => {
             let (reason, online) = (*reason, *online);
-            json::text(&Gone { username, device, reason, revision, online })
+            json::text(&Gone::new(username, device, reason, revision, online))
         }
         Event::Said(said) => json::text(&said.message),
         Event::Deleted(deletion) => json::text(deletion),
@@ -61,7 +61,7 @@ fn body(change: &Change) -> Box<str> {
 mod tests {
     use rollcall_shared::codec::Incoming;
     use rollcall_shared::id::{Device, Revision, Username};
-    use rollcall_shared::message::{self, Reason};
+    use rollcall_shared::wire::{self, Reason};
 
     use super::*;
 
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(message.r#type, "UserDisconnected");
         assert_eq!(message.origin.as_deref(), Some("server/3"));
         assert_eq!(message.id, None);
-        let payload: message::Change = message.read().unwrap();
+        let payload: wire::Change = message.read().unwrap();
         assert_eq!(payload.subscription, Some(SubscriptionId(12)));
         assert_eq!(payload.username.as_str(), "a\"b");
         assert_eq!(payload.reason, Some(Reason::Left));

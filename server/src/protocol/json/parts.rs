@@ -6,7 +6,7 @@ use rollcall_replica::Said;
 use rollcall_shared::id::{Revision, SubscriptionId};
 use rollcall_shared::json::Json;
 use rollcall_shared::limits;
-use rollcall_shared::message::tag;
+use rollcall_shared::wire::tag;
 
 use super::addresses::{CACHE, Cache, Encoder, SHARED_BYTES};
 use crate::service::link::Parts;

@@ -6,8 +6,8 @@ use rollcall_replica::Users;
 use rollcall_shared::id::RoomName;
 use rollcall_shared::json;
 use rollcall_shared::limits::DATA_BYTES;
-use rollcall_shared::message::api::Message;
 use rollcall_shared::meta::Data;
+use rollcall_shared::wire::Message;
 
 use super::names::delivered_event;
 

@@ -8,7 +8,7 @@ use std::fmt;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rollcall_shared::id::{Device, EventName, RoomName, Username};
 use rollcall_shared::limits::{RESERVED_NAME_BYTES, RESERVED_PREFIX};
-use rollcall_shared::message::api::Message;
+use rollcall_shared::wire::Message;
 
 /// A valid channel name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,8 +3,8 @@
 use rollcall_replica::{Change, Event, Registration, User, Users};
 use rollcall_shared::id::{RoomName, Username};
 use rollcall_shared::json::{Members, Object, quote};
-use rollcall_shared::message::api::Message;
 use rollcall_shared::meta::Meta;
+use rollcall_shared::wire::Message;
 use serde_json::json;
 
 use super::data;

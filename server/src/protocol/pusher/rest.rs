@@ -4,8 +4,7 @@ mod channels;
 mod signed;
 mod triggers;
 
-use rollcall_shared::message::api::RequestKind;
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode, RequestKind};
 
 pub(crate) use channels::{ChannelList, ChannelQuery};
 pub(crate) use signed::Signed;

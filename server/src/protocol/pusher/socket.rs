@@ -16,7 +16,7 @@ use rollcall_replica::{Change, Event};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{Device, RequestId, SubscriptionId, Username};
 use rollcall_shared::limits::WINDOW;
-use rollcall_shared::message::Error;
+use rollcall_shared::wire::Error;
 
 use super::apps::App;
 use super::frames::{self, Member, Request};

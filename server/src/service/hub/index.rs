@@ -8,7 +8,7 @@ use std::rc::Rc;
 use rollcall_replica::{Change, Event, LinkId};
 use rollcall_shared::id::{Prefix, RoomName, Subject, SubscriptionId, Username};
 use rollcall_shared::limits::RESERVED_PREFIX;
-use rollcall_shared::message::api::Filter;
+use rollcall_shared::wire::Filter;
 
 use crate::service::link::Link;
 use crate::service::topic::Topic;
@@ -107,6 +107,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
+    #[warn(clippy::wildcard_enum_match_arm)]
     pub(crate) fn insert(&mut self, filter: &Filter, number: SubscriptionId, link: &Rc<Link>) {
         let key = (link.id(), number);
         match filter {
@@ -132,9 +133,11 @@ impl Index {
                 }
                 subscribers.insert(key, Rc::clone(link));
             }
+            _ => {}
         }
     }
 
+    #[warn(clippy::wildcard_enum_match_arm)]
     pub(crate) fn remove(&mut self, filter: &Filter, number: SubscriptionId, link: LinkId) {
         let key = (link, number);
         match filter {
@@ -163,6 +166,7 @@ impl Index {
                     }
                 }
             }
+            _ => {}
         }
     }
 

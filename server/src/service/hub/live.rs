@@ -4,8 +4,7 @@ use std::rc::Rc;
 
 use rollcall_replica::Users;
 use rollcall_shared::id::{Revision, SubscriptionId};
-use rollcall_shared::message::Error;
-use rollcall_shared::message::api::Subscribe;
+use rollcall_shared::wire::{Error, Subscribe};
 
 use super::{Hub, account, memory_of};
 use crate::service::link::{Feed, Link, Subscription};

@@ -5,7 +5,7 @@ use std::any::Any;
 use bytes::Bytes;
 use rollcall_replica::Change;
 use rollcall_shared::id::{RequestId, Revision, SubscriptionId};
-use rollcall_shared::message::Error;
+use rollcall_shared::wire::Error;
 
 use super::Link;
 use crate::access::Access;

@@ -11,9 +11,8 @@ use rollcall_replica::command::{MessageOptions, Write};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{Device, RequestId, Revision, SubscriptionId, Username};
 use rollcall_shared::limits::WINDOW;
-use rollcall_shared::message::api::SendMessage;
-use rollcall_shared::message::{Error, ErrorCode, Presence, Unsubscribe};
 use rollcall_shared::meta::Meta;
+use rollcall_shared::wire::{Error, ErrorCode, Presence, SendMessage, Unsubscribe, WriteReply};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
@@ -79,7 +78,7 @@ impl Adapter<'_> {
 
     pub(crate) fn unsubscribe(&self, subscription: SubscriptionId) {
         // The subscriptions of a closing link may have been dropped.
-        let _ = self.shard.hub.unsubscribe(self.link, Unsubscribe { subscription });
+        let _ = self.shard.hub.unsubscribe(self.link, Unsubscribe::new(subscription));
     }
 
     /// Registers a device and returns the revision. An error without `retry` means that a limit is reached.
@@ -91,7 +90,7 @@ impl Adapter<'_> {
     ) -> Result<Revision, Error> {
         let presence = Presence { meta, ..Presence::default() };
         match self.write(Write::Connect { username, device, presence, issued_at_s: None }).await? {
-            Response::Connected(registered) => Ok(registered.revision),
+            Response::Written(WriteReply::Connected(registered)) => Ok(registered.revision),
             _ => Err(error_texts::unexpected()),
         }
     }
@@ -102,7 +101,7 @@ impl Adapter<'_> {
 
     /// Admits a message to all subscribers except its own device.
     pub(crate) fn admit_message(&self, message: SendMessage) -> Result<Admitted, Error> {
-        let SendMessage { username, device, data, to, event, store } = message;
+        let SendMessage { username, device, data, to, event, store, .. } = message;
         let options =
             MessageOptions { except: Some(device.clone()), ..MessageOptions::new(event, store) };
         self.admit(Write::Say { username, device, to, data, sent_at_ms: 0, after: None, options })
@@ -151,7 +150,7 @@ impl Adapter<'_> {
             match join_all(results).await.pop().and_then(Result::ok) {
                 None => Some(Err(unavailable())),
                 Some(Err(error)) if error.message == error_texts::NO_ROOM => {
-                    Some(Err(Error { retry: false, ..error }))
+                    Some(Err(error.retry(false)))
                 }
                 Some(Err(error)) if error.retry => None,
                 result => result,

@@ -12,8 +12,7 @@ use std::time::Instant;
 use rollcall_replica::command::{Call, Idempotency, MessageOptions, Publication, Write};
 use rollcall_shared::id::RequestId;
 use rollcall_shared::limits::{DEFAULT_REVOCATION_S, REVOCATION_S};
-use rollcall_shared::message::api::{DeleteMessage, Request, Revoke, SendMessage};
-use rollcall_shared::message::{EndSession, Error};
+use rollcall_shared::wire::{DeleteMessage, EndSession, Error, Request, Revoke, SendMessage};
 
 use crate::auth::Grant;
 use crate::runtime::clock;
@@ -153,7 +152,7 @@ fn to_write(link: &Link, request: Request, after: Option<RequestId>) -> Result<W
             Write::Disconnect { username: leave.username, device: leave.device }
         }
         Request::GetSequenceNumber(take) => Write::Sequence { count: take.count.unwrap_or(1) },
-        Request::SendMessage(SendMessage { username, device, data, to, event, store }) => {
+        Request::SendMessage(SendMessage { username, device, data, to, event, store, .. }) => {
             let options = MessageOptions::new(event, store);
             Write::Say { username, device, to, data, sent_at_ms: 0, after, options }
         }
@@ -163,10 +162,10 @@ fn to_write(link: &Link, request: Request, after: Option<RequestId>) -> Result<W
             publish.from.iter().try_for_each(|from| check_visible("from", from.as_str()))?;
             Write::Publish { publication: Publication::try_from(publish)?, sent_at_ms: 0, after }
         }
-        Request::DeleteMessage(DeleteMessage { room, revision }) => {
-            Write::Delete { room, revision }
+        Request::DeleteMessage(DeleteMessage { target, revision, .. }) => {
+            Write::Delete { room: error_texts::room_of(&target)?.clone(), revision }
         }
-        Request::EndSession(EndSession { username, device }) => {
+        Request::EndSession(EndSession { username, device, .. }) => {
             Write::EndSession { username, device }
         }
         _ => return Err(error_texts::unexpected()),

@@ -11,8 +11,9 @@ use rollcall_replica::Users;
 use rollcall_replica::command::{Call, Called, Idempotency, Publication, Write};
 use rollcall_shared::id::{RequestId, Revision, Subject, Username};
 use rollcall_shared::limits::MESSAGE_BYTES;
-use rollcall_shared::message::api::{Filter, Publish, Request, RequestKind, Revoke, Revoked};
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{
+    Error, ErrorCode, Filter, Publish, Request, RequestKind, Revoke, Revoked,
+};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -98,7 +99,7 @@ impl Caller {
         let (by, address) = (self.grant.as_ref().map(Grant::name), self.address.ip());
         let ttl_s = until_ms / 1000 - issued_before;
         tracing::info!(subject = subject.as_str(), issued_before, ttl_s, by, %address, "tokens revoked");
-        Ok(Revoked { issued_before })
+        Ok(Revoked::new(issued_before))
     }
 
     /// Publishes an app's events, in several log entries if they are large. Returns a state that includes them.

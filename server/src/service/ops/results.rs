@@ -3,8 +3,10 @@
 use rollcall_replica::command::{Applied, Called, Refusal, Written};
 use rollcall_replica::{NoSession, Refused};
 use rollcall_shared::id::{RequestId, Revision};
-use rollcall_shared::message::api::{Deleted, Published, RequestKind};
-use rollcall_shared::message::{Error, ErrorCode, Registered, Sent, SequenceNumber, SessionEnded};
+use rollcall_shared::wire::{
+    Deleted, Error, ErrorCode, Published, Registered, RequestKind, Sent, SequenceNumber,
+    SessionEnded, WriteReply,
+};
 
 use crate::service::link::{Link, Pending};
 use crate::service::output::Response;
@@ -76,9 +78,11 @@ pub(in crate::service) fn refuse(service: &Service, link: &Link, id: RequestId, 
 pub(super) fn called(called: Called) -> Result<Response, Error> {
     match called {
         Called::Numbers { first, count } => {
-            Ok(Response::SequenceNumber(SequenceNumber { first, count }))
+            Ok(Response::Written(WriteReply::SequenceNumber(SequenceNumber::new(first, count))))
         }
-        Called::Deleted { revision } => Ok(Response::Deleted(Deleted { revision })),
+        Called::Deleted { revision } => {
+            Ok(Response::Written(WriteReply::Deleted(Deleted::new(revision))))
+        }
         Called::NotFound => Err(error_texts::no_such_message()),
         _ => Err(error_texts::unexpected()),
     }
@@ -130,20 +134,24 @@ pub(super) fn partly_delivered() -> Error {
 fn response(applied: Applied, pending: &Pending) -> Result<Response, Error> {
     Ok(match applied {
         Applied::Connected { username, device, revision } => {
-            Response::Connected(Registered { username, device, revision })
+            Response::Written(WriteReply::Connected(Registered::new(username, device, revision)))
         }
         Applied::Disconnected { username, device, revision } => {
-            Response::Disconnected(Registered { username, device, revision })
+            Response::Written(WriteReply::Disconnected(Registered::new(username, device, revision)))
         }
         Applied::Numbers { first, count } => {
-            Response::SequenceNumber(SequenceNumber { first, count })
+            Response::Written(WriteReply::SequenceNumber(SequenceNumber::new(first, count)))
         }
-        Applied::Ended { username, device, revision } => {
-            Response::SessionEnded(SessionEnded { username, device, revision })
+        Applied::Ended { username, device, revision } => Response::Written(
+            WriteReply::SessionEnded(SessionEnded::new(username, revision).device(device)),
+        ),
+        Applied::Sent { revision } => Response::Written(WriteReply::Sent(Sent::new(revision))),
+        Applied::Published { revision } => {
+            Response::Written(WriteReply::Published(Published::new(revision)))
         }
-        Applied::Sent { revision } => Response::Sent(Sent { revision }),
-        Applied::Published { revision } => Response::Published(Published { revision }),
-        Applied::Deleted { revision } => Response::Deleted(Deleted { revision }),
+        Applied::Deleted { revision } => {
+            Response::Written(WriteReply::Deleted(Deleted::new(revision)))
+        }
         Applied::Closed => Response::Closed,
         Applied::Refused { .. } if pending.ticket.kind == RequestKind::DeleteMessage => {
             return Err(error_texts::no_such_message());

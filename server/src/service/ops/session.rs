@@ -5,8 +5,7 @@ use std::rc::Rc;
 use rollcall_replica::ClientInput;
 use rollcall_replica::command::Write;
 use rollcall_shared::id::Device;
-use rollcall_shared::message::Error;
-use rollcall_shared::message::api::Request;
+use rollcall_shared::wire::{Error, Request};
 
 use super::admit::{Admission, Input};
 use crate::auth::Grant;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use rollcall_replica::{ClientOutput, Refused, Users};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::Username;
-use rollcall_shared::message::{Error, ErrorCode, Hello};
+use rollcall_shared::wire::{Error, ErrorCode, Hello};
 use tokio::task::spawn_local;
 
 use super::Shard;

@@ -246,7 +246,7 @@ async fn a_long_resume_yields_to_other_connections() {
 
 #[tokio::test]
 async fn a_live_subscription_starts_after_the_events_in_its_snapshot() {
-    use rollcall_shared::message::api::Filter;
+    use rollcall_shared::wire::Filter;
     let (backend, shard, link) = shard(true);
     let other = shard.links.open(link.peer, link.way, Rc::new(Native::new(shard.context())));
     shard.handle_text(&other, SUBSCRIBE, 1);

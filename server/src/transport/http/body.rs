@@ -9,7 +9,7 @@ use hyper::body::Body as _;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use hyper::{HeaderMap, StatusCode};
 use rollcall_shared::limits::MESSAGE_BYTES;
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode};
 use tokio::time::timeout;
 
 use super::error::ApiError;
@@ -91,7 +91,7 @@ fn check_size(bytes: u64, max_bytes: usize) -> Result<(), Error> {
         return Ok(());
     }
     let message = format!("the body has at least {bytes} bytes; send at most {max_bytes}");
-    Err(Error { code: ErrorCode::TooLarge, ..Error::in_field("body", message) })
+    Err(Error::in_field("body", message).code(ErrorCode::TooLarge))
 }
 
 fn check_type(headers: &HeaderMap) -> Result<(), ApiError> {

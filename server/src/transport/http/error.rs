@@ -3,8 +3,7 @@
 use axum::response::IntoResponse;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
-use rollcall_shared::message::api::HttpError;
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode, HttpError};
 
 use crate::net::reply::{Reply, in_json, text};
 use crate::service::error_texts;
@@ -52,9 +51,7 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Reply {
         let Self { status, error } = self;
         let body = match status {
-            StatusCode::CONFLICT => {
-                HttpError { field: error.field.clone(), ..HttpError::conflict(&error.message) }
-            }
+            StatusCode::CONFLICT => HttpError::conflict(&error.message).field(error.field.clone()),
             _ => error.clone().into(),
         };
         let mut reply = in_json(status, &body);

@@ -8,9 +8,8 @@ use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
-use rollcall_shared::message::api::{Filter, Request, Subscribe};
-use rollcall_shared::message::{Error, ErrorCode};
-use rollcall_shared::session::Cursor;
+use rollcall_shared::client_session::Cursor;
+use rollcall_shared::wire::{Error, ErrorCode, Filter, Request, Subscribe};
 
 use super::error::ApiError;
 use super::exchange::{Api, Host};
@@ -95,12 +94,10 @@ fn subscription(query: &Query<'_>) -> Result<Subscribe, Error> {
         (None, None, Some(user)) => Filter::User(user),
         _ => return Err(Error::in_field("room", "specify exactly one of room, prefix and user")),
     };
-    Ok(Subscribe {
-        messages: Some(query.value("messages")?.unwrap_or(0)),
-        presence: query.value("presence")?,
-        deletions: Some(true),
-        ..filter.into()
-    })
+    Ok(Subscribe::new(filter)
+        .messages(query.value("messages")?.unwrap_or(0))
+        .presence(query.value("presence")?)
+        .deletions(true))
 }
 
 /// The header takes precedence, because `EventSource` reconnects with its original URL.
@@ -111,7 +108,7 @@ fn cursor(request: &Parts) -> Result<Option<Cursor>, Error> {
     };
     let parse = |text: String| {
         let message = format!("{field} must be the id of an event, got \"{text:.80}\"");
-        Cursor::parse(&text).map_err(|_| Error::in_field(field, message))
+        Cursor::read(&text).map_err(|_| Error::in_field(field, message))
     };
     text.map(parse).transpose()
 }

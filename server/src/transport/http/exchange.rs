@@ -9,15 +9,14 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use hyper::StatusCode;
 use hyper::http::request::Parts;
-use rollcall_shared::codec::request::normalize;
-use rollcall_shared::message::Error;
-use rollcall_shared::message::api::Request;
+use rollcall_shared::wire::decode::normalize;
+use rollcall_shared::wire::{Error, Request};
 use send_wrapper::SendWrapper;
 
 use super::error::ApiError;
 use crate::net::PeerEndpoint;
 use crate::net::remote::Remote;
-use crate::net::reply::{Reply, in_json};
+use crate::net::reply::{Reply, in_json, json_text};
 use crate::service::Service;
 use crate::service::ops::caller::Caller;
 use crate::service::output::Response;
@@ -82,8 +81,11 @@ pub(super) fn ok(response: Response) -> Result<Reply, ApiError> {
         Response::Messages(it) => in_json(StatusCode::OK, &it),
         Response::Rooms(it) => in_json(StatusCode::OK, &it),
         Response::Members(it) => in_json(StatusCode::OK, &it),
-        Response::Deleted(it) => in_json(StatusCode::OK, &it),
-        Response::SequenceNumber(it) => in_json(StatusCode::OK, &it),
+        Response::Written(it) => {
+            let mut body = String::new();
+            it.write(&mut body);
+            json_text(StatusCode::OK, body)
+        }
         _ => return Err(ApiError::unexpected()),
     })
 }

@@ -7,8 +7,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::IntoResponse as _;
 use hyper::HeaderMap;
-use rollcall_shared::message::api::RequestKind;
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode, RequestKind};
 use tokio::time::timeout;
 
 use super::error::ApiError;

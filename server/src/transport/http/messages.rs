@@ -4,10 +4,10 @@ use axum::body::Body;
 use hyper::{HeaderMap, StatusCode, Uri};
 use ring::digest::{SHA256, digest};
 use rollcall_replica::command::Idempotency;
+use rollcall_shared::id::Revision;
 use rollcall_shared::limits::IDEMPOTENCY_KEY_BYTES;
-use rollcall_shared::message::Error;
-use rollcall_shared::message::api::{
-    DeleteMessage, GetMessages, Published, PublishedBatch, Request,
+use rollcall_shared::wire::{
+    DeleteMessage, Error, GetMessages, Published, PublishedBatch, Request, Target,
 };
 
 use super::body;
@@ -33,8 +33,8 @@ pub(super) async fn publish(api: Api, headers: HeaderMap, body: Body) -> Result<
     drop(body);
     let locate = if is_batch { in_batch } else { |_, error| error };
     match api.run(|caller, shard| caller.publish(shard, messages, key, locate)).await? {
-        Some(revisions) if is_batch => Ok(in_json(StatusCode::OK, &PublishedBatch { revisions })),
-        Some(revisions) => Ok(in_json(StatusCode::OK, &Published { revision: revisions[0] })),
+        Some(revisions) if is_batch => Ok(in_json(StatusCode::OK, &PublishedBatch::new(revisions))),
+        Some(revisions) => Ok(in_json(StatusCode::OK, &Published::new(revisions[0]))),
         None => {
             let message = "this Idempotency-Key was used with a different body; use a new key";
             Err(ApiError::invalid(StatusCode::CONFLICT, KEY, message))
@@ -44,18 +44,16 @@ pub(super) async fn publish(api: Api, headers: HeaderMap, body: Body) -> Result<
 
 pub(super) async fn history(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     let query = Query(&uri);
-    let page = GetMessages {
-        room: query.required("room")?,
-        before: query.value("before")?,
-        limit: query.value("limit")?,
-    };
+    let page = GetMessages::new(Target::Room(query.required("room")?))
+        .before(query.value::<Revision>("before")?)
+        .limit(query.value::<u32>("limit")?);
     ok(api.call(Request::GetMessages(page)).await?)
 }
 
 pub(super) async fn delete(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     let revision = query::parse("revision", uri.path().rsplit('/').next().unwrap_or_default())?;
     let room = Query(&uri).required("room")?;
-    ok(api.call(Request::DeleteMessage(DeleteMessage { room, revision })).await?)
+    ok(api.call(Request::DeleteMessage(DeleteMessage::new(Target::Room(room), revision))).await?)
 }
 
 fn idempotency_key(headers: &HeaderMap) -> Result<Option<&[u8]>, Error> {

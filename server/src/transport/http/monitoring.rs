@@ -7,13 +7,12 @@ use std::time::Duration;
 use axum::extract::Request;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue};
-use rollcall_shared::message::api::{StatusExtras, With};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::exchange::Exchange;
 use super::operators::{self, Asks};
-use crate::health::Checkup;
+use crate::health;
 use crate::net::reply::{Reply, in_json, text};
 use crate::operator_key::OperatorKey;
 use crate::service::url_choice::UrlChoice;
@@ -45,8 +44,8 @@ pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
     let available = is_available(&exchange).await;
     let way = UrlChoice::new(remote.local, &service.context, &headers);
     let webhooks = whole.then(|| service.context.webhooks.monitor.status(&*service.backend));
-    let extras = StatusExtras { webhooks: webhooks.filter(|all| !all.is_empty()) };
-    in_json(StatusCode::OK, &With(Checkup::new(service.status(way, whole), available), extras))
+    let checkup = health::check(service.status(way, whole), available);
+    in_json(StatusCode::OK, &checkup.webhooks(webhooks.filter(|all| !all.is_empty())))
 }
 
 /// The metrics, in the form that is asked for: Prometheus asks for OpenMetrics, people for neither.

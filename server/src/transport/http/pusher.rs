@@ -13,7 +13,7 @@ use hyper::http::request::Parts;
 use percent_encoding::percent_decode_str;
 use rollcall_replica::Users;
 use rollcall_shared::id::Subject;
-use rollcall_shared::message::Error;
+use rollcall_shared::wire::Error;
 use send_wrapper::SendWrapper;
 use serde_json::{Value, json};
 

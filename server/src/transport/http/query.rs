@@ -3,7 +3,7 @@
 use hyper::Uri;
 use percent_encoding::percent_decode_str;
 use rollcall_shared::json::{self, Json};
-use rollcall_shared::message::Error;
+use rollcall_shared::wire::Error;
 
 use crate::protocol::json::bodies::QUOTED_BYTES;
 

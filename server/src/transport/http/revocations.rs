@@ -2,8 +2,7 @@
 
 use axum::body::Body;
 use hyper::{HeaderMap, StatusCode};
-use rollcall_shared::message::Error;
-use rollcall_shared::message::api::Revoke;
+use rollcall_shared::wire::{Error, Revoke};
 
 use super::body;
 use super::error::ApiError;

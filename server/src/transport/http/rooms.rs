@@ -1,7 +1,7 @@
 //! `/v1/rooms` and `/v1/presence`: the occupied rooms and their members.
 
 use hyper::Uri;
-use rollcall_shared::message::api::{GetRooms, Request, page_size};
+use rollcall_shared::wire::{GetRooms, Request, page_size};
 
 use super::error::ApiError;
 use super::exchange::{Api, ok};
@@ -11,11 +11,10 @@ use crate::service::reads::GetMembers;
 
 pub(super) async fn list(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     let query = Query(&uri);
-    let page = GetRooms {
-        prefix: query.name("prefix")?,
-        after: query.name("after")?,
-        limit: query.value("limit")?,
-    };
+    let page = GetRooms::new()
+        .prefix(query.name("prefix")?)
+        .after(query.name("after")?)
+        .limit(query.value("limit")?);
     ok(api.call(Request::GetRooms(page)).await?)
 }
 

@@ -10,7 +10,7 @@ use axum::routing::{MethodRouter, any, delete, get, post};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::UPGRADE;
-use rollcall_shared::message::api::RequestKind as Kind;
+use rollcall_shared::wire::RequestKind as Kind;
 use tower_service::Service as _;
 
 use super::exchange::Exchange;

@@ -3,8 +3,7 @@
 use axum::body::Body;
 use hyper::HeaderMap;
 use hyper::body::Body as _;
-use rollcall_shared::message::api::Request;
-use rollcall_shared::message::{Error, GetSequenceNumber};
+use rollcall_shared::wire::{Error, GetSequenceNumber, Request};
 
 use super::body;
 use super::error::ApiError;
@@ -14,7 +13,7 @@ use crate::protocol::json::bodies;
 
 pub(super) async fn allocate(api: Api, headers: HeaderMap, body: Body) -> Result<Reply, ApiError> {
     let payload = if body.is_end_stream() {
-        GetSequenceNumber { count: None }
+        GetSequenceNumber::new()
     } else {
         let body = body::read(&api, &headers, body).await?;
         let object = bodies::object(&body, GetSequenceNumber::FIELDS)?;

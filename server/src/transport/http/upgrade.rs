@@ -7,7 +7,7 @@ use axum::body::Body;
 use hyper::header::{HeaderMap, HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use hyper::http::uri::Uri;
 use hyper::{Request, StatusCode};
-use rollcall_shared::message::{Error, ErrorCode, SUBPROTOCOL};
+use rollcall_shared::wire::{Error, ErrorCode, SUBPROTOCOL};
 use send_wrapper::SendWrapper;
 
 use super::error::ApiError;
@@ -149,7 +149,7 @@ pub(super) fn check_origin(
     let why = format!("refused origin {origin}; allow it with --allow-origin");
     service.context.throttled_log.warn("origin", &why);
     let error = Error::in_field("Origin", "origin not allowed; see --allow-origin");
-    Err(Error { code: ErrorCode::Forbidden, ..error })
+    Err(error.code(ErrorCode::Forbidden))
 }
 
 /// Whether the page that connects may. Clients that are no pages send no origin.

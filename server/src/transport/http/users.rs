@@ -7,8 +7,7 @@ use hyper::Uri;
 use rollcall_replica::User;
 use rollcall_shared::id::{Revision, Username};
 use rollcall_shared::json::{self, Json as _};
-use rollcall_shared::message::api::Request;
-use rollcall_shared::message::{Address, Error, ErrorCode, GetUserAddress};
+use rollcall_shared::wire::{Address, Error, ErrorCode, GetUserAddress, Request};
 
 use super::error::ApiError;
 use super::exchange::Api;
@@ -21,8 +20,9 @@ pub(super) async fn look_up(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     let name = uri.path().strip_prefix("/v1/users/").and_then(decoded);
     let name = name.ok_or_else(|| Error::in_field("name", error_texts::NOT_ENCODED))?;
     let name = Username::read(&json::text(&name)).map_err(|why| Error::from(why.within("name")))?;
-    let request = Request::GetUserAddress(GetUserAddress { usernames: vec![name.clone()] });
-    let in_name = |error: Error| Error { field: error.field.map(|_| "name".to_owned()), ..error };
+    let request = Request::GetUserAddress(GetUserAddress::new(vec![name.clone()]));
+    let in_name =
+        |error: Error| if error.field.is_some() { error.field("name".to_owned()) } else { error };
     let Response::Listing(mut found) = api.call(request).await.map_err(in_name)? else {
         return Err(ApiError::unexpected());
     };

@@ -4,8 +4,8 @@ use rollcall_replica::command::{Principal, Write, Written};
 use rollcall_replica::consensus::ids::ReadId;
 use rollcall_replica::{ClientInput, ClientOutput, LinkId};
 use rollcall_shared::id::{ClientId, RequestId};
-use rollcall_shared::message::Presence;
 use rollcall_shared::meta::Data;
+use rollcall_shared::wire::Presence;
 
 use super::client::{Answer, Ask, Client, ClientLink, LATE, Operation};
 use super::{Count, Outcome, Sim, World};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rollcall_replica::consensus::ids::ReadId;
 use rollcall_replica::{Change, ClientInput, History, Past, directory};
 use rollcall_shared::id::Revision;
-use rollcall_shared::message::Filter;
+use rollcall_shared::wire::Filter;
 
 use super::client::LATE;
 use super::crowd::READERS;

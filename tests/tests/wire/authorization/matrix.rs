@@ -1,6 +1,6 @@
 //! Every read and write path against every kind of token.
 
-use rollcall_shared::message::api::RequestKind;
+use rollcall_shared::wire::RequestKind;
 use rollcall_tests::{
     http::operator_key,
     server::Server,

@@ -1,8 +1,8 @@
 //! A published message as the log stores it.
 
 use rollcall_shared::id::{Device, EventName, Subject, Username};
-use rollcall_shared::message::{Error, api};
 use rollcall_shared::meta::Data;
+use rollcall_shared::wire::{self, Error};
 use serde::{Deserialize, Serialize};
 
 /// A message that needs no registration.
@@ -37,12 +37,12 @@ impl MessageOptions {
     }
 }
 
-impl TryFrom<api::Publish> for Publication {
+impl TryFrom<wire::Publish> for Publication {
     type Error = Error;
 
-    fn try_from(publish: api::Publish) -> Result<Self, Error> {
+    fn try_from(publish: wire::Publish) -> Result<Self, Error> {
         let username = publish.sender()?;
-        let api::Publish { user, data, event, store, .. } = publish;
+        let wire::Publish { user, data, event, store, .. } = publish;
         Ok(Self { username, user, data, options: MessageOptions::new(event, store) })
     }
 }

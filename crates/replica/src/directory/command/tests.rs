@@ -160,7 +160,7 @@ fn what_was_never_valid_is_refused() {
 
 #[test]
 fn only_writes_are_refused() {
-    for kind in RequestKind::ALL {
+    for &kind in RequestKind::ALL {
         let refused = Applied::refused(kind, Refusal::NotFound);
         assert_eq!(postcard::to_allocvec(&refused).is_ok(), kind.is_write(), "{kind:?}");
     }

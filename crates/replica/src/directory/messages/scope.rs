@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use rollcall_shared::id::{RoomName, Subject, Username};
-use rollcall_shared::message::{self, api};
+use rollcall_shared::wire::Filter;
 
 /// A borrowed subscription filter.
 #[derive(Clone, Copy, Debug)]
@@ -49,24 +49,16 @@ impl Scope<'_> {
     }
 }
 
-impl<'a> From<&'a api::Filter> for Scope<'a> {
-    fn from(filter: &'a api::Filter) -> Self {
+impl<'a> From<&'a Filter> for Scope<'a> {
+    #[warn(clippy::wildcard_enum_match_arm)]
+    fn from(filter: &'a Filter) -> Self {
         match filter {
-            api::Filter::Usernames(names) => Self::Usernames(names),
-            api::Filter::Prefix(prefix) => Self::Prefix(prefix.as_str()),
-            api::Filter::All => Self::Prefix(""),
-            api::Filter::Room(room) => Self::Room(room),
-            api::Filter::User(subject) => Self::User(subject),
-        }
-    }
-}
-
-impl<'a> From<&'a message::Filter> for Scope<'a> {
-    fn from(filter: &'a message::Filter) -> Self {
-        match filter {
-            message::Filter::Usernames(names) => Self::Usernames(names),
-            message::Filter::Prefix(prefix) => Self::Prefix(prefix.as_str()),
-            message::Filter::All => Self::Prefix(""),
+            Filter::Usernames(names) => Self::Usernames(names),
+            Filter::Prefix(prefix) => Self::Prefix(prefix.as_str()),
+            Filter::All => Self::Prefix(""),
+            Filter::Room(room) => Self::Room(room),
+            Filter::User(subject) => Self::User(subject),
+            _ => Self::Usernames(&[]),
         }
     }
 }

@@ -227,18 +227,12 @@ impl Builder {
 
     fn check_result(&self, result: &Applied) -> Result<(), BadPiece> {
         match *result {
-            Applied::Connected { revision, .. }
-            | Applied::Disconnected { revision, .. }
-            | Applied::Ended { revision, .. }
-            | Applied::Published { revision }
-            | Applied::Deleted { revision }
-            | Applied::Sent { revision } => self.check_revision(revision),
             Applied::Numbers { first, count } => {
                 let end = first.saturating_add(u64::from(count));
                 let fits = first > 0 && end <= self.directory.next_number;
                 if fits { Ok(()) } else { Err(BadPiece::Number) }
             }
-            Applied::Refused { .. } | Applied::Closed => Ok(()),
+            _ => result.revision().map_or(Ok(()), |revision| self.check_revision(revision)),
         }
     }
 

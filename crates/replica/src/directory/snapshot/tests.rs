@@ -4,8 +4,8 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use proptest::prelude::*;
-use rollcall_shared::message::api::RequestKind;
 use rollcall_shared::meta::Meta;
+use rollcall_shared::wire::RequestKind;
 
 use super::*;
 use crate::command::{Command, Refusal};

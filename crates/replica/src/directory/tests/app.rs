@@ -1,8 +1,8 @@
 //! A directory with helpers for the application API. Each one is checked against its own snapshot when dropped.
 
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision, Username};
-use rollcall_shared::message::Presence;
 use rollcall_shared::meta::Data;
+use rollcall_shared::wire::Presence;
 
 use crate::command::{
     Call, CallId, Called, Command, MessageOptions, Principal, Publication, Submitted, Write,

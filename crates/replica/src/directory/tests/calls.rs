@@ -1,8 +1,8 @@
 //! Retries, idempotency keys, revocations and the format gate.
 
 use rollcall_shared::id::{Revision, Subject, Username};
-use rollcall_shared::message::{Presence, Reason};
 use rollcall_shared::time::Instant;
+use rollcall_shared::wire::{Presence, Reason};
 
 use super::app::{App, message};
 use crate::caller::{Attempt, Caller};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use rollcall_shared::id::{Device, Prefix, Revision, Username};
-use rollcall_shared::message::api::{Filter, Message};
 use rollcall_shared::meta::Data;
+use rollcall_shared::wire::{Filter, Message};
 
 use super::check;
 use crate::directory::messages::LACKING_ROOMS;
@@ -48,18 +48,14 @@ fn speaks_who_is_there_and_hears_who_was_meant() {
 }
 
 fn said(revision: u64, username: &str, to: Option<&str>, bytes: usize) -> Arc<Said> {
-    let message = Message {
-        username: Username::new(username).unwrap(),
-        device: Device::default(),
-        to: to.map(|to| Username::new(to).unwrap()),
-        data: Data::new(&format!("\"{}\"", "x".repeat(bytes))).unwrap(),
-        revision: Revision(revision),
-        sent_at_ms: revision,
-        event: None,
-        published: None,
-        user: None,
-        store: None,
-    };
+    let message = Message::new(
+        Username::new(username).unwrap(),
+        Device::default(),
+        Data::new(&format!("\"{}\"", "x".repeat(bytes))).unwrap(),
+        Revision(revision),
+        revision,
+    )
+    .to(to.map(|to| Username::new(to).unwrap()));
     Arc::new(Said { message, heard_by: Vec::new(), transient: false, except: None })
 }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use rollcall_shared::id::{Revision, RoomName, Username};
-use rollcall_shared::message::api::Filter;
 use rollcall_shared::meta::Data;
+use rollcall_shared::wire::Filter;
 use rollcall_shared::{json, limits};
 
 use super::app::{App, message};

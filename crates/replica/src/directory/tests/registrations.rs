@@ -2,7 +2,7 @@
 
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision};
 use rollcall_shared::limits;
-use rollcall_shared::message::Presence;
+use rollcall_shared::wire::Presence;
 
 use super::{apply, check};
 use crate::Format;

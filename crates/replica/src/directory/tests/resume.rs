@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use rollcall_shared::id::Revision;
-use rollcall_shared::message::api::Filter;
+use rollcall_shared::wire::Filter;
 
 use super::app::{App, message};
 use crate::directory::pages::VISITS;

@@ -3,9 +3,8 @@
 use imbl::OrdSet;
 use rollcall_shared::id::{Device, EventName, Prefix, Revision, RoomName, Username};
 use rollcall_shared::json::{Field as _, Members, quote};
-use rollcall_shared::message::api::{Message, MessageDeleted};
-use rollcall_shared::message::{Gone, Presence, Present, Reason};
 use rollcall_shared::meta::Data;
+use rollcall_shared::wire::{Gone, Message, MessageDeleted, Presence, Present, Reason};
 use serde::{Deserialize, Serialize};
 
 use super::Endpoint;
@@ -160,7 +159,7 @@ impl Recorded {
                 let Message { to, data, sent_at_ms, event, published, .. } = said.message.clone();
                 Detail::Message { to, data, sent_at_ms, event, published }
             }
-            Event::Deleted(MessageDeleted { room, deleted, .. }) => Detail::Deleted(room, deleted),
+            Event::Deleted(it) => Detail::Deleted(it.target.room()?.clone(), it.deleted),
         };
         Some(Self { revision, username, device, edges, detail })
     }
@@ -267,33 +266,25 @@ impl Recorded {
         let Self { revision, username, device, edges, detail } = self;
         match detail {
             Detail::Connected(presence) | Detail::Updated(presence) => {
-                Present { username, device, presence, revision, online: true }.add_members(object);
+                Present::new(username, device, presence, revision, true).add_members(object);
             }
             Detail::Disconnected { expired } => {
                 let reason = if expired { Reason::Expired } else { Reason::Left };
-                Gone { username, device, reason, revision, online: !edges.name }
-                    .add_members(object);
+                Gone::new(username, device, reason, revision, !edges.name).add_members(object);
             }
             Detail::Message { to, data, sent_at_ms, event, published } => {
                 let user = None;
-                Message {
-                    username,
-                    device,
-                    to,
-                    data,
-                    revision,
-                    sent_at_ms,
-                    event,
-                    published,
-                    user,
-                    store: None,
-                }
-                .add_members(object);
+                Message::new(username, device, data, revision, sent_at_ms)
+                    .to(to)
+                    .event(event)
+                    .published(published)
+                    .user(user)
+                    .add_members(object);
             }
             // No native endpoint selects it.
             Detail::Transient(..) => {}
             Detail::Deleted(room, deleted) => {
-                MessageDeleted { room, deleted, revision }.add_members(object)
+                MessageDeleted::new(room.into(), deleted, revision).add_members(object)
             }
         }
     }

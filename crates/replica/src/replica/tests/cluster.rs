@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rollcall_shared::id::{NodeId, RequestId, SessionNumber};
-use rollcall_shared::message::Presence;
+use rollcall_shared::wire::Presence;
 
 use super::{GRACE, UNHEARD, connect, online, open, sequence, told};
 use crate::command::Write;

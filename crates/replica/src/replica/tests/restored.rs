@@ -1,8 +1,8 @@
 //! A cluster that begins with what a backup held.
 
 use rollcall_shared::id::{RequestId, Revision};
-use rollcall_shared::message::Presence;
 use rollcall_shared::meta::Meta;
+use rollcall_shared::wire::Presence;
 
 use super::{GRACE, UNHEARD, connect, online, open, sequence, told};
 use crate::command::Write;

@@ -8,10 +8,8 @@ use rollcall_replica::consensus::ids::Index;
 use rollcall_replica::directory::{Bounds, Outcome};
 use rollcall_shared::codec::Incoming;
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision, SubscriptionId, Username};
-use rollcall_shared::message;
-use rollcall_shared::message::api::Filter;
-use rollcall_shared::message::{Part, Presence};
 use rollcall_shared::meta::Meta;
+use rollcall_shared::wire::{self, Filter, Part, Presence};
 
 use super::*;
 use crate::protocol::json::ResponseTo;
@@ -79,7 +77,7 @@ fn read(text: &str) -> Part {
 }
 
 /// What the parts of a lookup say together; a user split over two parts is put together.
-fn merged(parts: &[String]) -> (Vec<message::User>, Vec<Username>) {
+fn merged(parts: &[String]) -> (Vec<wire::User>, Vec<Username>) {
     let (mut users, mut unknown) = (Vec::new(), Vec::new());
     for (at, part) in parts.iter().enumerate() {
         let part = read(part);
@@ -90,7 +88,7 @@ fn merged(parts: &[String]) -> (Vec<message::User>, Vec<Username>) {
     (users, unknown)
 }
 
-fn add(users: &mut Vec<message::User>, more: Vec<message::User>) {
+fn add(users: &mut Vec<wire::User>, more: Vec<wire::User>) {
     for user in more {
         match users.last_mut().filter(|last| last.username == user.username) {
             Some(last) => last.addresses.extend(user.addresses),

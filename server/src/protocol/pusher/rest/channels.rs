@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rollcall_replica::Users;
 use rollcall_shared::id::RoomName;
-use rollcall_shared::message::Error;
+use rollcall_shared::wire::Error;
 use serde_json::{Value, json};
 
 use super::invalid;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use md5::{Digest as _, Md5};
 use percent_encoding::percent_decode_str;
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode};
 
 use crate::protocol::pusher::apps::{App, Apps};
 use crate::protocol::pusher::names::quote;

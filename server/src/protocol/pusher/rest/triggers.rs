@@ -3,7 +3,7 @@
 use rollcall_replica::Users;
 use rollcall_replica::command::{MessageOptions, Publication};
 use rollcall_shared::limits::BATCH_MESSAGES;
-use rollcall_shared::message::{Error, ErrorCode};
+use rollcall_shared::wire::{Error, ErrorCode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -57,8 +57,10 @@ pub(crate) fn batch(app: &App, body: &[u8]) -> Result<Trigger, Error> {
     }
     let mut trigger = Trigger { is_batch: true, ..Trigger::default() };
     for (index, event) in batch.into_iter().enumerate() {
-        let locate =
-            |error: Error| Error { message: format!("batch[{index}]: {}", error.message), ..error };
+        let locate = |error: Error| {
+            let message = format!("batch[{index}]: {}", error.message);
+            error.message(message)
+        };
         trigger.add(app, event).map_err(locate)?;
     }
     Ok(trigger)

@@ -8,9 +8,8 @@ use rollcall_replica::Users;
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{RoomName, SubscriptionId, Username};
 use rollcall_shared::limits::{META_BYTES, RESERVED_NAME_BYTES};
-use rollcall_shared::message::Error;
-use rollcall_shared::message::api::{Filter, SendMessage, Subscribe};
 use rollcall_shared::meta::{InvalidMeta, Meta};
+use rollcall_shared::wire::{Error, Filter, SendMessage, Subscribe};
 
 use super::{Command, Joined, Socket};
 use crate::protocol::pusher::apps::App;
@@ -231,7 +230,7 @@ impl Worker<'_> {
             )
         })?;
         let (device, event) = (self.socket.id.clone(), Some(event));
-        let message = SendMessage { username, device, data, to: None, event, store: Some(false) };
+        let message = SendMessage::new(username, device, data).event(event).store(false);
         let admitted = self.adapter.admit_message(message);
         admitted.map_err(|error| replies::error(Some(replies::RATE_LIMITED), &error.message))
     }
@@ -257,7 +256,7 @@ struct Target {
 impl Target {
     fn subscription(&self) -> Subscribe {
         let presence = Some(self.member().is_some());
-        Subscribe { presence, messages: Some(0), ..Filter::Room(self.room.clone()).into() }
+        Subscribe::new(Filter::Room(self.room.clone())).presence(presence).messages(0)
     }
 
     fn member(&self) -> Option<&Username> {

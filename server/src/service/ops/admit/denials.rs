@@ -5,8 +5,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rollcall_shared::message::Error;
-use rollcall_shared::message::api::{Filter, Request};
+use rollcall_shared::wire::{Error, Filter, Request};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 

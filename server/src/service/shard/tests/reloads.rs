@@ -1,7 +1,6 @@
 //! A reload applies to the next request or event, even if the shard's thread has not been notified yet.
 
-use rollcall_shared::message::ErrorCode;
-use rollcall_shared::message::api::{Filter, Request};
+use rollcall_shared::wire::{ErrorCode, Filter, Request};
 use tempfile::NamedTempFile;
 
 use super::*;

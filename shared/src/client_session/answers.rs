@@ -1,0 +1,319 @@
+//! What servers say: replies to requests, parts of large ones, pushes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Session;
+use super::event::{ChangeKind, Code, Error, Event, LinkId, WatchId};
+use super::in_flight::{Owner, Pending};
+use super::link::{Link, Renewal};
+use super::tokens::UNAUTHENTICATED;
+use super::watches::{Number, Subscribed};
+use crate::envelope::Incoming;
+use crate::id::RequestId;
+use crate::json::{self, Json as _};
+use crate::wire::{
+    self, Away, ErrorCode, First, MembersChanged, Part, Request, RequestKind, SessionReplaced,
+    Subscribe, Unsubscribe, User, UserAddress, tag,
+};
+
+impl Session {
+    /// Takes in a message.
+    pub(super) fn receive(&mut self, link: LinkId, text: &str) {
+        let Some(known) = self.links.get_mut(&link) else {
+            return;
+        };
+        known.handle_heard(self.now);
+        let (hello, is_ready) = (known.hello(), known.ready().is_some());
+        let Some(message) = Incoming::decode(text) else {
+            self.drop_link(link, "unreadable message");
+            return;
+        };
+        let is_renewal = message.id.map(Renewal::Sent) == Some(known.renewal);
+        if is_renewal {
+            known.renewal = Renewal::Done;
+        }
+        match message.id {
+            Some(_) if is_renewal && message.r#type == tag::ERROR => {
+                let (error, retry) = refusal(&message);
+                self.handle_refused_renewal(link, error, retry.is_some());
+            }
+            // The second one answers a `Hello` that showed another token.
+            Some(id) if hello == Some(id) || message.r#type == tag::WELCOME => {
+                self.handle_greeting(link, &message);
+                self.share_newest_token();
+            }
+            // The application's own `Ping` is a request as any other.
+            Some(id) if message.r#type == tag::PONG && self.in_flight.get(id).is_none() => {
+                self.handle_pong(link, id);
+            }
+            Some(id) => self.handle_reply(link, id, &message),
+            None if is_ready => self.handle_push(link, &message),
+            None => {}
+        }
+    }
+
+    fn handle_push(&mut self, link: LinkId, message: &Incoming<'_>) {
+        match message.r#type.as_str() {
+            // This server shuts down: everything goes to another, at once if there is one.
+            tag::GOING_AWAY => {
+                let away = message.read().and_then(|Away { retry_after_ms }| retry_after_ms);
+                let until = self.now + Duration::from_millis(away.unwrap_or_default());
+                self.servers.keep_away(link, until);
+                self.drop_link(link, "going away");
+            }
+            tag::MEMBERS_CHANGED => {
+                if let Some(MembersChanged { node, members }) = message.read() {
+                    self.learn(link, node, &members);
+                }
+            }
+            tag::SESSION_REPLACED => {
+                let Some(SessionReplaced { username, device }) = message.read() else {
+                    return;
+                };
+                let key = (username, device);
+                let links: Vec<LinkId> = self.ready_links().map(|(id, _)| id).collect();
+                // Every link of the session tells it.
+                if self.registrations.handle_replaced(&key, link, &links, self.now) {
+                    let (username, device) = key;
+                    self.event(Event::SessionReplaced { username, device });
+                }
+            }
+            tag::MESSAGE_DELETED => match message.read().zip(message.read()) {
+                Some((Unsubscribe { subscription }, deletion)) => {
+                    self.outputs
+                        .extend(self.watches.handle_deletion((link, subscription), deletion));
+                }
+                None => self.drop_link(link, "unreadable message"),
+            },
+            other => {
+                let Some(kind) = ChangeKind::from_tag(other) else {
+                    return; // of a newer server
+                };
+                let Some(change) = message.read() else {
+                    // Leaving it out would leave a gap that nobody sees.
+                    self.drop_link(link, "unreadable message");
+                    return;
+                };
+                self.note_traffic(link);
+                let origin = origin(message);
+                self.outputs.extend(self.watches.handle_change(link, kind, change, &origin));
+            }
+        }
+    }
+
+    fn handle_reply(&mut self, link: LinkId, id: RequestId, message: &Incoming<'_>) {
+        let answer = message.r#type.as_str();
+        let refusal = (answer == tag::ERROR).then(|| refusal(message));
+        let now = self.now;
+        if let Some(ready) = self.ready_mut(link) {
+            ready.round_trips.answered(id, now);
+            if !matches!(refusal, Some((_, Some(_)))) {
+                ready.health.handle_answer();
+            }
+        }
+        if matches!(answer, tag::SENT | tag::PUBLISHED | tag::SUBSCRIBED | tag::USERS) {
+            self.note_traffic(link);
+        }
+        match refusal {
+            // The token expired or was revoked. The request is repeated with a new one.
+            Some((error, _))
+                if error.code == UNAUTHENTICATED
+                    && self.retries_tokens()
+                    && self.in_flight.get(id).is_some()
+                    && self.ready_mut(link).is_some() =>
+            {
+                self.drop_link(link, error.code.as_str());
+                self.error = Some(error);
+                return;
+            }
+            // The server may have checked the request against the previous token.
+            Some((error, _))
+                if error.code == FORBIDDEN
+                    && self.links.get(&link).is_some_and(Link::is_renewing) =>
+            {
+                return self.handle_refusal(link, id, error, Duration::ZERO);
+            }
+            Some((error, _)) if error.code == NOT_OWNER && self.inbox_is_changing(id) => {
+                return self.handle_refusal(link, id, error, Duration::ZERO);
+            }
+            Some((error, Some(after))) => return self.handle_refusal(link, id, error, after),
+            Some((error, None)) => return self.complete(id, Err(error)),
+            None => {}
+        }
+        let Some(pending) = self.in_flight.get_mut(id) else {
+            return; // a late or second copy
+        };
+        let kind = pending.request.kind();
+        let continues = answer == tag::USERS;
+        if continues && pending.parts.as_ref().is_none_or(|(from, _)| *from != link) {
+            return; // of an answer whose beginning came on another link, or was of an earlier copy
+        }
+        if !continues && answer != kind.reply() {
+            self.complete(id, Err(unreadable()));
+            return;
+        }
+        let in_parts = kind == RequestKind::Subscribe
+            || continues
+            || (kind == RequestKind::GetUserAddress
+                && message.read().is_some_and(|part: First| part.more == Some(true)));
+        if in_parts {
+            self.handle_part(link, id, message);
+        } else {
+            self.complete(id, Ok(message.payload.to_owned()));
+        }
+    }
+
+    /// Whether this request renews a subscription whose inbox name the session itself is leaving or rejoining.
+    fn inbox_is_changing(&self, id: RequestId) -> bool {
+        let Some(Pending {
+            owner: Owner::Watch(watch), request: Request::Subscribe(asked), ..
+        }) = self.in_flight.get(id)
+        else {
+            return false;
+        };
+        let is_changing = |name| {
+            let has_left = self.registrations.holds(name).is_none() && !asked.filter.is_empty();
+            has_left || self.registrations.is_changing(name)
+        };
+        self.watches.call(*watch).is_none() && asked.inbox.as_ref().is_some_and(is_changing)
+    }
+
+    /// Takes in a part of a large answer, and the answer with its last.
+    fn handle_part(&mut self, link: LinkId, id: RequestId, message: &Incoming<'_>) {
+        let Ok(part) = Part::read(message.payload) else {
+            self.complete(id, Err(unreadable()));
+            return;
+        };
+        let more = part.more;
+        let source = self.in_flight.get(id).and_then(|it| Some(it.parts.as_ref()?.0));
+        let stalled = source.filter(|source| *source != link && !self.is_downloading(*source));
+        if more || source == Some(link) {
+            self.note_part(link, id, more);
+        }
+        let Some(pending) = self.in_flight.get_mut(id) else {
+            return;
+        };
+        if let Some(stalled) = stalled {
+            pending.forget_copy(stalled);
+        }
+        match &mut pending.parts {
+            Some((from, parts)) if *from == link => {
+                parts.users.extend(part.users);
+                parts.unknown.extend(part.unknown);
+                parts.messages.extend(part.messages);
+                parts.messages_lost |= part.messages_lost;
+            }
+            Some(_) => {
+                // The other answer is being told already. Should that one break off, this one is gone
+                // by then: it is awaited no more.
+                pending.forget_copy(link);
+                return;
+            }
+            none => *none = Some((link, part)),
+        }
+        if more {
+            return;
+        }
+        let Some((_, answer)) = pending.parts.take() else {
+            return;
+        };
+        match pending.owner {
+            Owner::Watch(watch) => {
+                if let Some(Request::Subscribe(asked)) =
+                    self.in_flight.remove(id).map(|it| it.request)
+                {
+                    self.handle_subscribed(link, watch, &asked, answer, origin(message));
+                }
+            }
+            _ => self.complete(id, Ok(join(answer))),
+        }
+    }
+
+    fn handle_subscribed(
+        &mut self,
+        link: LinkId,
+        watch: WatchId,
+        asked: &Subscribe,
+        answer: Part,
+        origin: Arc<str>,
+    ) {
+        let Some(number) = answer.subscription else {
+            self.refuse_watch(watch, unreadable());
+            return;
+        };
+        self.watches.handle_answered(watch, link);
+        let place = self.watches.place(watch).filter(|place| *place != link);
+        let granted = if place.is_some() && place == self.primary {
+            None // It comes late.
+        } else if self.watches.is_snapshot_only(watch, asked) {
+            self.watches.handle_snapshot(watch, answer);
+            None
+        } else {
+            let stays = place
+                .filter(|place| self.serves_well(*place))
+                .map(|_| asked.since.unwrap_or_default());
+            self.watches.handle_subscribed(watch, (link, number), answer, &origin, stays)
+        };
+        let Some(Subscribed { events, call, before }) = granted else {
+            self.end_subscription((link, number));
+            return;
+        };
+        if let Some(call) = call {
+            self.finish_call(call, Ok("{}".to_owned()));
+        }
+        for event in events {
+            self.outputs.push_back(event);
+        }
+        if let Some(before) = before {
+            self.end_subscription(before);
+        }
+    }
+
+    /// Nobody needs a subscription any more; its link says so, if it is there.
+    pub(super) fn end_subscription(&mut self, (link, subscription): Number) {
+        if self.links.get(&link).is_some_and(|link| link.ready().is_some()) {
+            let unsubscribe = Request::Unsubscribe(Unsubscribe { subscription });
+            self.take_up(unsubscribe, Owner::Nobody, Some(link));
+        }
+    }
+}
+
+/// What an `Error` says, and after which time at least to try again, if at all.
+pub(super) fn refusal(message: &Incoming<'_>) -> (Error, Option<Duration>) {
+    let Some(refusal) = message.read::<wire::Error>() else {
+        return (unreadable(), None);
+    };
+    let after = Duration::from_millis(refusal.retry_after_ms.unwrap_or(0));
+    let after = refusal.retry.then_some(after);
+    (refusal.into(), after)
+}
+
+/// One `UserAddress` of all its parts. A user split between two parts becomes one again.
+fn join(answer: Part) -> String {
+    let mut users: Vec<User> = Vec::new();
+    for user in answer.users {
+        match users.last_mut() {
+            Some(last) if last.username == user.username => last.addresses.extend(user.addresses),
+            _ => users.push(user),
+        }
+    }
+    let whole = UserAddress {
+        users,
+        unknown: answer.unknown,
+        revision: answer.revision.unwrap_or_default(),
+    };
+    json::text(&whole)
+}
+
+fn origin(message: &Incoming<'_>) -> Arc<str> {
+    Arc::from(message.origin.as_deref().unwrap_or_default())
+}
+
+fn unreadable() -> Error {
+    let code = Code::Refused(ErrorCode::Internal);
+    Error::new(code, "the server's response could not be parsed")
+}
+
+const FORBIDDEN: Code = Code::Refused(ErrorCode::Forbidden);
+pub(super) const NOT_OWNER: Code = Code::Refused(ErrorCode::NotOwner);

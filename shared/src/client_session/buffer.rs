@@ -1,0 +1,237 @@
+//! A bounded queue of changes between a session and an application that may be slow.
+//!
+//! Up to its capacity it keeps everything. Beyond that it keeps the net change of each device only, so
+//! that it never grows past the devices that the application knows or has yet to hear of; an application
+//! that carries out what it gets always ends with the right set. Of messages it keeps the newest, as many
+//! as its capacity, and says with the oldest of them that some before it are lost. Deletions count as messages.
+//! Messages with `store: false` are dropped before anything else.
+
+use std::collections::VecDeque;
+
+use super::event::{ChangeKind, WatchChange};
+use super::table::Table;
+use super::view::Key;
+use super::watch_event::WatchEvent;
+
+/// Changes that wait for the application.
+#[derive(Clone, Debug)]
+pub struct ChangeBuffer {
+    capacity: usize,
+    queue: Queue,
+    /// Whether messages were dropped before the next one.
+    lost: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Queue {
+    /// Every change, in order.
+    Whole(VecDeque<WatchEvent>),
+    /// The net change of each device, in order of the last one of each.
+    Net {
+        changes: Table<u64, WatchEvent>,
+        places: Table<Key, u64>,
+        /// Where the messages are among them.
+        messages: VecDeque<u64>,
+        next: u64,
+    },
+}
+
+impl ChangeBuffer {
+    /// A buffer that keeps up to `capacity` changes whole.
+    #[must_use]
+    pub const fn new(capacity: usize) -> Self {
+        Self { capacity, lost: false, queue: Queue::Whole(VecDeque::new()) }
+    }
+
+    /// Appends an event. Returns whether that merged or dropped any but transient messages.
+    pub fn push(&mut self, event: WatchEvent) -> bool {
+        let before = self.len();
+        if let Queue::Whole(queue) = &mut self.queue {
+            queue.push_back(event);
+            if before < self.capacity {
+                return false;
+            }
+            if let Some(oldest) = queue.iter().position(WatchEvent::is_transient) {
+                queue.remove(oldest);
+                return false;
+            }
+            let whole = std::mem::take(queue);
+            self.queue = Queue::Net {
+                changes: Table::default(),
+                places: Table::default(),
+                messages: VecDeque::new(),
+                next: 0,
+            };
+            for earlier in whole {
+                self.push_net(earlier);
+            }
+        } else if event.is_transient() {
+            return false;
+        } else {
+            self.push_net(event);
+        }
+        self.len() <= before
+    }
+
+    /// Takes the oldest event.
+    pub fn pop(&mut self) -> Option<WatchEvent> {
+        let mut event = match &mut self.queue {
+            Queue::Whole(queue) => queue.pop_front(),
+            Queue::Net { changes, places, messages, .. } => {
+                let event = changes.pop_first().map(|(_, event)| event);
+                match event.as_ref().and_then(WatchEvent::presence) {
+                    Some(change) => places.remove(&key(change)),
+                    None => messages.pop_front(),
+                };
+                if changes.is_empty() {
+                    self.queue = Queue::Whole(VecDeque::new());
+                }
+                event
+            }
+        };
+        if let Some(WatchEvent::Change(it)) = &mut event
+            && it.kind == ChangeKind::Message
+        {
+            it.lost |= std::mem::take(&mut self.lost);
+        }
+        event
+    }
+
+    /// How many changes wait.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        match &self.queue {
+            Queue::Whole(queue) => queue.len(),
+            Queue::Net { changes, .. } => changes.len(),
+        }
+    }
+
+    /// Whether none waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn push_net(&mut self, mut event: WatchEvent) {
+        let Queue::Net { changes, places, messages, next } = &mut self.queue else {
+            unreachable!("it is net");
+        };
+        let place = *next;
+        *next += 1;
+        let change = match &mut event {
+            WatchEvent::Change(change) if change.kind != ChangeKind::Message => change,
+            _ => {
+                messages.push_back(place);
+                changes.insert(place, event);
+                if messages.len() > self.capacity {
+                    messages.pop_front().and_then(|oldest| changes.remove(&oldest));
+                    self.lost = true;
+                }
+                return;
+            }
+        };
+        let key = key(change);
+        if let Some(WatchEvent::Change(earlier)) =
+            places.remove(&key).and_then(|at| changes.remove(&at))
+        {
+            let known = earlier.kind != ChangeKind::Connected;
+            let stays = change.kind != ChangeKind::Disconnected;
+            change.kind = match (known, stays) {
+                (false, false) => return, // it came and went: nothing to tell
+                (false, true) => ChangeKind::Connected,
+                (true, true) => ChangeKind::Updated,
+                (true, false) => ChangeKind::Disconnected,
+            };
+        }
+        places.insert(key, place);
+        changes.insert(place, event);
+    }
+}
+
+fn key(change: &WatchChange) -> Key {
+    (change.change.username.clone(), change.change.device.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{Device, Revision, Username};
+    use crate::wire::{Change, Presence};
+
+    fn change(text: &str, revision: u64) -> WatchChange {
+        let (sign, name) = text.split_at(1);
+        let kind = match sign {
+            "+" => ChangeKind::Connected,
+            "=" => ChangeKind::Updated,
+            "\"" => ChangeKind::Message,
+            _ => ChangeKind::Disconnected,
+        };
+        WatchChange {
+            kind,
+            change: Change::new(
+                Username::new(name).unwrap(),
+                Device::default(),
+                Presence::default(),
+                Revision(revision),
+                kind != ChangeKind::Disconnected,
+            ),
+            origin: "server/1".into(),
+            history: false,
+            lost: false,
+        }
+    }
+
+    fn check(capacity: usize, pushed: &str, popped: &str) {
+        let mut buffer = ChangeBuffer::new(capacity);
+        for (at, text) in pushed.split_whitespace().enumerate() {
+            buffer.push(WatchEvent::Change(change(text, at as u64)));
+        }
+        let expected: Vec<_> = popped.split_whitespace().collect();
+        assert_eq!(buffer.len(), expected.len());
+        for text in expected {
+            let got = buffer.pop().and_then(WatchEvent::into_change).unwrap();
+            let text = text.strip_prefix('!').inspect(|_| assert!(got.lost)).unwrap_or(text);
+            let (sign, name) = text.split_at(1);
+            assert_eq!(got.change.username.as_str(), name, "{popped}");
+            assert_eq!(got.kind, change(&format!("{sign}x"), 0).kind, "{text}");
+        }
+        assert!(buffer.pop().is_none() && buffer.is_empty());
+        buffer.push(WatchEvent::Change(change("+z", 0)));
+        assert!(matches!(buffer.queue, Queue::Whole(_)), "whole again");
+    }
+
+    #[test]
+    fn keeps_everything_up_to_its_capacity() {
+        check(6, "+a -a +a =a -a +b", "+a -a +a =a -a +b");
+    }
+
+    #[test]
+    fn transient_messages_evict_only_each_other() {
+        let mut buffer = ChangeBuffer::new(3);
+        for (revision, store) in (1..).zip([true, false, false, false, true, false]) {
+            let mut message = change("\"a", revision);
+            message.change.store = Some(store);
+            assert!(!buffer.push(WatchEvent::Change(message)));
+        }
+        let kept = std::iter::from_fn(|| buffer.pop()?.into_change())
+            .map(|it| (it.change.revision.0, it.lost));
+        assert_eq!(kept.collect::<Vec<_>>(), [(1, false), (5, false), (6, false)]);
+    }
+
+    #[test]
+    fn keeps_the_net_change_beyond() {
+        check(2, "+a -a +a", "+a");
+        check(2, "+a =b -a", "=b");
+        check(2, "=a -a +a", "=a");
+        check(2, "-a +a -a +b", "-a +b");
+        check(1, "+a +b =a =a", "+b +a");
+        check(2, "+a -a +b -b +c -c", "");
+    }
+
+    #[test]
+    fn keeps_the_newest_messages_and_says_that_some_are_lost() {
+        check(3, "+a \"a \"b -a", "\"a \"b");
+        check(2, "+a \"a \"b \"c =a \"d \"e", "+a !\"d \"e");
+        check(1, "\"a \"b \"c", "!\"c");
+    }
+}

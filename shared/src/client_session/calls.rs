@@ -1,0 +1,187 @@
+//! What the application waits for: every call from its start to its one answer.
+//!
+//! Owns the deadlines and the order in which calls leave; what is under way on a link is
+//! [`super::in_flight`]'.
+
+use std::time::Duration;
+
+use super::event::{CallId, WatchId};
+use super::table::Table;
+use crate::id::RequestId;
+use crate::time::Instant;
+use crate::wire::Request;
+
+/// The calls without an answer. All have the same timeout, so that the oldest ends first.
+#[derive(Debug, Default)]
+pub(super) struct Calls {
+    calls: Table<CallId, Call>,
+    /// Calls whose turn to be sent has come, writes and other requests.
+    writes: Table<CallId, ()>,
+    reads: Table<CallId, ()>,
+    /// How many of `calls` are [`Stage::Superseded`].
+    superseded: usize,
+    last: u64,
+}
+
+/// A call without an answer.
+#[derive(Debug)]
+pub(super) struct Call {
+    started: Instant,
+    /// The oldest of the calls that share one request, if there are several.
+    group: Option<CallId>,
+    pub(super) deadline: Instant,
+    pub(super) stage: Stage,
+}
+
+/// How far a call has come.
+#[derive(Debug)]
+pub(super) enum Stage {
+    /// It waits to be sent.
+    Queued(Request),
+    /// It was sent under this id.
+    Sent(RequestId),
+    /// It waits for the first answer to a subscription.
+    Subscribing(WatchId),
+    /// A newer update of the same registration replaced it, and supplies its result.
+    Superseded,
+    /// It waits until the connections have a new token.
+    Refreshing,
+}
+
+impl Calls {
+    pub(super) fn next_id(&mut self) -> CallId {
+        self.last += 1;
+        CallId(self.last)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.calls.len() - self.superseded >= MOST_CALLS || self.superseded >= MAX_SUPERSEDED
+    }
+
+    pub(super) fn insert(&mut self, id: CallId, now: Instant, timeout: Duration, stage: Stage) {
+        self.calls.insert(id, Call { started: now, group: None, deadline: now + timeout, stage });
+    }
+
+    /// Skips `older` in favor of `newer` if both are queued `ConnectUser` calls. Returns whether it did.
+    pub(super) fn supersede(&mut self, older: CallId, newer: CallId) -> bool {
+        let is_update = |id| matches!(self.stage(id), Some(Stage::Queued(Request::ConnectUser(_))));
+        let are_updates = is_update(older) && is_update(newer);
+        let Some(call) = self.calls.get_mut(&older).filter(|_| are_updates) else {
+            return false;
+        };
+        call.stage = Stage::Superseded;
+        self.superseded += 1;
+        let group = *call.group.get_or_insert(older);
+        if let Some(call) = self.calls.get_mut(&newer) {
+            call.group = Some(group);
+        }
+        true
+    }
+
+    /// The superseded calls that get the result of this call, oldest first.
+    pub(super) fn superseded_by(&self, id: CallId) -> Vec<CallId> {
+        let Some(group) = self.calls.get(&id).and_then(|call| call.group) else {
+            return Vec::new();
+        };
+        self.before(id).filter(|(_, call)| call.group == Some(group)).map(|(id, _)| *id).collect()
+    }
+
+    /// The unfinished calls that are older than this one.
+    pub(super) fn before(&self, id: CallId) -> impl Iterator<Item = &(CallId, Call)> {
+        self.calls.iter().take_while(move |(older, _)| *older < id)
+    }
+
+    /// Moves the deadline of `own` and of every call that may be queued behind a download requested at `requested`.
+    /// Older calls keep theirs, so that a series of downloads cannot delay a timeout indefinitely.
+    pub(super) fn extend(&mut self, own: Option<CallId>, requested: Instant, deadline: Instant) {
+        for (id, call) in self.calls.iter_mut() {
+            if own.is_some_and(|own| own <= *id) || requested.since(call.started) < OVERTAKING {
+                call.deadline = deadline;
+            }
+        }
+    }
+
+    /// The turn of a queued call has come.
+    pub(super) fn make_ready(&mut self, id: CallId) {
+        if let Some(Call { stage: Stage::Queued(request), .. }) = self.calls.get(&id) {
+            let queue = if request.kind().is_write() { &mut self.writes } else { &mut self.reads };
+            queue.insert(id, ());
+        }
+    }
+
+    /// The oldest call that may be sent, with what it asks.
+    pub(super) fn next_ready(
+        &self,
+        writes_allowed: bool,
+        may_go: impl Fn(CallId, &Request) -> bool,
+    ) -> Option<(CallId, Request)> {
+        let may_go = |id: &CallId| match self.stage(*id) {
+            Some(Stage::Queued(request)) => may_go(*id, request),
+            _ => true,
+        };
+        let mut write = None;
+        for (id, ()) in self.writes.iter().take_while(|_| writes_allowed) {
+            if may_go(id) {
+                write = Some(*id);
+                break;
+            }
+        }
+        let read = self.reads.first().map(|(id, ())| *id);
+        let id = match (write, read) {
+            (Some(write), Some(read)) => write.min(read),
+            (write, read) => write.or(read)?,
+        };
+        let Some(Call { stage: Stage::Queued(request), .. }) = self.calls.get(&id) else {
+            unreachable!("only queued calls are ready");
+        };
+        Some((id, request.clone()))
+    }
+
+    /// The oldest call that waits to ask for the status.
+    pub(super) fn next_status(&mut self) -> Option<(CallId, Request)> {
+        let is_status = |(id, ()): &&(CallId, ())| {
+            let call = self.calls.get(id);
+            matches!(call, Some(Call { stage: Stage::Queued(Request::GetStatus), .. }))
+        };
+        let id = self.reads.iter().find(is_status)?.0;
+        self.reads.remove(&id);
+        Some((id, Request::GetStatus))
+    }
+
+    pub(super) fn first_refresh(&self) -> Option<CallId> {
+        Some(self.calls.iter().find(|(_, call)| matches!(call.stage, Stage::Refreshing))?.0)
+    }
+
+    pub(super) fn set_sent(&mut self, id: CallId, request: RequestId) {
+        self.writes.remove(&id);
+        self.reads.remove(&id);
+        if let Some(call) = self.calls.get_mut(&id) {
+            call.stage = Stage::Sent(request);
+        }
+    }
+
+    pub(super) fn stage(&self, id: CallId) -> Option<&Stage> {
+        self.calls.get(&id).map(|call| &call.stage)
+    }
+
+    pub(super) fn remove(&mut self, id: CallId) -> Option<Call> {
+        self.writes.remove(&id);
+        self.reads.remove(&id);
+        let call = self.calls.remove(&id)?;
+        self.superseded -= usize::from(matches!(call.stage, Stage::Superseded));
+        Some(call)
+    }
+
+    /// The call that ends first, and when.
+    pub(super) fn first(&self) -> Option<(CallId, Instant)> {
+        let (id, call) = self.calls.first()?;
+        Some((*id, call.deadline))
+    }
+}
+
+/// The most calls that may wait for an answer at once.
+const MOST_CALLS: usize = 1024;
+/// The most superseded calls that may wait in addition. They hold no request.
+const MAX_SUPERSEDED: usize = 65_536;
+/// A download may overtake the response to a write that was sent this much earlier.
+const OVERTAKING: Duration = Duration::from_secs(1);

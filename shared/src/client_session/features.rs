@@ -1,0 +1,35 @@
+//! Keeps requests away from servers that would refuse them or ignore one of their fields.
+
+use super::link::{Ready, Renewal};
+use super::{Code, Error, Session};
+use crate::id::RequestId;
+use crate::wire::{ErrorCode, Request};
+
+impl Ready {
+    pub(super) fn supports(&self, request: &Request) -> bool {
+        let listed = self.features.as_deref().unwrap_or_default();
+        request.feature().is_none_or(|feature| listed.iter().any(|it| it == feature))
+    }
+}
+
+impl Session {
+    /// The error for a request that no connection can take, if a missing feature is the cause.
+    ///
+    /// The cluster may have completed an upgrade since the last `Welcome`, so the request first waits for a new one.
+    pub(super) fn check_feature(&mut self, id: RequestId) -> Option<Error> {
+        let pending = self.in_flight.get_mut(id)?;
+        let feature = pending.request.feature()?;
+        let link = self.links.get_mut(&pending.link.or(self.primary)?)?;
+        let ready = link.ready().filter(|ready| !ready.supports(&pending.request))?;
+        let may_change = ready.features.is_some();
+        if may_change && !std::mem::replace(&mut pending.rechecked, true) && !link.is_renewing() {
+            link.renewal = Renewal::Due;
+        }
+        if link.is_renewing() || pending.uncertain {
+            return None;
+        }
+        let fix = "\"; upgrade all servers to 0.2.0 or later";
+        let message = ["the cluster does not support the feature \"", feature, fix].concat();
+        Some(Error::new(Code::Refused(ErrorCode::UnknownType), &message))
+    }
+}

@@ -1,0 +1,375 @@
+//! The session's links, one to every server that can be reached: how they are opened, greeted, watched over
+//! and lost.
+//!
+//! Owns no request but `Hello` and `Ping`: what is sent on which link is decided in [`super::requests`] and
+//! [`super::primary`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::flow::PART_BYTES;
+use super::link::{Limit, Link, Phase, Ready, Renewal, Role, Step, features_in};
+use super::liveness::{GRACE, Verdict};
+use super::requests::LONGEST_WAIT;
+use super::tokens::{TIMED_OUT, UNAUTHENTICATED};
+use super::{
+    ClusterSession, Code, Error, Lifecycle, LinkId, NORMAL, Output, Session, Token, answers,
+};
+use crate::close::{self, CloseCode};
+use crate::envelope::{Incoming, add_field};
+use crate::id::{NodeId, RequestId};
+use crate::json::Json as _;
+use crate::limits;
+use crate::time::Instant;
+use crate::wire::{ErrorCode, Greeting, Hello, Member, Request, RequestKind, VERSION, tag};
+
+impl Session {
+    /// What is known of a link that serves. There once, and not once for every use.
+    #[inline(never)]
+    pub(super) fn ready_mut(&mut self, link: LinkId) -> Option<&mut Ready> {
+        self.links.get_mut(&link).and_then(Link::ready_mut)
+    }
+
+    /// Opens links to the servers that are due. While none serves this client they are opened one
+    /// after the other, a little apart: the first will mostly do, and says who the others are.
+    pub(super) fn open_links(&mut self) {
+        let reached = self.primary.is_some();
+        while matches!(self.lifecycle, Lifecycle::Running)
+            && (reached || self.next_open <= self.now)
+            && let id = self.next_link()
+            && let Some(server) = self.servers.next_due(self.now, reached)
+        {
+            server.link = Some(id);
+            let url = Arc::clone(server.url());
+            self.open_link(id, url);
+        }
+    }
+
+    pub(super) fn next_link(&self) -> LinkId {
+        LinkId(self.last_link + 1)
+    }
+
+    pub(super) fn open_link(&mut self, id: LinkId, url: Arc<str>) {
+        self.last_link = id.0;
+        self.next_open = self.now + APART;
+        let token = match &self.config.token {
+            Token::Fixed(token) => Some(token.clone()),
+            Token::Key(key) if self.config.servers.iter().any(|it| **it == *url) => {
+                Some(key.clone())
+            }
+            Token::Ask | Token::Key(_) | Token::None => None,
+        };
+        let wants_token = matches!(self.config.token, Token::Ask);
+        let step = if wants_token { Step::Token } else { Step::Opening };
+        self.output(match step {
+            Step::Token => Output::Token { link: id },
+            _ => Output::Open { link: id, url: Arc::clone(&url) },
+        });
+        let phase = Phase::Starting { step, limit: Limit::new(self.now) };
+        self.links.insert(
+            id,
+            Link {
+                url,
+                phase,
+                token,
+                token_fetched_at: self.now,
+                wants_token,
+                renewal: Renewal::Done,
+            },
+        );
+    }
+
+    /// When the next link is to be opened.
+    pub(super) fn next_open(&self) -> Option<Instant> {
+        if !matches!(self.lifecycle, Lifecycle::Running) {
+            return None;
+        }
+        let reached = self.primary.is_some();
+        let at = self.servers.next_retry(reached).into_iter().chain(self.probes.due()).min()?;
+        Some(if reached { at } else { at.max(self.next_open) })
+    }
+
+    pub(super) fn link_ids(&self) -> Vec<LinkId> {
+        self.links.iter().map(|(id, _)| *id).collect()
+    }
+
+    /// Says `Hello` on a link that is open now.
+    pub(super) fn greet(&mut self, id: LinkId) {
+        let hello = RequestId(self.next_request);
+        let Some(Link { phase: Phase::Starting { step: step @ Step::Opening, limit }, .. }) =
+            self.links.get_mut(&id)
+        else {
+            return;
+        };
+        *step = Step::Greeting { hello };
+        *limit = Limit::new(self.now);
+        self.send_hello(id);
+        if !self.is_served() {
+            // It may say why.
+            self.in_flight.send_kind(RequestKind::GetStatus);
+        }
+    }
+
+    pub(super) fn send_hello(&mut self, link: LinkId) {
+        let token = self.links.get(&link).and_then(|link| link.token.clone());
+        let session = self.cluster_session.as_ref().map(|known| known.number);
+        let hello = Request::Hello(Hello {
+            token,
+            versions: Some(vec![VERSION]),
+            session,
+            members: Some(true),
+        });
+        let mut origin = String::from("client/");
+        origin.push_str(self.client.as_str());
+        let id = self.next_request_id();
+        let mut text = hello.encode(Some(&origin), id);
+        add_field(&mut text, "part_bytes", &PART_BYTES);
+        self.output(Output::Send { link, text });
+    }
+
+    /// Takes in a message that answers the `Hello` of a link. Anything else is not expected there.
+    pub(super) fn handle_greeting(&mut self, id: LinkId, message: &Incoming<'_>) {
+        match message.r#type.as_str() {
+            tag::WELCOME => match message.read::<Greeting>() {
+                Some(greeting) => self.handle_welcome(id, &greeting, message.payload),
+                None => self.drop_link(id, "unreadable message"),
+            },
+            tag::ERROR => {
+                let (error, retry) = answers::refusal(message);
+                let hindered = retry.is_some() || error.code == Code::Refused(ErrorCode::Internal);
+                let is_taken = error.code == Code::Refused(ErrorCode::Forbidden);
+                let renames = is_taken && self.config.renames;
+                // Somebody else was here before, and left this client id; others may have been told that by now.
+                if renames && id.0 > self.renamed {
+                    self.renamed = self.last_link;
+                    self.output(Output::Rename);
+                }
+                let retries_token = error.code == UNAUTHENTICATED && self.retries_tokens();
+                if retries_token {
+                    self.error = Some(error.clone());
+                }
+                if renames || hindered || retries_token || self.primary.is_some() {
+                    self.refused_by = self.servers.position(id);
+                    self.drop_link(id, error.code.as_str());
+                    self.next_open = self.now + retry.unwrap_or_default().min(LONGEST_WAIT);
+                    self.refusal = Some(error).filter(|_| self.primary.is_none());
+                } else {
+                    self.end(error);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn handle_welcome(&mut self, id: LinkId, greeting: &Greeting, text: &str) {
+        let (now, renews) = (self.now, matches!(self.config.token, Token::Ask));
+        if let Some(ready) = self.ready_mut(id) {
+            // The response to a renewal.
+            ready.token_lasts(now, greeting.token_expires_in_ms, renews);
+            (ready.welcome, ready.features) = (text.into(), features_in(text));
+            if self.primary == Some(id) {
+                self.welcome = Some(text.into());
+            }
+            // A reader of public rooms has no session until it sends a token.
+            if self.cluster_session.as_ref().is_some_and(|known| known.number.0 == 0) {
+                self.handle_session(greeting);
+            }
+            return;
+        }
+        let cluster = greeting.cluster.as_str();
+        let known = self.cluster_session.as_ref();
+        if known.is_some_and(|known| known.cluster != cluster) && self.primary.is_some() {
+            // Either the others are dead and nobody has noticed yet, or these are two clusters.
+            self.drop_link(id, "different cluster incarnation");
+            self.check_links(Link::handle_doubt);
+            return;
+        }
+        let Some(link) = self.links.get_mut(&id) else {
+            return;
+        };
+        let heartbeat = Duration::from_millis(greeting.heartbeat_ms);
+        let mut ready = Ready::new(self.now, greeting.node, heartbeat, text);
+        ready.token_lasts(now, greeting.token_expires_in_ms, renews);
+        link.phase = Phase::Ready(Box::new(ready));
+        self.refusal = None;
+        self.handle_session(greeting);
+        self.learn(id, greeting.node, &greeting.members);
+        if self.links.get(&id).is_some() {
+            self.ping(id); // How far is it?
+        }
+    }
+
+    /// A server says who it is, and who else there is.
+    pub(super) fn learn(&mut self, id: LinkId, node: NodeId, members: &[Member]) {
+        let links = &self.links;
+        let serves = |link| links.get(&link).is_some_and(|it| it.ready().is_some());
+        let later = self.now + self.backoff.max();
+        for link in self.servers.learn(id, node, members, later, self.primary, serves) {
+            self.output(Output::Close { link, code: NORMAL });
+            self.forget_link(link);
+        }
+        if let Some(link) = self.links.get(&id) {
+            self.servers.note_route(id, &link.url, members);
+        }
+    }
+
+    /// A `Welcome` names the session: where it is another one than before, everything that is held
+    /// has ended with that.
+    fn handle_session(&mut self, greeting: &Greeting) {
+        // Whatever it says, there are numbers left.
+        self.next_request = self.next_request.max(greeting.next_id.0.min(limits::REQUEST_ID / 2));
+        let (cluster, number) = (greeting.cluster.as_str(), greeting.session);
+        let known = self.cluster_session.as_ref();
+        let same_cluster = known.is_some_and(|known| known.cluster == cluster);
+        if same_cluster && known.is_some_and(|known| known.number == number) {
+            return;
+        }
+        if !same_cluster {
+            self.watches.handle_new_cluster(cluster);
+        }
+        self.cluster_session = Some(ClusterSession { cluster: cluster.to_owned(), number });
+        self.registrations.handle_new_session();
+        for id in self.in_flight.handle_new_session() {
+            let code = Code::Refused(ErrorCode::OutcomeUnknown);
+            let why = "the session expired; the message may have been delivered";
+            self.complete(id, Err(Error::new(code, why)));
+        }
+    }
+
+    pub(super) fn handle_link_closed(&mut self, id: LinkId, code: u16) {
+        if self.links.get(&id).is_none() {
+            return;
+        }
+        // A token may expire while the link stands; another one may do.
+        let unauthenticated = code == CloseCode::Unauthenticated.code();
+        let renewable = unauthenticated && self.retries_tokens();
+        // Whose session an operator ended is not to begin another one elsewhere.
+        let elsewhere =
+            code != CloseCode::Ended.code() && self.ready_links().any(|(other, _)| other != id);
+        let mut why = String::from("closed with code ");
+        code.write(&mut why);
+        if close::may_reconnect(code) || renewable || elsewhere {
+            self.lose(id, &why);
+            return;
+        }
+        let expiry = self.links.remove(&id).and_then(|link| link.ready()?.token_expires_at);
+        if unauthenticated && expiry.is_some_and(|at| at <= self.now + GRACE) {
+            let error = Error::new(UNAUTHENTICATED, "token expired; connect with a token callback");
+            return self.end(Error { field: Some("exp".to_owned()), ..error });
+        }
+        let reason =
+            if unauthenticated { Code::Refused(ErrorCode::Unauthenticated) } else { Code::Closed };
+        let mut message = String::from("the server ended the session: connection ");
+        message.push_str(&why);
+        self.end(Error::new(reason, &message));
+    }
+
+    /// Closes a link and opens another later.
+    pub(super) fn drop_link(&mut self, id: LinkId, why: &str) {
+        self.output(Output::Close { link: id, code: NORMAL });
+        self.lose(id, why);
+    }
+
+    /// A link is gone: its server is tried again after a while.
+    pub(super) fn lose(&mut self, id: LinkId, why: &str) {
+        let Some(link) = self.links.get(&id) else {
+            return;
+        };
+        let since = link.ready().map(|ready| ready.since);
+        // What it said before it was gone tells nothing any more.
+        if self.refused_by == self.servers.position(id) {
+            self.refusal = None;
+        }
+        let steady = since.is_some_and(|since| self.now.since(since) >= self.backoff.max());
+        if self.primary == Some(id) {
+            self.primary = None;
+            why.clone_into(&mut self.failure);
+        }
+        self.forget_link(id);
+        let failures = self.servers.lost(id, steady);
+        let served = self.is_served_well();
+        // While others serve there is time: not all clients of a lost server come back to it at once.
+        let failures = if served { u32::MAX } else { failures };
+        let at = self.now + self.backoff.delay(failures, &mut self.random);
+        self.servers.retry(id, at);
+        if since.is_some() && !served {
+            self.servers.retry_all(at);
+        }
+        // The next server need not wait for its turn.
+        self.next_open = self.now;
+    }
+
+    /// A link is gone, and what was awaited on it.
+    fn forget_link(&mut self, id: LinkId) {
+        self.links.remove(&id);
+        self.watches.handle_link_lost(id);
+        self.registrations.handle_link_lost(id);
+        self.in_flight.handle_link_lost(id);
+    }
+
+    /// Where no server serves as it should any more, those that were put off are tried soon.
+    pub(super) fn hurry_if_unserved(&mut self) {
+        if !self.is_served_well() {
+            let at = self.now + self.backoff.delay(1, &mut self.random);
+            self.servers.retry_all(at);
+        }
+    }
+
+    fn is_served_well(&self) -> bool {
+        self.links.iter().any(|(_, link)| link.serves_well(self.now))
+    }
+
+    /// Looks at each link whether the other side is still there.
+    pub(super) fn check_links(&mut self, check: fn(&mut Link, Instant) -> Verdict) {
+        for id in self.link_ids() {
+            match self.links.get_mut(&id).map(|link| check(link, self.now)) {
+                Some(Verdict::Ask) => self.ping(id),
+                Some(Verdict::Stalled) => self.handle_late(id),
+                Some(Verdict::Overdue) if self.primary == Some(id) => self.activate_standbys(),
+                Some(Verdict::Renew) => self.output(Output::Token { link: id }),
+                Some(Verdict::Dead) if self.links.get(&id).is_some_and(Link::awaits_token) => {
+                    self.output(Output::Close { link: id, code: NORMAL });
+                    self.handle_token_failure(id, TIMED_OUT);
+                }
+                Some(Verdict::Dead) => self.drop_link(id, "no response"),
+                Some(Verdict::Wait | Verdict::Overdue) | None => {}
+            }
+        }
+    }
+
+    /// Asks whether anyone is there. The answer counts as any other message does, and shows how far
+    /// away the server is.
+    pub(super) fn ping(&mut self, link: LinkId) {
+        let id = self.next_request_id();
+        let now = self.now;
+        if let Some(ready) = self.ready_mut(link) {
+            ready.ping.get_or_insert((id, now));
+        }
+        let mut text = Request::Ping.encode(None, id);
+        if let Some(standby) = self.choose_role(link) {
+            add_field(&mut text, "standby", &standby);
+        }
+        self.output(Output::Send { link, text });
+    }
+
+    /// A `Pong` came, which any server says by itself.
+    pub(super) fn handle_pong(&mut self, link: LinkId, id: RequestId) {
+        let now = self.now;
+        let Some(ready) = self.ready_mut(link) else { return };
+        if matches!(ready.role, Role::Activating(ping) if ping <= id) {
+            ready.role = Role::Active;
+        }
+        if let Some((_, sent)) = ready.ping.take_if(|(ping, _)| *ping <= id) {
+            if ready.health.handle_pong() {
+                // It was stopped, which does not make it far away. It may become the primary link again.
+                ready.had_chance = false;
+            } else {
+                ready.round_trips.measured(now.since(sent));
+                self.last_measured = Some(link);
+            }
+        }
+    }
+}
+
+/// How far apart links are opened while no server has welcomed the session.
+const APART: Duration = Duration::from_millis(250);

@@ -1,0 +1,444 @@
+//! Requests from the moment that they may be sent to their outcome: where each goes, late answers, refusals,
+//! giving up.
+
+use std::time::Duration;
+
+use super::answers::NOT_OWNER;
+use super::calls::Stage;
+use super::event::{CallId, Code, Error, Event, LinkId, Output, WatchId};
+use super::in_flight::{Owner, Pending, is_stored_message, is_transient};
+use super::link::Link;
+use super::registrations::{self, Key, Outcome};
+use super::renewal::Refresh;
+use super::tokens::{TIMED_OUT, callback_error};
+use super::{Lifecycle, Session, round_trips};
+use crate::envelope::add_field;
+use crate::id::{RequestId, Username};
+use crate::limits;
+use crate::wire::{ErrorCode, Request, RequestKind};
+
+impl Session {
+    /// Whether a new call may begin, about these users if it is about any; if not, it is done.
+    pub(super) fn admit(&mut self, call: CallId, usernames: &[Username]) -> bool {
+        // As JSON text, at most. Everything else that may be in a request is small.
+        let bytes: usize = usernames.iter().map(|name| 2 * name.as_str().len() + 3).sum();
+        let refusal = match &self.lifecycle {
+            Lifecycle::Closed(why) => why.clone(),
+            Lifecycle::Closing(_) => super::closed_by_application(),
+            Lifecycle::Running if self.calls.is_full() => {
+                let message = "too many pending calls (limit 1024); await earlier calls first";
+                Error::new(Code::Refused(ErrorCode::Overloaded), message)
+            }
+            // The server would close the link over it, for every call.
+            Lifecycle::Running if bytes + 1024 > limits::MESSAGE_BYTES => {
+                let message = "request exceeds the message limit of 256 KiB; pass fewer usernames";
+                Error::invalid("usernames", message.to_owned())
+            }
+            Lifecycle::Running => return true,
+        };
+        self.done(call, Err(refusal));
+        false
+    }
+
+    /// Sends what is to be sent now, the oldest first.
+    pub(super) fn send_requests(&mut self) {
+        let mut may_have_more = true;
+        while std::mem::take(&mut may_have_more) {
+            self.take_up_requests();
+            for (id, ()) in self.in_flight.take_to_send().iter() {
+                self.send(*id);
+                // A request that is dropped or unsupported makes room for others.
+                may_have_more |= self.in_flight.get(*id).is_none();
+            }
+        }
+    }
+
+    /// Takes up what can be asked now: first what restores registrations, then subscriptions, then
+    /// calls in their order.
+    fn take_up_requests(&mut self) {
+        let Some(primary) = self.primary else {
+            // What every server answers by itself needs no welcome, and may say why there is none.
+            if self.links.iter().any(|(_, link)| link.hello().is_some()) {
+                while let Some((call, status)) = self.calls.next_status() {
+                    self.take_up(status, Owner::Call(call), None);
+                }
+            }
+            return;
+        };
+        while self.in_flight.has_room()
+            && let Some(request) = self.registrations.next_write()
+        {
+            self.take_up(request, Owner::Session, None);
+        }
+        let (links, now) = (&self.links, self.now);
+        let serves = |id| links.get(&id).is_some_and(|link| link.serves_well(now));
+        let is_busy =
+            |id| links.get(&id).and_then(Link::ready).is_some_and(|it| it.flow.is_busy(now));
+        let registrations = &self.registrations;
+        let holds = |name: &Username| registrations.holds(name);
+        for (watch, subscribe) in self.watches.take_misplaced(primary, serves, is_busy, holds) {
+            self.take_up(Request::Subscribe(subscribe), Owner::Watch(watch), Some(primary));
+        }
+        let paused = self.in_flight.has_paused_message();
+        while let Some((call, request)) = self
+            .calls
+            .next_ready(self.in_flight.has_room(), |call, it| self.may_start(call, it, paused))
+        {
+            self.take_up(request, Owner::Call(call), None);
+        }
+    }
+
+    /// Whether a write can be sent without overtaking a message. `paused` means that one awaits its retry.
+    fn may_start(&self, call: CallId, request: &Request, paused: bool) -> bool {
+        match request {
+            _ if is_stored_message(request) => !paused && self.registrations.allow(request),
+            Request::DisconnectUser(leave) => !self.calls.before(call).any(|(_, older)| {
+                let request = match &older.stage {
+                    Stage::Queued(request) => Some(request),
+                    Stage::Sent(id) => self.in_flight.get(*id).map(|pending| &pending.request),
+                    Stage::Subscribing(_) | Stage::Superseded | Stage::Refreshing => None,
+                };
+                matches!(request, Some(Request::SendMessage(it)) if it.username == leave.username)
+            }),
+            _ => true,
+        }
+    }
+
+    /// Takes up a request, to be sent on `link` if it means nothing elsewhere.
+    pub(super) fn take_up(&mut self, request: Request, owner: Owner, link: Option<LinkId>) {
+        let id = self.next_request_id();
+        self.in_flight.insert(id, request, owner, link);
+        if let Owner::Call(call) = owner {
+            self.calls.set_sent(call, id);
+        }
+    }
+
+    fn send(&mut self, id: RequestId) {
+        let Some(pending) = self.in_flight.get(id) else {
+            return;
+        };
+        if self.is_stranded(pending) {
+            return self.drop_transient(id);
+        }
+        let timeout = |link| {
+            let ready = self.links.get(&link).and_then(Link::ready);
+            ready.map_or(round_trips::LONGEST, |ready| ready.round_trips.answer_timeout())
+        };
+        let Some(link) = self.link_for(pending) else {
+            // Nobody is left to ask: it goes on waiting for an answer, or for a link.
+            match pending.awaited_on.last() {
+                Some(last) => self.in_flight.set_due(id, self.now + timeout(*last)),
+                None => match self.check_feature(id) {
+                    Some(error) => self.complete(id, Err(error)),
+                    None => self.in_flight.send(id),
+                },
+            }
+            return;
+        };
+        let mut text = pending.request.encode(None, id);
+        if let Some(previous) = self.in_flight.previous_message(id) {
+            add_field(&mut text, "after", &previous);
+        }
+        let (now, late) = (self.now, self.now + timeout(link));
+        self.in_flight.handle_sent(id, link, now, late);
+        if let Some(ready) = self.ready_mut(link) {
+            ready.round_trips.sent(id, now);
+        }
+        self.output(Output::Send { link, text });
+    }
+
+    /// The best link to send a request on. It is none on which an answer is awaited already, and none whose
+    /// server said that it has no quorum, unless there was a pause since.
+    fn link_for(&self, pending: &Pending) -> Option<LinkId> {
+        let refused_by = if pending.refusal.is_some() { &[][..] } else { &pending.refused_by };
+        let is_usable = |id: &LinkId| {
+            let ready = self.links.get(id).and_then(Link::ready);
+            ready.is_none_or(|ready| ready.supports(&pending.request))
+                && !pending.awaited_on.contains(id)
+                && !refused_by.contains(id)
+        };
+        if is_transient(&pending.request) && !pending.awaited_on.is_empty() {
+            return None;
+        }
+        if pending.link.is_some() {
+            return pending.link.filter(is_usable);
+        }
+        let needs_welcome = pending.request.kind() != RequestKind::GetStatus;
+        let ranked = self.links.iter().filter(|(id, _)| is_usable(id)).filter_map(|(id, link)| {
+            let rank = match link.ready() {
+                Some(ready) => ready.health.rank(self.now),
+                // It is better than one that is silent.
+                None if !needs_welcome && link.hello().is_some() => 1,
+                None => return None,
+            };
+            let latency = link.ready().and_then(|ready| ready.round_trips.latency());
+            Some((rank, self.primary != Some(*id), latency, *id))
+        });
+        ranked.min().map(|(.., id)| id)
+    }
+
+    /// Takes in that the answers to some requests are late now, and that the pauses of others are over.
+    pub(super) fn handle_due_requests(&mut self) {
+        while let Some(id) = self.in_flight.take_due(self.now) {
+            let Some(pending) = self.in_flight.get(id) else {
+                continue;
+            };
+            if let Some(at) = self.postponed(pending) {
+                self.in_flight.set_due(id, at);
+                continue;
+            }
+            if let Some(last) = pending.awaited_on.last() {
+                self.handle_late(*last);
+            } else if let (Owner::Watch(watch), Some(link)) = (pending.owner, pending.link)
+                && (self.primary != Some(link)
+                    || !self.watches.contains(watch)
+                    || pending.refusal.as_ref().is_some_and(|it| it.code == NOT_OWNER))
+            {
+                // The request is outdated. If the watch still needs one, it makes a new one.
+                self.in_flight.remove(id);
+                self.watches.handle_answered(watch, link);
+                continue;
+            }
+            self.in_flight.send(id);
+        }
+    }
+
+    /// An answer on this link is late. Where that makes it a silent one, others are asked what is awaited
+    /// there.
+    pub(super) fn handle_late(&mut self, link: LinkId) {
+        let now = self.now;
+        let Some(ready) = self.ready_mut(link) else { return };
+        if ready.health.handle_late(now) {
+            self.ping(link);
+            self.hurry_if_unserved();
+            if self.is_served() {
+                self.in_flight.handle_link_silent(link);
+            }
+        } else if !ready.health.is_silent() {
+            ready.liveness.handle_late(now);
+        }
+    }
+
+    /// A server has not applied a request, for now.
+    pub(super) fn handle_refusal(
+        &mut self,
+        link: LinkId,
+        id: RequestId,
+        error: Error,
+        after: Duration,
+    ) {
+        let no_quorum = error.code == Code::Refused(ErrorCode::NoQuorum);
+        let (now, served_well) = (self.now, self.serves_well(link));
+        if no_quorum && let Some(ready) = self.ready_mut(link) {
+            ready.health.handle_no_quorum(now);
+            if served_well {
+                self.hurry_if_unserved();
+            }
+        }
+        let Some(pending) = self.in_flight.get_mut(id) else {
+            return;
+        };
+        if is_transient(&pending.request) {
+            if error.code == Code::Refused(ErrorCode::RateLimited) {
+                self.rate_limited_until = now + after.min(LONGEST_WAIT);
+            }
+            return self.drop_transient(id);
+        }
+        pending.uncertain |= error.code == Code::Refused(ErrorCode::OutcomeUnknown);
+        if !pending.forget_copy(link) {
+            return;
+        }
+        if no_quorum {
+            pending.refused_by.push(link);
+        }
+        if !pending.awaited_on.is_empty() {
+            return; // another copy may be answered
+        }
+        if no_quorum && self.in_flight.get(id).is_some_and(|it| self.link_for(it).is_some()) {
+            self.in_flight.send(id); // another server may have one
+        } else {
+            self.pause(id, error, after.min(LONGEST_WAIT));
+        }
+    }
+
+    /// A request was refused by all that were to be asked: it is sent again after a while.
+    fn pause(&mut self, id: RequestId, refusal: Error, at_least: Duration) {
+        // A message that waits behind another one has not had its own attempt yet.
+        let is_attempt = self.in_flight.previous_message(id).is_none();
+        let Some(pending) = self.in_flight.get_mut(id) else {
+            return;
+        };
+        pending.refusal = Some(refusal);
+        pending.retries = pending.retries.saturating_add(u32::from(is_attempt));
+        let delay = self.backoff.delay(pending.retries, &mut self.random);
+        self.in_flight.set_due(id, self.now + delay.max(at_least));
+    }
+
+    /// A request has its outcome.
+    pub(super) fn complete(&mut self, id: RequestId, result: Result<String, Error>) {
+        let Some(pending) = self.in_flight.remove(id) else {
+            return;
+        };
+        if let Some(key) = registrations::key(&pending.request) {
+            self.complete_write(&key, &pending, &result);
+        }
+        match (pending.owner, result) {
+            (Owner::Call(call), result) => self.finish_call(call, result),
+            (Owner::Watch(watch), Err(error)) => self.refuse_watch(watch, error),
+            _ => {}
+        }
+    }
+
+    /// A write about a registration has its outcome: notes what stands now, and whose turn it is.
+    fn complete_write(&mut self, key: &Key, pending: &Pending, result: &Result<String, Error>) {
+        let own = pending.owner == Owner::Session;
+        let outcome = match (&pending.request, result) {
+            (Request::ConnectUser(registration), result) => {
+                let still_wanted = own && self.registrations.wants(key, registration);
+                if still_wanted {
+                    let (username, device) = key.clone();
+                    self.event(match result.clone() {
+                        Ok(_) => Event::RegistrationRenewed { username, device },
+                        Err(error) => Event::RegistrationLost { username, device, error },
+                    });
+                }
+                match result {
+                    Ok(_) => Outcome::Connected {
+                        registration: registration.clone(),
+                        wanted: still_wanted || matches!(pending.owner, Owner::Call(_)),
+                        outdated: pending.outdated,
+                    },
+                    Err(_) if own => Outcome::Gone,
+                    Err(_) => Outcome::Unchanged,
+                }
+            }
+            (_, Ok(_)) => Outcome::Gone,
+            // Asking again would be answered the same.
+            (_, Err(error))
+                if own
+                    || matches!(
+                        error.code,
+                        Code::Refused(ErrorCode::NotFound | ErrorCode::NotOwner)
+                    ) =>
+            {
+                Outcome::Gone
+            }
+            (_, Err(_)) => Outcome::Released,
+        };
+        let was_held = self.registrations.holds(&key.0) == Some(true);
+        if let Some(next) = self.registrations.finish_write(key, outcome) {
+            self.calls.make_ready(next);
+        }
+        if !was_held {
+            self.watches.handle_registered(&key.0);
+        }
+    }
+
+    pub(super) fn refuse_watch(&mut self, watch: WatchId, error: Error) {
+        match self.watches.remove(watch) {
+            Some((_, Some(call))) => self.finish_call(call, Err(error)),
+            Some((number, None)) => {
+                self.event(Event::WatchEnded { watch, error });
+                if let Some(number) = number {
+                    // It was to move; where it was it is granted still.
+                    self.end_subscription(number);
+                }
+            }
+            None => {}
+        }
+    }
+
+    pub(super) fn expire_calls(&mut self) {
+        while let Some((call, deadline)) = self.calls.first() {
+            if self.with_grace(deadline) > self.now {
+                return;
+            }
+            let error = self.give_up(call);
+            self.finish_call(call, Err(error));
+        }
+    }
+
+    /// Ends every call and watch.
+    pub(super) fn fail_all(&mut self, why: &Error) {
+        while let Some((call, _)) = self.calls.first() {
+            self.give_up(call);
+            self.finish_call(call, Err(why.clone()));
+        }
+        for watch in self.watches.clear() {
+            let error = why.clone();
+            self.event(Event::WatchEnded { watch, error });
+        }
+    }
+
+    /// A call is not waited for any more; what it asked may still be in flight. Returns how it stands.
+    fn give_up(&mut self, call: CallId) -> Error {
+        match self.calls.stage(call) {
+            Some(Stage::Sent(id)) => {
+                let id = *id;
+                return self.abandon(id);
+            }
+            Some(Stage::Queued(request)) => {
+                let leaves = request.kind() == RequestKind::DisconnectUser;
+                let outcome = if leaves { Outcome::Released } else { Outcome::Unchanged };
+                let next = registrations::key(request)
+                    .and_then(|key| self.registrations.cancel_write(&key, call, outcome));
+                if let Some(next) = next {
+                    self.calls.make_ready(next);
+                }
+            }
+            Some(Stage::Subscribing(watch)) => drop(self.watches.remove(*watch)),
+            Some(Stage::Refreshing) if matches!(self.refresh, Refresh::Fetching(_)) => {
+                return callback_error(TIMED_OUT);
+            }
+            Some(Stage::Superseded | Stage::Refreshing) | None => {}
+        }
+        if let Some(refusal) = self.refusal.clone().or_else(|| self.pending_token()) {
+            refusal
+        } else if self.primary.is_some() {
+            Error::new(Code::Timeout, "request timed out")
+        } else {
+            Error::new(Code::Unreachable, "no server could be reached")
+        }
+    }
+
+    /// The call of a request gives up. A write that may have been applied goes on without it.
+    fn abandon(&mut self, id: RequestId) -> Error {
+        if self.in_flight.get(id).is_some_and(|pending| is_transient(&pending.request)) {
+            self.drop_transient(id);
+        }
+        let Some(pending) = self.in_flight.get_mut(id) else {
+            return Error::new(Code::Timeout, "request timed out");
+        };
+        pending.owner = Owner::Nobody;
+        let is_write = pending.request.kind().is_write();
+        let refusal = pending.refusal.clone().filter(|_| !is_write || !pending.uncertain);
+        // What is said late surprises everybody, the one who said it again first of all.
+        let is_message = is_stored_message(&pending.request);
+        let is_over = refusal.is_some() || !is_write || is_message;
+        let error = refusal.unwrap_or_else(|| {
+            let more = if is_write { "; it may have been applied" } else { "" };
+            Error::new(Code::Timeout, &["request timed out", more].concat())
+        });
+        if is_over {
+            self.complete(id, Err(error.clone()));
+        }
+        error
+    }
+
+    pub(super) fn finish_call(&mut self, call: CallId, result: Result<String, Error>) {
+        for older in self.calls.superseded_by(call) {
+            self.calls.remove(older);
+            self.done(older, result.clone());
+        }
+        if self.calls.remove(call).is_some() {
+            self.done(call, result);
+        }
+    }
+
+    pub(super) fn done(&mut self, call: CallId, result: Result<String, Error>) {
+        self.event(Event::Done { call, result });
+    }
+}
+
+/// The longest wait before a retry that a server may ask for.
+pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(60);

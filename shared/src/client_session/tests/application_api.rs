@@ -1,0 +1,168 @@
+//! Feature checks, transient messages and token refreshes.
+
+use super::*;
+use crate::wire::RequestKind;
+
+const FEATURES: &str = r#","features":["publish"]"#;
+
+fn connected(features: &str) -> Rig {
+    let mut rig = Rig::new("ws://a");
+    rig.open(1);
+    rig.welcome(1, features);
+    rig.drain();
+    rig
+}
+
+/// Two connections with the token `old`. The second one has not been welcomed yet.
+fn with_tokens() -> Rig {
+    let mut rig = Rig::with("ws://a", Token::Ask);
+    rig.size = 2;
+    token(&mut rig, 1, "old");
+    rig.open(1);
+    rig.join(1, 1);
+    token(&mut rig, 2, "old");
+    rig.open(2);
+    rig.drain();
+    rig
+}
+
+fn token(rig: &mut Rig, link: u64, token: &str) {
+    rig.session.handle_token(rig.now(), LinkId(link), Ok(Some(token.into())));
+}
+
+fn publish(rig: &mut Rig, store: bool) {
+    let payload = format!(r#"{{"room":"r","data":1,"store":{store}}}"#);
+    rig.session.call(rig.now(), Request::read(RequestKind::Publish, &payload).unwrap());
+}
+
+/// Responds to the renewal that is in flight on a connection.
+fn renew(rig: &mut Rig, link: u64, fields: &str) {
+    let link::Renewal::Sent(id) = rig.session.links.get(&LinkId(link)).unwrap().renewal else {
+        panic!("no renewal was sent on connection {link}");
+    };
+    rig.hellos.push((link, id.0));
+    rig.welcome(link, fields);
+}
+
+/// How many of the new outputs contain each text.
+fn count<const N: usize>(rig: &mut Rig, texts: [&str; N]) -> [usize; N] {
+    let lines = rig.drain();
+    texts.map(|text| lines.iter().filter(|line| line.contains(text)).count())
+}
+
+#[test]
+fn a_missing_feature_is_checked_once_more_before_calls_fail() {
+    let mut rig = connected(r#","features":[]"#);
+    for _ in 0..100 {
+        publish(&mut rig, true);
+    }
+    assert_eq!(count(&mut rig, ["Hello", "Publish", "done"]), [1, 0, 0]);
+    renew(&mut rig, 1, r#","features":[]"#);
+    assert_eq!(count(&mut rig, ["Hello", "Publish", "unknown_type"]), [1, 0, 64]);
+    renew(&mut rig, 1, FEATURES);
+    assert_eq!(count(&mut rig, ["Hello", "Publish", "done"]), [0, 36, 0]);
+}
+
+#[test]
+fn transient_messages_use_half_of_the_window_and_are_never_resent() {
+    let mut rig = connected(FEATURES);
+    for _ in 0..40 {
+        publish(&mut rig, false);
+    }
+    publish(&mut rig, true);
+    assert_eq!(count(&mut rig, ["Publish", "dropped"]), [33, 8]);
+    rig.lose(1, 1006);
+    publish(&mut rig, false);
+    assert_eq!(count(&mut rig, ["Publish", "dropped"]), [0, 33]);
+    rig.pass(100);
+    rig.open(2);
+    rig.welcome(2, FEATURES);
+    assert_eq!(count(&mut rig, ["Publish", r#""store":true"#]), [1, 1]);
+}
+
+#[test]
+fn transient_messages_are_dropped_while_rate_limited_and_on_timeout() {
+    let mut rig = connected(FEATURES);
+    publish(&mut rig, false);
+    let limited = r#"{"code":"rate_limited","message":"m","retry":true,"retry_after_ms":50}"#;
+    rig.reply(1, 2, "Error", limited);
+    publish(&mut rig, false);
+    rig.pass(50);
+    assert_eq!(count(&mut rig, ["Publish", "dropped"]), [1, 2]);
+    publish(&mut rig, false);
+    rig.pass(5000);
+    assert_eq!(count(&mut rig, ["Publish", "dropped", "done"]), [1, 1, 1]);
+}
+
+#[test]
+fn a_refresh_reaches_a_connection_that_is_still_opening() {
+    let mut rig = with_tokens();
+    rig.session.refresh_token(rig.now());
+    rig.expect(&["token 3"]);
+    token(&mut rig, 3, "new");
+    rig.join(2, 2);
+    renew(&mut rig, 1, "");
+    assert_eq!(count(&mut rig, [r#""token":"new""#, "done", "close"]), [2, 0, 0]);
+    renew(&mut rig, 2, "");
+    rig.expect(&["done 1 ok {}"]);
+}
+
+#[test]
+fn a_frozen_server_does_not_block_a_refresh() {
+    let mut rig = with_tokens();
+    rig.join(2, 2);
+    rig.session.refresh_token(rig.now());
+    token(&mut rig, 3, "new");
+    renew(&mut rig, 1, "");
+    rig.pass(1000);
+    assert_eq!(count(&mut rig, ["done 1 ok"]), [1]);
+}
+
+#[test]
+fn the_result_of_an_overtaken_refresh_is_ignored() {
+    let mut rig = with_tokens();
+    rig.session.refresh_token(rig.now());
+    rig.session.refresh_token(rig.now());
+    token(&mut rig, 4, "new");
+    token(&mut rig, 3, "stale");
+    renew(&mut rig, 1, "");
+    assert_eq!(count(&mut rig, ["stale", " ok "]), [0, 2]);
+}
+
+#[test]
+fn new_permissions_of_one_connection_reach_the_others() {
+    for (room, hellos) in [("a", 1), ("b", 2)] {
+        let welcome = |node, room| {
+            format!(
+                r#","node":{node},"members":[{}],"rights":{{"rooms":["{room}"]}}"#,
+                members(1..=2)
+            )
+        };
+        let mut rig = Rig::with("ws://a", Token::Ask);
+        token(&mut rig, 1, "old");
+        rig.open(1);
+        rig.welcome(1, &welcome(1, "a"));
+        rig.pass(10);
+        token(&mut rig, 2, "new");
+        rig.open(2);
+        rig.welcome(2, &welcome(2, room));
+        assert_eq!(count(&mut rig, [r#""token":"new""#]), [hellos]);
+    }
+}
+
+#[test]
+fn a_subscription_survives_a_refusal_of_its_revoked_token() {
+    let mut rig = with_tokens();
+    rig.watch("a");
+    rig.refuse(1, 3, "unauthenticated", false);
+    rig.join(2, 2);
+    assert_eq!(count(&mut rig, ["close 1", "2< Subscribe", "done"]), [1, 1, 0]);
+}
+
+#[test]
+fn a_fixed_token_that_runs_out_is_reported_as_expired() {
+    let mut rig = connected(r#","token_expires_in_ms":3000"#);
+    rig.pass(3000);
+    rig.lose(1, 4100);
+    assert_eq!(rig.session.closed_because().unwrap().field.as_deref(), Some("exp"));
+}

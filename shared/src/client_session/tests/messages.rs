@@ -1,0 +1,205 @@
+//! Messages: heard once, in their place among changes; said once, by who is registered.
+
+use super::registrations::{OTHER_SESSION, holding, reconnect};
+use super::*;
+use crate::meta::Data;
+use crate::wire::{Filter, SendMessage};
+
+/// What `name` said, as `Subscribed` lists it and, with a subscription, as it is pushed.
+pub(super) fn said(name: &str, data: &str, revision: u64) -> String {
+    format!(
+        r#"{{"username":"{name}","device":"d","data":{data},"revision":{revision},"sent_at_ms":7}}"#
+    )
+}
+
+pub(super) fn pushed(subscription: u64, name: &str, data: &str, revision: u64) -> String {
+    said(name, data, revision).replacen('{', &format!(r#"{{"subscription":{subscription},"#), 1)
+}
+
+/// Watches names that begin with `a`, beginning with the last 5 messages, and what is said to `ann`.
+fn watch(rig: &mut Rig) {
+    let filter = Filter::Prefix(Prefix::new("a").unwrap());
+    let inbox = Some(Username::new("ann").unwrap());
+    let wanted = Subscribe { messages: Some(5), inbox, ..filter.into() };
+    rig.session.subscribe(rig.now(), wanted, None);
+}
+
+pub(super) fn say(rig: &mut Rig, text: &str) {
+    let message = SendMessage {
+        username: Username::new("ann").unwrap(),
+        device: Device::default(),
+        data: Data::new(text).unwrap(),
+        to: None,
+        event: None,
+        store: None,
+    };
+    rig.session.call(rig.now(), Request::SendMessage(message));
+}
+
+#[test]
+fn messages_have_their_place_among_changes() {
+    let mut rig = holding(&["ann"]);
+    watch(&mut rig);
+    rig.expect(&[r#"1< Subscribe#3 {"inbox":"ann","messages":5,"prefix":"a"}"#]);
+    let before = [said("a1", "1", 3), said("a2", "null", 4)].join(",");
+    let user = r#"{"username":"a1","addresses":[{"device":"d","revision":2}]}"#;
+    let answer = format!(
+        r#"{{"subscription":9,"revision":5,"users":[{user}],"messages":[{before}],"more":true}}"#
+    );
+    rig.reply(1, 3, "Subscribed", &answer);
+    rig.reply(1, 3, "Users", &format!(r#"{{"users":[],"messages":[{}]}}"#, said("a3", "3", 5)));
+    rig.push(1, "Message", &pushed(9, "a1", "6", 6));
+    rig.push(1, "Message", &pushed(9, "a1", "6", 6));
+    rig.push(
+        1,
+        "UserDisconnected",
+        r#"{"subscription":9,"username":"a1","device":"d","revision":7}"#,
+    );
+    rig.expect(&[
+        "done 2 ok {}",
+        "\"a1:d@3 1 before",
+        "\"a2:d@4 null before",
+        "\"a3:d@5 3 before",
+        "\"a1:d@6 6",
+        "-a1:d@7",
+    ]);
+
+    // What was missed comes as what is kept of it, before those go who said it.
+    rig.push(1, "UserConnected", r#"{"subscription":9,"username":"a4","device":"d","revision":8}"#);
+    reconnect(&mut rig, 1, r#","resumed":true"#);
+    assert_eq!(
+        rig.drain().last().unwrap(),
+        r#"2< Subscribe#5 {"inbox":"ann","messages":5,"prefix":"a","since":8}"#
+    );
+    let user = user.replace("a1", "a5");
+    let answer = format!(
+        r#"{{"subscription":1,"revision":12,"recovered":false,"users":[{user}],"messages":[{}],
+            "messages_lost":true}}"#,
+        said("a4", "10", 10)
+    );
+    rig.reply(2, 5, "Subscribed", &answer);
+    rig.push(2, "Message", &pushed(1, "a5", "13", 13));
+    rig.expect(&[
+        "resync 1",
+        "+a5:d@2",
+        "\"a4:d@10 10 after a gap",
+        "-a4:d@12 expired",
+        "\"a5:d@13 13",
+    ]);
+}
+
+#[test]
+fn an_inbox_waits_until_its_name_is_registered_again() {
+    let mut rig = holding(&["ann"]);
+    watch(&mut rig);
+    rig.reply(1, 3, "Subscribed", r#"{"subscription":9,"revision":5,"users":[]}"#);
+    reconnect(&mut rig, 1, OTHER_SESSION);
+    let said = rig.drain();
+    assert!(said.last().unwrap().starts_with("2< ConnectUser#5"), "{said:?}");
+    rig.reply(2, 5, "Connected", "{}");
+    let subscribe = r#"2< Subscribe#6 {"inbox":"ann","messages":5,"prefix":"a","since":5}"#;
+    rig.expect(&["renewed ann", subscribe]);
+    rig.reply(2, 6, "Subscribed", r#"{"subscription":1,"revision":5,"recovered":true}"#);
+
+    // It ends with the name, and the rest of the subscription goes on.
+    rig.disconnect("ann");
+    rig.reply(2, 7, "Disconnected", "{}");
+    reconnect(&mut rig, 2, r#","session":6,"resumed":true"#);
+    let subscribe = r#"3< Subscribe#9 {"messages":5,"prefix":"a","since":5}"#;
+    assert_eq!(rig.drain().last().unwrap(), subscribe);
+}
+
+#[test]
+fn who_is_to_be_registered_again_speaks_after_that() {
+    let mut rig = holding(&["ann"]);
+    rig.lose(1, 1006);
+    say(&mut rig, "1");
+    rig.sequence();
+    rig.pass(100);
+    rig.open(2);
+    rig.drain();
+    rig.welcome(2, OTHER_SESSION);
+    let said = rig.drain();
+    assert!(said[2].starts_with("2< ConnectUser#4"), "{said:?}");
+    assert!(said[3].starts_with("2< GetSequenceNumber#5"), "others need not wait: {said:?}");
+    rig.reply(2, 4, "Connected", "{}");
+    let message = r#"2< SendMessage#6 {"data":1,"device":"default","username":"ann"}"#;
+    rig.expect(&["renewed ann", message]);
+}
+
+#[test]
+fn what_may_have_been_said_is_not_said_again_in_another_session() {
+    let mut rig = holding(&["ann"]);
+    say(&mut rig, "1");
+    rig.drain();
+    reconnect(&mut rig, 1, r#","resumed":true"#);
+    let again = r#"2< SendMessage#3 {"data":1,"device":"default","username":"ann"}"#;
+    assert_eq!(rig.drain().last().unwrap(), again);
+    reconnect(&mut rig, 2, OTHER_SESSION);
+    let said = rig.drain();
+    assert!(said.contains(&"done 2 outcome_unknown".to_owned()), "{said:?}");
+    assert!(!said.iter().any(|it| it.contains("SendMessage")), "{said:?}");
+}
+
+#[test]
+fn a_message_is_not_said_after_its_time() {
+    let mut rig = holding(&["ann"]);
+    say(&mut rig, "1");
+    rig.drain();
+    rig.pass(5000);
+    assert!(rig.drain().contains(&"done 2 timeout".to_owned()));
+    reconnect(&mut rig, 1, r#","resumed":true"#);
+    let said = rig.drain();
+    assert!(!said.iter().any(|it| it.contains("SendMessage")), "{said:?}");
+}
+
+#[test]
+fn who_leaves_while_nobody_can_be_told_is_taken_back_later() {
+    let mut rig = holding(&["ann"]);
+    rig.lose(1, 1006);
+    say(&mut rig, "1");
+    rig.disconnect("ann");
+    rig.pass(6000);
+    let said = rig.drain();
+    assert!(said.contains(&"done 3 unreachable".to_owned()), "{said:?}");
+    let link = rig.session.last_link;
+    rig.open(link);
+    rig.drain();
+    rig.welcome(link, r#","resumed":true"#);
+    assert!(rig.drain().last().unwrap().contains("DisconnectUser"));
+}
+
+#[test]
+fn an_inbox_is_heard_again_with_its_name() {
+    let mut rig = holding(&["ann"]);
+    watch(&mut rig);
+    rig.reply(1, 3, "Subscribed", r#"{"subscription":9,"revision":5,"users":[]}"#);
+    rig.disconnect("ann");
+    rig.reply(1, 4, "Disconnected", "{}");
+    rig.connect("ann", 7);
+    rig.drain();
+    rig.reply(1, 5, "Connected", "{}");
+    let subscribe = r#"1< Subscribe#6 {"inbox":"ann","messages":5,"prefix":"a","since":5}"#;
+    rig.expect(&["done 4 ok {}", subscribe]);
+    rig.reply(1, 6, "Subscribed", r#"{"subscription":10,"revision":5,"recovered":true}"#);
+    rig.expect(&[r#"1< Unsubscribe#7 {"subscription":9}"#]);
+}
+
+#[test]
+fn a_resubscription_survives_a_concurrent_leave_and_rejoin() {
+    let mut rig = holding(&["ann"]);
+    watch(&mut rig);
+    rig.reply(1, 3, "Subscribed", r#"{"subscription":9,"revision":5}"#);
+    rig.disconnect("ann");
+    rig.connect("ann", 7);
+    reconnect(&mut rig, 1, "");
+    rig.refuse(2, 6, "not_owner", false);
+    rig.reply(2, 4, "Disconnected", "{}");
+    rig.reply(2, 7, "Connected", "{}");
+    rig.drain();
+    rig.pass(100);
+    rig.expect(&[r#"2< Subscribe#8 {"inbox":"ann","messages":5,"prefix":"a","since":5}"#]);
+    // With no write pending, the refusal means that another session took the name.
+    rig.refuse(2, 8, "not_owner", false);
+    rig.expect(&["ended 1 not_owner"]);
+}

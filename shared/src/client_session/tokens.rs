@@ -1,0 +1,46 @@
+//! Token failures that the session survives: a callback that fails, and a token that a server refuses.
+
+use super::{Code, Error, LinkId, Session, Token};
+use crate::wire::ErrorCode;
+
+impl Session {
+    /// A token failure to report to the application. The session keeps retrying. Poll this after the outputs.
+    pub fn poll_error(&mut self) -> Option<Error> {
+        self.error.take()
+    }
+
+    /// Whether a refused token is worth another attempt: the callback has returned a valid one before.
+    pub(super) fn retries_tokens(&self) -> bool {
+        matches!(self.config.token, Token::Ask) && self.cluster_session.is_some()
+    }
+
+    /// The token callback failed, or did not return in time.
+    pub(super) fn handle_token_failure(&mut self, id: LinkId, why: &str) {
+        let Some(link) = self.links.get(&id).filter(|link| link.wants_token) else {
+            return;
+        };
+        let error = callback_error(why);
+        // An established connection lasts until its current token expires.
+        if link.ready().is_none() {
+            self.refused_by = self.servers.position(id);
+            self.lose(id, why);
+            self.refusal = self.primary.is_none().then(|| error.clone());
+        }
+        self.error = Some(error);
+    }
+
+    /// The reason for having no connection, if every attempt is waiting for the token callback.
+    #[must_use]
+    pub fn pending_token(&self) -> Option<Error> {
+        let waits =
+            !self.links.is_empty() && self.links.iter().all(|(_, link)| link.awaits_token());
+        waits.then(|| callback_error(TIMED_OUT))
+    }
+}
+
+pub(super) fn callback_error(why: &str) -> Error {
+    Error::new(UNAUTHENTICATED, &["token callback failed: ", why].concat())
+}
+
+pub(super) const UNAUTHENTICATED: Code = Code::Refused(ErrorCode::Unauthenticated);
+pub(super) const TIMED_OUT: &str = "timed out";

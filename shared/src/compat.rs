@@ -1,0 +1,28 @@
+//! The exhaustive types of earlier releases, frozen, and their conversions to and from the current ones.
+//!
+//! They are public at their released paths: `message`, `session`, `codec::request` and `codec::encode_request`.
+//! Nothing is added here when the protocol grows, and neither the server nor the client session uses this module.
+
+/// Released types have no schemas.
+macro_rules! with_schema {
+    ($item:item) => {};
+}
+
+#[cfg(feature = "server")]
+pub mod codec_request;
+mod convert;
+pub mod message;
+pub mod session;
+
+#[cfg(test)]
+mod tests;
+
+use crate::envelope::envelope;
+use crate::id::RequestId;
+use message::Request;
+
+/// The text of a request.
+#[must_use]
+pub fn encode_request(origin: Option<&str>, id: RequestId, request: &Request) -> String {
+    envelope(request.kind().as_str(), origin, Some(id), |out| request.write(out))
+}

@@ -1,0 +1,101 @@
+//! The event queues of the client session, with the released event types.
+
+use super::{Baseline, Cursor, WatchChange, WatchEvent};
+use crate::client_session as current;
+
+/// See [`current::ChangeBuffer`].
+#[derive(Clone, Debug)]
+pub struct ChangeBuffer(current::ChangeBuffer);
+
+impl ChangeBuffer {
+    /// A buffer that keeps up to `capacity` changes before it merges them.
+    #[must_use]
+    pub const fn new(capacity: usize) -> Self {
+        Self(current::ChangeBuffer::new(capacity))
+    }
+
+    /// Appends a change.
+    pub fn push(&mut self, change: WatchChange) {
+        self.0.push(WatchEvent::from(change).into());
+    }
+
+    /// Takes the oldest change.
+    pub fn pop(&mut self) -> Option<WatchChange> {
+        WatchEvent::from_current(self.0.pop()?)?.into_change()
+    }
+
+    /// The number of unread changes.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether every change has been read.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// See [`current::WatchQueue`].
+#[derive(Clone, Debug)]
+pub struct WatchQueue(current::WatchQueue);
+
+impl WatchQueue {
+    /// A queue that merges live events beyond `capacity`, as [`ChangeBuffer`] does.
+    #[must_use]
+    pub fn new(capacity: usize, baseline: Baseline) -> Self {
+        Self(current::WatchQueue::new(capacity, baseline))
+    }
+
+    /// Records the gap of an [`Event::Resync`](super::Event::Resync).
+    pub fn resync(&mut self, baseline: Baseline) {
+        self.0.resync(baseline);
+    }
+
+    /// Appends an event.
+    pub fn push(&mut self, event: WatchEvent) {
+        self.0.push(event.into());
+    }
+
+    /// Takes the oldest event and moves the cursor past it.
+    pub fn pop(&mut self) -> Option<WatchEvent> {
+        WatchEvent::from_current(self.0.pop()?)
+    }
+
+    /// The number of unread events.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether every event has been read.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the next event is older than the first snapshot, which already reflects it.
+    #[must_use]
+    pub fn is_replaying(&self) -> bool {
+        self.0.is_replaying()
+    }
+
+    /// The position after the last event read.
+    #[must_use]
+    pub const fn cursor(&self) -> &Cursor {
+        self.0.cursor()
+    }
+
+    /// Whether no event after `since` is missing; `None` without `since`.
+    #[must_use]
+    pub fn recovered(&self) -> Option<bool> {
+        self.0.recovered()
+    }
+
+    /// How often events were missed: by a failed resume, a resync or an overflow.
+    #[must_use]
+    pub const fn gaps(&self) -> u32 {
+        self.0.gaps()
+    }
+}

@@ -1,0 +1,150 @@
+//! The protocol, version 1: the requests, responses and events between clients and servers.
+//!
+//! The tables in this file declare each message once; its encoding, decoding and schema follow from them.
+//! [`crate::codec`] adds the envelope. A type name, once used, never gets another meaning.
+//!
+//! The types are `#[non_exhaustive]`, except for a few small values. `new` takes the required fields, and each
+//! field has a setter of its name. A field that is added later must be an `Option`, so that `new` stays the same.
+//!
+//! ```
+//! use rollcall_shared::wire::{Filter, Subscribe};
+//!
+//! let subscribe = Subscribe::new(Filter::All).messages(50).deletions(true);
+//! assert_eq!(subscribe.messages, Some(50));
+//! ```
+
+#[macro_use]
+mod table;
+mod connection;
+#[cfg(feature = "server")]
+pub mod decode;
+mod error;
+mod filter;
+mod http;
+mod messages;
+mod presence;
+mod status;
+mod subscriptions;
+mod validate;
+pub(crate) mod values;
+
+#[cfg(test)]
+mod tests;
+
+pub use connection::*;
+pub use error::*;
+pub use filter::*;
+pub use http::*;
+pub use messages::*;
+pub use presence::*;
+pub use status::*;
+pub use subscriptions::*;
+pub use validate::*;
+pub use values::*;
+
+/// The version of the protocol these messages belong to.
+pub const VERSION: u32 = 1;
+/// The WebSocket subprotocol of [`VERSION`].
+pub const SUBPROTOCOL: &str = "rollcall.v1.json";
+
+features! {
+    /// `Publish`.
+    PUBLISH = "publish",
+    /// `event` and `store` in `SendMessage`.
+    MESSAGE_OPTIONS = "message_options",
+    /// `room`, `user`, `presence` and `deletions` in `Subscribe`.
+    SUBSCRIBE_OPTIONS = "subscribe_options",
+    /// `GetMessages`.
+    HISTORY = "history",
+    /// `GetRooms`.
+    ROOMS = "rooms",
+    /// `DeleteMessage`.
+    DELETE = "delete",
+}
+
+requests! {
+    /// Opens or resumes the session.
+    Hello(Hello) => WELCOME;
+    /// Registers an address.
+    ConnectUser(ConnectUser) => CONNECTED, write Connected(Registered);
+    /// Removes a registration.
+    DisconnectUser(DisconnectUser) => DISCONNECTED, write Disconnected(Registered);
+    /// Looks up several usernames at one revision.
+    GetUserAddress(GetUserAddress) => USER_ADDRESS;
+    /// Allocates sequence numbers.
+    GetSequenceNumber(GetSequenceNumber) => SEQUENCE_NUMBER, write SequenceNumber(SequenceNumber);
+    /// Subscribes to a snapshot of the matching users and to all later changes.
+    Subscribe(Subscribe) => SUBSCRIBED;
+    /// Cancels a subscription.
+    Unsubscribe(Unsubscribe) => UNSUBSCRIBED;
+    /// Publishes a message to the sender's subscribers or to one recipient.
+    SendMessage(SendMessage) => SENT, write Sent(Sent), ordered by after;
+    /// Terminates a user's sessions; requires the `admin` permission.
+    EndSession(EndSession) => SESSION_ENDED, write SessionEnded(SessionEnded);
+    /// Returns this server's view of the cluster, without contacting other servers.
+    GetStatus => STATUS;
+    /// Checks the connection, without contacting other servers.
+    Ping => PONG;
+    /// Publishes a message to a room or a subject, without a registration.
+    Publish(Publish) => PUBLISHED, write Published(Published), ordered by after, feature PUBLISH;
+    /// Reads a page of a room's history.
+    GetMessages(GetMessages) => MESSAGES, feature HISTORY;
+    /// Lists the rooms that have members.
+    GetRooms(GetRooms) => ROOMS, feature ROOMS;
+    /// Deletes a message from a room's history.
+    DeleteMessage(DeleteMessage) => DELETED, write Deleted(Deleted), feature DELETE;
+}
+
+sent! {
+    /// Response to `Hello`.
+    WELCOME = "Welcome": Answer(Welcome),
+    /// Response to `ConnectUser`.
+    CONNECTED = "Connected": Answer(Registered),
+    /// Response to `DisconnectUser`.
+    DISCONNECTED = "Disconnected": Answer(Registered),
+    /// Response to `GetUserAddress`.
+    USER_ADDRESS = "UserAddress": Answer(UserAddress & First),
+    /// A continuation of `UserAddress` or `Subscribed`.
+    USERS = "Users": Answer(Further),
+    /// Response to `GetSequenceNumber`.
+    SEQUENCE_NUMBER = "SequenceNumber": Answer(SequenceNumber),
+    /// Response to `Subscribe`.
+    SUBSCRIBED = "Subscribed": Answer(Subscribed & First),
+    /// Response to `Unsubscribe`.
+    UNSUBSCRIBED = "Unsubscribed": Answer(Unsubscribe),
+    /// Response to `SendMessage`.
+    SENT = "Sent": Answer(Sent),
+    /// Response to `EndSession`.
+    SESSION_ENDED = "SessionEnded": Answer(SessionEnded),
+    /// Response to `GetStatus`.
+    STATUS = "Status": Answer(Status),
+    /// Response to `Ping`.
+    PONG = "Pong": Answer(Empty),
+    /// Response to `Publish`.
+    PUBLISHED = "Published": Answer(Published),
+    /// Response to `GetMessages`.
+    MESSAGES = "Messages": Answer(Messages),
+    /// Response to `GetRooms`.
+    ROOMS = "Rooms": Answer(Rooms),
+    /// Response to `DeleteMessage`.
+    DELETED = "Deleted": Answer(Deleted),
+    /// A request failed, or a message could not be parsed.
+    ERROR = "Error": Answer(Error),
+
+    /// A device came online.
+    USER_CONNECTED = "UserConnected": Push(Present & Unsubscribe),
+    /// A device changed its address, meta or session.
+    USER_UPDATED = "UserUpdated": Push(Present & Unsubscribe),
+    /// A device went offline.
+    USER_DISCONNECTED = "UserDisconnected": Push(Gone & Unsubscribe),
+    /// A user published a message.
+    MESSAGE = "Message": Push(Message & Unsubscribe),
+    /// A message was deleted; sent only to subscriptions with `deletions`.
+    MESSAGE_DELETED = "MessageDeleted": Push(MessageDeleted & Unsubscribe),
+    /// Another session took over one of this session's registrations.
+    SESSION_REPLACED = "SessionReplaced": Push(SessionReplaced),
+    /// The server is shutting down.
+    GOING_AWAY = "GoingAway": Push(GoingAway),
+    /// The cluster's membership or server URLs changed.
+    MEMBERS_CHANGED = "MembersChanged": Push(MembersChanged),
+}

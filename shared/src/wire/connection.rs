@@ -1,0 +1,191 @@
+//! Payloads about a connection, its session and the cluster's sequence numbers.
+
+use super::Endpoint;
+use crate::id::{ClientId, NodeId, RequestId, SessionNumber, Subject};
+use crate::limits;
+
+objects! {
+    /// Payload of `Hello`.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct Hello {
+        /// The authentication token, if the server requires one.
+        pub token: Option<String>,
+        /// The protocol versions that the client supports.
+        pub versions: Option<Vec<u32>>,
+        /// The session of the last `Welcome` the client processed.
+        pub session: Option<SessionNumber>,
+        /// Whether to notify the client of membership changes ([`MembersChanged`](super::MembersChanged)).
+        pub members: Option<bool>,
+    }
+
+    /// Payload of `Welcome`.
+    #[non_exhaustive]
+    pub struct Welcome {
+        /// The id of the responding server.
+        pub node: NodeId,
+        /// The connection's client id.
+        pub client: ClientId,
+        /// The negotiated protocol version.
+        pub version: u32,
+        /// The cluster incarnation. If it changes, revisions and sequence numbers restart.
+        pub cluster: String,
+        /// The session incarnation.
+        pub session: SessionNumber,
+        /// Whether the session given in `Hello` was resumed with its registrations.
+        pub resumed: bool,
+        /// A request id greater than every id applied so far.
+        pub next_id: RequestId,
+        /// The client's address as seen by the server.
+        pub observed: Endpoint,
+        /// The leader's id, if known.
+        pub leader: Option<NodeId> | null,
+        /// All servers of the cluster.
+        pub members: Vec<Member>,
+        /// The limits that the client must respect.
+        pub limits: Limits,
+        /// How long a session outlives its last connection, in milliseconds.
+        pub session_grace_ms: u64,
+        /// The server's ping interval, in milliseconds.
+        pub heartbeat_ms: u64,
+        /// Time until the token expires, in milliseconds; absent if it never expires.
+        pub token_expires_in_ms: Option<u64>,
+        /// The optional features that the whole cluster supports; older servers omit them.
+        pub features: Option<Vec<String>>,
+        /// The subject of the client's token, if it has one.
+        pub subject: Option<Subject>,
+        /// The client's permissions; older servers omit them.
+        pub rights: Option<Rights>,
+        /// The heartbeat interval of a standby connection, in milliseconds; older servers omit it.
+        pub standby_heartbeat_ms: Option<u64>,
+    }
+
+    /// A client's permissions, as username patterns: `*` matches any characters and `{sub}` matches the token's
+    /// subject.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct Rights {
+        /// Usernames that the client may register, unregister and send messages from.
+        pub register: Vec<String>,
+        /// Usernames that the client may look up.
+        pub look_up: Vec<String>,
+        /// Usernames that the client may subscribe to by prefix and receive messages from.
+        pub watch: Vec<String>,
+        /// Whether the client may allocate sequence numbers.
+        pub numbers: bool,
+        /// Whether the client may perform administrative operations.
+        pub admin: bool,
+        /// Rooms that the client may publish to and delete messages from.
+        pub publish: Option<Vec<String>>,
+        /// Subjects that the client may publish to.
+        pub publish_users: Option<Vec<String>>,
+        /// Rooms that the client may join and read, as literal names.
+        pub rooms: Option<Vec<String>>,
+        /// Whether the client may revoke tokens.
+        pub revoke: Option<bool>,
+    }
+
+    /// A server of the cluster, as `Welcome` lists it.
+    #[non_exhaustive]
+    pub struct Member {
+        /// The server id.
+        pub node: NodeId,
+        /// The server's WebSocket URL for clients.
+        pub url: String,
+    }
+
+    /// The limits that a client must respect.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct Limits {
+        /// Maximum number of writes from the oldest unacknowledged one to the newest.
+        pub window: u32,
+        /// Maximum size of a protocol message, in bytes.
+        pub message_bytes: u32,
+        /// Maximum usernames per lookup or subscription.
+        pub usernames: u32,
+        /// Maximum `count` of `GetSequenceNumber`.
+        pub sequence_count: u32,
+        /// Maximum size of `meta` as compact JSON, in bytes.
+        pub meta_bytes: u32,
+        /// Maximum subscriptions per connection.
+        pub subscriptions: u32,
+        /// Maximum devices per user.
+        pub devices: u32,
+    }
+
+    /// The fields of `Welcome` that the client session reads.
+    #[non_exhaustive]
+    pub struct Greeting {
+        /// The sending server.
+        pub node: NodeId,
+        /// The cluster incarnation.
+        pub cluster: String,
+        /// The session incarnation.
+        pub session: SessionNumber,
+        /// A request id greater than every id applied so far.
+        pub next_id: RequestId,
+        /// All servers of the cluster.
+        pub members: Vec<Member>,
+        /// The server's ping interval, in milliseconds.
+        pub heartbeat_ms: u64,
+        /// Time until the token expires, in milliseconds; absent if it never expires.
+        pub token_expires_in_ms: Option<u64>,
+    }
+
+    /// Payload of `MembersChanged`.
+    #[non_exhaustive]
+    pub struct MembersChanged {
+        /// The sending server.
+        pub node: NodeId,
+        /// All servers of the cluster.
+        pub members: Vec<Member>,
+    }
+
+    /// Payload of `GoingAway`.
+    #[non_exhaustive]
+    pub struct GoingAway {
+        /// A one-word reason.
+        pub reason: String,
+        /// How long to wait before reconnecting to this server, in milliseconds.
+        pub retry_after_ms: Option<u64>,
+    }
+
+    /// What a client needs of `GoingAway`.
+    #[non_exhaustive]
+    pub struct Away {
+        /// See [`GoingAway`].
+        pub retry_after_ms: Option<u64>,
+    }
+
+    /// Payload of `GetSequenceNumber`.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct GetSequenceNumber {
+        /// How many numbers to allocate, 1 to 10,000; defaults to 1.
+        pub count: Option<u32>,
+    }
+
+    /// Payload of `SequenceNumber`: the numbers `first` … `first + count − 1`.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct SequenceNumber {
+        /// The first allocated number.
+        pub first: u64,
+        /// How many numbers were allocated.
+        pub count: u32,
+    }
+}
+
+impl Limits {
+    /// The limits of this version of the protocol.
+    pub const V1: Self = Self {
+        window: limits::WINDOW as u32,
+        message_bytes: limits::MESSAGE_BYTES as u32,
+        usernames: limits::USERNAMES as u32,
+        sequence_count: limits::SEQUENCE_COUNT,
+        meta_bytes: limits::META_BYTES as u32,
+        subscriptions: limits::SUBSCRIPTIONS as u32,
+        devices: limits::DEVICES as u32,
+    };
+}

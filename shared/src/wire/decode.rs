@@ -1,0 +1,195 @@
+//! Decodes a client's text frame into a request, or into the error to respond with.
+//!
+//! The order of the checks is part of the contract: JSON object, `type`, known type, `id`,
+//! `origin`, payload.
+
+use std::ops::RangeInclusive;
+
+use super::{
+    ConnectUser, Error, ErrorCode, Filter, GetUserAddress, Publish, Request, RequestKind,
+    SendMessage, Subscribe,
+};
+use crate::id::{ClientId, RequestId};
+use crate::json::{Fault, Field as _, Json as _, Object};
+use crate::limits;
+use crate::meta::InvalidMeta;
+
+/// A message of a client whose outer object is right.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Incoming<'a> {
+    /// What it asks.
+    pub kind: RequestKind,
+    /// Its number.
+    pub id: RequestId,
+    /// Who it says it is from; `None` where it says nothing.
+    pub origin: Option<ClientId>,
+    /// For `SendMessage` and `Publish`: an earlier write of the session that must have a result first.
+    pub after: Option<RequestId>,
+    /// For `Hello`: the preferred size of the parts of large responses, in bytes.
+    pub part_bytes: Option<usize>,
+    /// For `Ping`: whether the connection becomes a standby or an active one.
+    pub standby: Option<bool>,
+    pub(crate) payload: &'a str,
+}
+
+/// A message that cannot be answered as asked.
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rejected {
+    /// Its number, where that could be read.
+    pub id: Option<RequestId>,
+    /// What it asked, where that could be read.
+    pub kind: Option<RequestKind>,
+    /// What is wrong with it.
+    pub error: Error,
+}
+
+impl<'a> Incoming<'a> {
+    /// Reads the envelope of a request.
+    ///
+    /// # Errors
+    /// [`Rejected`] with `malformed`, `unknown_type` or `invalid_argument`.
+    pub fn parse(text: &'a str) -> Result<Self, Rejected> {
+        Self::parse_with(text, RequestKind::from_word)
+    }
+
+    /// Reads the payload.
+    ///
+    /// # Errors
+    /// Those of [`decode`].
+    pub fn request(&self) -> Result<Request, Error> {
+        decode(self.kind, self.payload)
+    }
+
+    /// `kind_of` decides which request types are known.
+    pub(crate) fn parse_with(
+        text: &'a str,
+        kind_of: impl Fn(&str) -> Option<RequestKind>,
+    ) -> Result<Self, Rejected> {
+        let malformed = |why: &str| {
+            let message = format!("a message must be one JSON object: {}", shortened(why));
+            Rejected { id: None, kind: None, error: Error::new(ErrorCode::Malformed, message) }
+        };
+        let message = Object::validate(text).map_err(|why| malformed(&why))?;
+        let id = message.text("id").and_then(|id| u64::read(id).ok());
+        let id = id.filter(|id| (1..=limits::REQUEST_ID).contains(id)).map(RequestId);
+        let tag = String::find(&message, "type")
+            .map_err(|why| Rejected { id, ..malformed(&why.into_parts().1) })?;
+        let Some(kind) = kind_of(&tag) else {
+            let message = format!("unknown request type {:?}", shortened(&tag));
+            return Err(Rejected {
+                id,
+                kind: None,
+                error: Error::new(ErrorCode::UnknownType, message),
+            });
+        };
+        let reject = |error| Rejected { id, kind: Some(kind), error };
+        let Some(id) = id else {
+            let message = "a request needs an integer id, 1 to 2^53-1";
+            return Err(reject(Error::new(ErrorCode::Malformed, message)));
+        };
+        let origin = message.text("origin").map(client_of).transpose();
+        let origin = origin.map_err(|why| reject(why.within("origin").into()))?;
+        let option = |applies: bool, name, range| {
+            let text = if applies { message.text(name) } else { None };
+            text.map(|text| integer(name, text, &range).map_err(reject)).transpose()
+        };
+        let after = option(kind.is_ordered(), "after", 1..=id.0.saturating_sub(1))?.map(RequestId);
+        let sizes = limits::MIN_PART_BYTES as u64..=limits::MESSAGE_BYTES as u64;
+        let part_bytes =
+            option(kind == RequestKind::Hello, "part_bytes", sizes)?.map(|it| it as usize);
+        let standby = if kind == RequestKind::Ping { message.text("standby") } else { None };
+        let standby = standby.map(|text| boolean("standby", text).map_err(reject)).transpose()?;
+        let payload = message.text("payload").unwrap_or("{}");
+        Ok(Self { kind, id, origin, after, part_bytes, standby, payload })
+    }
+}
+
+/// Reads a payload, which must be valid JSON, with all the checks of a server.
+///
+/// # Errors
+/// `invalid_argument` with the invalid field, or `too_large` for `meta` and `data`.
+pub fn decode(kind: RequestKind, payload: &str) -> Result<Request, Error> {
+    normalize(Request::read_unchecked(kind, payload)?)
+}
+
+/// Applies the checks of [`decode`] to a request that is already parsed.
+///
+/// # Errors
+/// Those of [`decode`].
+pub fn normalize(mut request: Request) -> Result<Request, Error> {
+    if let Request::Subscribe(Subscribe { filter: Filter::User(_), messages, .. }) = &mut request {
+        messages.get_or_insert(0);
+    }
+    if let Request::ConnectUser(ConnectUser { meta: Some(meta), .. }) = &mut request {
+        *meta = meta.clone().checked().map_err(|why| bad_json("meta", why))?;
+    }
+    if let Request::SendMessage(SendMessage { data, .. }) | Request::Publish(Publish { data, .. }) =
+        &mut request
+    {
+        *data = data.clone().checked().map_err(|why| bad_json("data", why))?;
+    }
+    if let Request::Subscribe(Subscribe { filter, messages, inbox, .. }) = &request {
+        if messages.is_some_and(|most| most > limits::MESSAGES) {
+            return Err(Error::in_field("messages", "messages must be from 0 to 1000"));
+        }
+        let names = if let Filter::Usernames(names) = filter { names.len() } else { 0 };
+        if inbox.is_some() && names > limits::USERNAMES {
+            return Err(Error::in_field("usernames", "usernames must have at most 1000 names"));
+        }
+    }
+    let mut request = request.checked()?;
+    if let Request::GetUserAddress(GetUserAddress { usernames })
+    | Request::Subscribe(Subscribe { filter: Filter::Usernames(usernames), .. }) = &mut request
+    {
+        // Names given twice are answered once; the order of the answer is that of the names.
+        usernames.sort_unstable();
+        usernames.dedup();
+    }
+    Ok(request)
+}
+
+fn integer(field: &str, text: &str, range: &RangeInclusive<u64>) -> Result<u64, Error> {
+    u64::read(text).ok().filter(|value| range.contains(value)).ok_or_else(|| {
+        let (min, max, text) = (range.start(), range.end(), shortened(text));
+        Error::in_field(
+            field,
+            format!("{field} must be an integer from {min} to {max}, got {text}"),
+        )
+    })
+}
+
+fn boolean(field: &str, text: &str) -> Result<bool, Error> {
+    bool::read(text).map_err(|_| {
+        Error::in_field(field, format!("{field} must be true or false, got {}", shortened(text)))
+    })
+}
+
+fn bad_json(field: &str, why: InvalidMeta) -> Error {
+    let error = Error::in_field(field, format!("{field} {why}"));
+    match why {
+        InvalidMeta::TooLarge(_) => Error { code: ErrorCode::TooLarge, ..error },
+        _ => error,
+    }
+}
+
+fn client_of(origin: &str) -> Result<ClientId, Fault> {
+    let origin = String::read(origin)?;
+    let id =
+        origin.strip_prefix("client/").ok_or_else(|| Fault::new("must be client/<client id>"))?;
+    ClientId::new(id).map_err(|why| Fault::new(&format!("has a client id that {why}")))
+}
+
+/// What a client sent, as far as it helps to be told of it.
+fn shortened(text: &str) -> String {
+    match text.char_indices().nth(TOLD_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+const TOLD_CHARS: usize = 160;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,167 @@
+//! Payloads about registrations, lookups and the room list.
+
+#[cfg(not(target_arch = "wasm32"))]
+use std::net::IpAddr;
+
+#[cfg(target_arch = "wasm32")]
+use super::values::IpAddr;
+use super::{Ip, Presence, Reason, User};
+use crate::id::{Device, Prefix, Revision, RoomName, Username};
+use crate::meta::Meta;
+
+objects! {
+    /// Payload of `ConnectUser`.
+    #[non_exhaustive]
+    pub struct ConnectUser {
+        /// The username to register.
+        pub username: Username,
+        /// The device name.
+        pub device: Device,
+        /// The device's IP address. Omit it and `port` to register without an address.
+        pub ip: Option<Ip>,
+        /// The device's port, 1 to 65535.
+        pub port: Option<u16>,
+        /// Application-defined metadata.
+        pub meta: Option<Meta>,
+    }
+
+    /// Payload of `DisconnectUser`.
+    #[non_exhaustive]
+    pub struct DisconnectUser {
+        /// The username to unregister.
+        pub username: Username,
+        /// The device name.
+        pub device: Device,
+    }
+
+    /// Payload of `Connected` and `Disconnected`.
+    #[non_exhaustive]
+    pub struct Registered {
+        /// The username.
+        pub username: Username,
+        /// The device name.
+        pub device: Device,
+        /// The revision of the change.
+        pub revision: Revision,
+    }
+
+    /// Payload of `GetUserAddress`.
+    #[non_exhaustive]
+    pub struct GetUserAddress {
+        /// The usernames to look up, 1 to 1000.
+        pub usernames: Vec<Username>,
+    }
+
+    /// Payload of `UserAddress`.
+    #[non_exhaustive]
+    pub struct UserAddress {
+        /// The requested users that are online.
+        pub users: Vec<User>,
+        /// The requested usernames that are offline.
+        pub unknown: Vec<Username>,
+        /// The revision at which the result was read.
+        pub revision: Revision,
+    }
+
+    /// Payload of `EndSession`.
+    #[non_exhaustive]
+    pub struct EndSession {
+        /// Terminate every session that has registered a device of this user.
+        pub username: Username,
+        /// Terminate only the session that registered this device.
+        pub device: Option<Device>,
+    }
+
+    /// Payload of `SessionEnded`.
+    #[non_exhaustive]
+    pub struct SessionEnded {
+        /// The username whose sessions were terminated.
+        pub username: Username,
+        /// The device, if the request specified one.
+        pub device: Option<Device>,
+        /// The revision after the termination.
+        pub revision: Revision,
+    }
+
+    /// Payload of `GetRooms`.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct GetRooms {
+        /// Return only rooms whose name, followed by a slash, has this prefix.
+        pub prefix: Option<Prefix>,
+        /// The last room of the previous page.
+        pub after: Option<RoomName>,
+        /// The page size, 1 to 1000; defaults to 50.
+        pub limit: Option<u32>,
+    }
+
+    /// A page of the room list.
+    #[non_exhaustive]
+    pub struct Rooms {
+        /// The rooms, sorted by name.
+        pub rooms: Vec<Room>,
+        /// Whether more rooms follow.
+        pub more: bool,
+    }
+
+    /// A room that has members.
+    #[non_exhaustive]
+    pub struct Room {
+        /// The room.
+        pub room: RoomName,
+        /// The number of usernames in the room, without nested rooms.
+        pub members: u64,
+    }
+
+    /// Payload of `UserConnected` and `UserUpdated`, in addition to `subscription`.
+    #[non_exhaustive]
+    pub struct Present {
+        /// The username.
+        pub username: Username,
+        /// The device name.
+        pub device: Device,
+        /// The device's current address and metadata.
+        pub presence: Presence,
+        /// The revision of the change.
+        pub revision: Revision,
+        /// Whether the user has a device online; always true.
+        pub online: bool,
+    }
+
+    /// Payload of `UserDisconnected`, in addition to `subscription`.
+    #[non_exhaustive]
+    pub struct Gone {
+        /// The username.
+        pub username: Username,
+        /// The device name.
+        pub device: Device,
+        /// Why the device went offline.
+        pub reason: Reason,
+        /// The revision of the change.
+        pub revision: Revision,
+        /// Whether the user has another device online.
+        pub online: bool,
+    }
+
+    /// Payload of `SessionReplaced`.
+    #[non_exhaustive]
+    pub struct SessionReplaced {
+        /// The username whose registration was taken over.
+        pub username: Username,
+        /// The device name.
+        pub device: Device,
+    }
+}
+
+impl ConnectUser {
+    /// What is to be kept, for a client that is seen at `observed`.
+    #[must_use]
+    pub fn presence(self, observed: IpAddr) -> (Username, Device, Presence) {
+        let ip = self.ip.map(|ip| match ip {
+            Ip::Observed => observed,
+            Ip::Literal(ip) => ip,
+        });
+        let presence = Presence { ip, port: self.port, meta: self.meta, connected_at_ms: None };
+        (self.username, self.device, presence)
+    }
+}

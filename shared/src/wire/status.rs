@@ -1,0 +1,152 @@
+//! A server's view of itself and the cluster.
+
+use super::{Health, MemberState, Role};
+use crate::id::{NodeId, Revision};
+use crate::json::{Fault, Field, Json, Members, Object};
+
+objects! {
+    /// Payload of `Status`.
+    #[non_exhaustive]
+    pub struct Status {
+        /// The id of the responding server.
+        pub node: NodeId,
+        /// The cluster incarnation; empty until the server knows it.
+        pub cluster: String,
+        /// The server's role.
+        pub role: Role,
+        /// The leader's id, if known.
+        pub leader: Option<NodeId> | null,
+        /// The current epoch (leadership term).
+        pub epoch: u64,
+        /// Whether the server can currently serve lookups locally.
+        pub readable: bool,
+        /// The last entry of the log that the server knows to be committed.
+        pub commit: u64,
+        /// The revision of the server's state.
+        pub revision: Revision,
+        /// All servers.
+        pub members: Vec<MemberStatus>,
+        /// Time until a draining server exits, in milliseconds.
+        pub ends_in_ms: Option<u64>,
+        /// The software version. The version, uptime and counts require the `admin` permission; `GetStatus` also
+        /// returns them for `--tokens` tokens and on a loopback server without authentication.
+        pub version: Option<String>,
+        /// How long the server has been up, in milliseconds.
+        pub uptime_ms: Option<u64>,
+        /// The number of client connections to this server.
+        pub connections: Option<u64>,
+        /// The number of live sessions in the cluster.
+        pub sessions: Option<u64>,
+        /// The number of registrations in the cluster.
+        pub registrations: Option<u64>,
+        /// The number of users online.
+        pub users: Option<u64>,
+        /// The number of subscriptions on this server.
+        pub subscriptions: Option<u64>,
+    }
+
+    /// A cluster member as seen by the responding server.
+    #[non_exhaustive]
+    pub struct MemberStatus {
+        /// The server id.
+        pub node: NodeId,
+        /// The member's WebSocket URL for clients.
+        pub url: String,
+        /// Whether the member is reachable.
+        pub state: MemberState,
+        /// The member's role, if reported.
+        pub role: Option<Role>,
+        /// The highest epoch known to the member, if reported.
+        pub epoch: Option<u64>,
+        /// How many log entries the member is behind the leader, if reported.
+        pub lag: Option<u64>,
+        /// The member's number of client connections, if reported.
+        pub links: Option<u64>,
+        /// The member's software version, if reported.
+        pub version: Option<String>,
+    }
+
+    /// The delivery state of a webhook endpoint.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct WebhookStatus {
+        /// The endpoint's configured name.
+        pub name: String,
+        /// The number of undelivered events.
+        pub backlog_events: u64,
+        /// The memory used by undelivered events, in bytes.
+        pub backlog_bytes: u64,
+        /// The number of events dropped because the backlog was full.
+        pub dropped_events: u64,
+        /// The revision up to which events have been delivered.
+        pub cursor: Revision,
+        /// The age of the oldest undelivered event since this server first saw it, in milliseconds.
+        pub lag_ms: u64,
+        /// Whether this server sends the webhooks.
+        pub sender: bool,
+        /// The number of requests that this server has attempted.
+        pub requests: u64,
+        /// How many of those requests failed.
+        pub failed_requests: u64,
+        /// The number of consecutive failed attempts; 0 unless this server is the sender.
+        pub failures: u64,
+        /// Why the latest attempt failed, if it did.
+        pub last_error: Option<String>,
+        /// True if the endpoint is missing from the sender's configuration. Its backlog is dropped after an hour.
+        pub removed: Option<bool>,
+    }
+}
+
+/// The body of `GET /v1/status`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Checkup {
+    /// The health of the cluster.
+    pub health: Health,
+    /// A human-readable explanation of `health`.
+    pub why: String,
+    /// The status, whose fields are flattened into this object.
+    pub status: Status,
+    /// The webhook endpoints, if there are any. Requires the `admin` permission.
+    pub webhooks: Option<Vec<WebhookStatus>>,
+}
+
+constructor! { Checkup [health: Health, why: String, status: Status,] [webhooks] }
+setters! { Checkup pub webhooks: Option<Vec<WebhookStatus>>, }
+
+impl Json for Checkup {
+    fn read(text: &str) -> Result<Self, Fault> {
+        let object = Object::read(text)?;
+        Ok(Self {
+            health: Field::find(&object, "health")?,
+            why: Field::find(&object, "why")?,
+            status: Status::from_members(&object)?,
+            webhooks: Field::find(&object, "webhooks")?,
+        })
+    }
+
+    fn write(&self, out: &mut String) {
+        let mut object = Members::new(out);
+        self.health.put(&mut object, "health");
+        self.why.put(&mut object, "why");
+        self.status.add_members(&mut object);
+        self.webhooks.put(&mut object, "webhooks");
+        object.end();
+    }
+}
+
+#[cfg(feature = "schema")]
+impl crate::schema::Schema for Checkup {
+    fn schema(known: &mut crate::schema::Known) -> serde_json::Value {
+        use crate::schema::{Fields, Member as _};
+        let describe = |object: &mut Fields<'_>| {
+            object.about("A server's status and its assessment of cluster health.");
+            Health::describe(object, "health", "The health of the cluster.");
+            String::describe(object, "why", "A human-readable explanation of `health`.");
+            Status::describe_fields(object);
+            let about = "The webhook endpoints, if there are any. Requires the `admin` permission.";
+            Option::<Vec<WebhookStatus>>::describe(object, "webhooks", about);
+        };
+        known.refer("Checkup", |known| known.object(&[describe]))
+    }
+}

@@ -1,0 +1,157 @@
+//! Payloads about subscriptions, their snapshots and their events.
+
+use std::ops::Deref;
+
+use super::{Filter, Message, Presence, Reason, User};
+use crate::id::{Device, EventName, Revision, Subject, SubscriptionId, Username};
+use crate::meta::Data;
+
+objects! {
+    /// Payload of `Subscribe`.
+    #[non_exhaustive]
+    pub struct Subscribe {
+        /// The users to subscribe to.
+        pub filter: Filter,
+        /// Replay the changes after this revision instead of sending a snapshot.
+        pub since: Option<Revision>,
+        /// Also deliver these users' messages, starting with up to this many from the history.
+        pub messages: Option<u32>,
+        /// Also deliver direct messages to this username, which the session must have registered.
+        pub inbox: Option<Username>,
+        /// Whether to deliver the members and their events; defaults to true.
+        pub presence: Option<bool>,
+        /// Whether to deliver `MessageDeleted`; defaults to false.
+        pub deletions: Option<bool>,
+    }
+
+    /// Payload of `Subscribed`.
+    #[non_exhaustive]
+    pub struct Subscribed {
+        /// The subscription id, unique within its connection.
+        pub subscription: SubscriptionId,
+        /// The revision of the `users` snapshot, or `since` if the subscription was recovered.
+        pub revision: Revision,
+        /// Whether the changes after `since` are replayed; present if the request had `since`.
+        pub recovered: Option<bool>,
+        /// The matching users; empty if the subscription was recovered.
+        pub users: Vec<User>,
+        /// The message history, oldest first, if messages were requested.
+        pub messages: Option<Vec<Message>>,
+        /// Whether messages sent after `since` have been evicted from the history.
+        pub messages_lost: Option<bool>,
+    }
+
+    /// Payload of `Unsubscribe` and `Unsubscribed`.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct Unsubscribe {
+        /// The subscription id.
+        pub subscription: SubscriptionId,
+    }
+
+    /// Additional fields of `UserAddress` and `Subscribed`.
+    #[non_exhaustive]
+    pub struct First {
+        /// Whether the response continues in `Users` messages with the same id.
+        pub more: Option<bool>,
+    }
+
+    /// Payload of `Users`: a continuation of a large response.
+    #[non_exhaustive]
+    pub struct Further {
+        /// More users. A user whose addresses did not fit in the previous part is repeated with the remaining
+        /// addresses.
+        pub users: Vec<User>,
+        /// The requested usernames that are offline.
+        pub unknown: Option<Vec<Username>>,
+        /// More message history.
+        pub messages: Option<Vec<Message>>,
+        /// Whether another part follows.
+        pub more: bool,
+    }
+
+    /// A part of a large response as clients decode it: `Subscribed`, `UserAddress` or a following `Users`.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct Part {
+        /// The subscription id, in `Subscribed`.
+        pub subscription: Option<SubscriptionId>,
+        /// The revision of the snapshot, in the first part.
+        pub revision: Option<Revision>,
+        /// Whether the changes after `since` follow, in `Subscribed`.
+        pub recovered: Option<bool>,
+        /// The users that are online.
+        pub users: Vec<User>,
+        /// The usernames that are offline, in `UserAddress`.
+        pub unknown: Vec<Username>,
+        /// The message history, in `Subscribed`.
+        pub messages: Vec<Change>,
+        /// Whether messages sent after `since` have been evicted from the history.
+        pub messages_lost: bool,
+        /// Whether another part follows.
+        pub more: bool,
+    }
+
+    /// An event as clients decode it: `UserConnected`, `UserUpdated`, `UserDisconnected` (with `reason`) or
+    /// `Message` (with `data` and `sent_at_ms`).
+    #[non_exhaustive]
+    pub struct Change {
+        /// The subscription id; absent for entries listed in `Subscribed`.
+        pub subscription: Option<SubscriptionId>,
+        /// The username.
+        pub username: Username,
+        /// The device name.
+        pub device: Device,
+        /// The device's current address and metadata; empty if it went offline.
+        pub presence: Presence,
+        /// Why the device went offline.
+        pub reason: Option<Reason>,
+        /// The revision of the change.
+        pub revision: Revision,
+        /// Whether the user has a device online after the event.
+        pub online: bool,
+        /// The message content.
+        pub data: Option<Data>,
+        /// The recipient of a direct message.
+        pub to: Option<Username>,
+        /// When the message was sent, in Unix milliseconds.
+        pub sent_at_ms: Option<u64>,
+        /// The application's name for the message.
+        pub event: Option<EventName>,
+        /// Whether the message came from `Publish` rather than from a member.
+        pub published: Option<bool>,
+        /// The subject that the message was published to.
+        pub user: Option<Subject>,
+        /// `false` if the message is not retained; otherwise absent.
+        pub store: Option<bool>,
+    }
+}
+
+impl Subscribe {
+    /// Whether the subscription delivers members and their events.
+    #[must_use]
+    pub fn wants_presence(&self) -> bool {
+        self.presence != Some(false) && !matches!(self.filter, Filter::User(_))
+    }
+
+    /// Whether the subscription delivers `MessageDeleted`.
+    #[must_use]
+    pub fn wants_deletions(&self) -> bool {
+        self.deletions == Some(true)
+    }
+}
+
+impl From<Filter> for Subscribe {
+    fn from(filter: Filter) -> Self {
+        Self::new(filter)
+    }
+}
+
+/// As with [`Address`](super::Address).
+impl Deref for Change {
+    type Target = Presence;
+
+    fn deref(&self) -> &Presence {
+        &self.presence
+    }
+}

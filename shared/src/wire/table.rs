@@ -1,0 +1,414 @@
+//! The macros that derive encoding, decoding, constructors and schemas from the declarations of wire types.
+
+/// A group of fields, each read and written under its name. An `Option` is left out where there is nothing, or is
+/// `null` if that stands behind it.
+macro_rules! fields {
+    (
+        $(#[doc = $about:tt])*
+        $(#[derive($($also:ident),+)])?
+        $(#[non_exhaustive $($open:tt)?])?
+        pub struct $name:ident {
+            $($(#[doc = $what:tt])* pub $field:ident: $type:ty $(| $null:ident)?,)*
+        }
+    ) => {
+        $(#[doc = $about])*
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        $(#[derive($($also),+)])?
+        $(#[non_exhaustive $($open)?])?
+        pub struct $name {
+            $($(#[doc = $what])* pub $field: $type,)*
+        }
+
+        impl $name {
+            /// The names of the fields.
+            pub const FIELDS: &[&str] = &[$(stringify!($field)),*];
+
+            /// Reads them from the members of an object, which may have others.
+            ///
+            /// # Errors
+            /// [`Fault`](crate::json::Fault) says which is missing or wrong.
+            #[allow(unused_variables, reason = "some have no fields")]
+            pub fn from_members(object: &$crate::json::Object<'_>) -> Result<Self, $crate::json::Fault> {
+                Ok(Self { $($field: $crate::json::Field::find(object, stringify!($field))?,)* })
+            }
+
+            /// Adds them to the members of an object.
+            #[allow(unused_variables, reason = "some have no fields")]
+            pub fn add_members(&self, object: &mut $crate::json::Members<'_>) {
+                $(
+                    $crate::json::Field::put(&self.$field, object, stringify!($field));
+                    $(if self.$field.is_none() {
+                        object.begin(stringify!($field)).push_str(stringify!($null));
+                    })?
+                )*
+            }
+        }
+
+        with_schema! { impl $name {
+            /// Adds them to the schema of an object.
+            #[allow(dead_code, reason = "some objects are only decoded by clients")]
+            pub(crate) fn describe_fields(object: &mut $crate::schema::Fields<'_>) {
+                object.about(concat!($($about),*));
+                $(
+                    <$type as $crate::schema::Member>::describe(
+                        object, stringify!($field), concat!($($what),*),
+                    );
+                    $(object.or(stringify!($field), stringify!($null));)?
+                )*
+            }
+        } }
+    };
+}
+
+/// Keeps an item if schemas are generated. `compat` redefines it, because released types have no schemas.
+macro_rules! with_schema {
+    ($item:item) => {
+        #[cfg(feature = "schema")]
+        $item
+    };
+}
+
+/// JSON objects: payloads and their parts. A `#[non_exhaustive]` one gets setters, and `new` unless the list starts
+/// with `without_new`.
+macro_rules! objects {
+    (without_new $($(#[$($about:tt)*])* pub struct $name:ident { $($fields:tt)* })*) => {$(
+        fields! { $(#[$($about)*])* pub struct $name { $($fields)* } }
+        if_extensible! { $(#[$($about)*])* => setters! { $name $($fields)* } }
+
+        impl $crate::json::Json for $name {
+            fn read(text: &str) -> Result<Self, $crate::json::Fault> {
+                Self::from_members(&$crate::json::Object::read(text)?)
+            }
+
+            fn write(&self, out: &mut String) {
+                let mut object = $crate::json::Members::new(out);
+                self.add_members(&mut object);
+                object.end();
+            }
+        }
+
+        with_schema! { impl $crate::schema::Schema for $name {
+            fn schema(known: &mut $crate::schema::Known) -> serde_json::Value {
+                known.refer(stringify!($name), |known| known.object(&[Self::describe_fields]))
+            }
+        } }
+
+        by_serde!($name);
+    )*};
+    ($($(#[$($about:tt)*])* pub struct $name:ident { $($fields:tt)* })*) => {
+        objects! { without_new $($(#[$($about)*])* pub struct $name { $($fields)* })* }
+        $(if_extensible! { $(#[$($about)*])* => constructor! { $name [] [] $($fields)* } })*
+    };
+}
+
+/// Keeps the items if the last attribute is `#[non_exhaustive]`.
+macro_rules! if_extensible {
+    (#[non_exhaustive] => $($items:tt)*) => { $($items)* };
+    (#[$($other:tt)*] $($rest:tt)*) => { if_extensible! { $($rest)* } };
+    (=> $($items:tt)*) => {};
+}
+
+/// `new`, whose parameters are the fields that are not an `Option`, in their order.
+macro_rules! constructor {
+    ($name:ident [$($required:tt)*] [$($optional:tt)*]
+        $(#[$what:meta])* pub $field:ident: Option<$type:ty> $(| null)?, $($rest:tt)*
+    ) => {
+        constructor! { $name [$($required)*] [$($optional)* $field] $($rest)* }
+    };
+    ($name:ident [$($required:tt)*] [$($optional:tt)*]
+        $(#[$what:meta])* pub $field:ident: $type:ty, $($rest:tt)*
+    ) => {
+        constructor! { $name [$($required)* $field: $type,] [$($optional)*] $($rest)* }
+    };
+    ($name:ident [$($field:ident: $type:ty,)*] [$($optional:ident)*]) => {
+        impl $name {
+            /// Takes the required fields, and leaves the optional ones empty.
+            #[must_use]
+            #[allow(clippy::too_many_arguments, clippy::new_without_default, reason = "generated")]
+            pub const fn new($($field: $type),*) -> Self {
+                Self { $($field,)* $($optional: None,)* }
+            }
+        }
+    };
+}
+
+/// A setter for each field, with the field's name.
+macro_rules! setters {
+    ($name:ident $($(#[$what:meta])* pub $field:ident: $type:ty $(| null)?,)*) => {
+        impl $name {$(
+            #[doc = concat!("Sets `", stringify!($field), "`.")]
+            #[must_use]
+            #[allow(clippy::should_implement_trait, reason = "the name is that of the field")]
+            pub fn $field(mut self, value: impl Into<$type>) -> Self {
+                self.$field = value.into();
+                self
+            }
+        )*}
+    };
+}
+
+/// Fields that are one of some words. What a newer server may say beside them is read as the word behind `else`.
+macro_rules! words {
+    (
+        $(#[doc = $about:tt])*
+        #[non_exhaustive]
+        pub enum $name:ident { $($(#[$what:meta])* $variant:ident = $word:expr,)* }
+        $(else $other:ident)?
+    ) => {
+        words! {
+            @define [$(#[doc = $about])* #[non_exhaustive]] [$($about)*] [&[Self] = &[$(Self::$variant),*]]
+            $name { $($(#[$what])* $variant = $word,)* } $($other)?
+        }
+    };
+    (
+        $(#[doc = $about:tt])*
+        pub enum $name:ident { $($(#[$what:meta])* $variant:ident = $word:expr,)* }
+        $(else $other:ident)?
+    ) => {
+        words! {
+            @define [$(#[doc = $about])*] [$($about)*] [[Self; [$($word),*].len()] = [$(Self::$variant),*]]
+            $name { $($(#[$what])* $variant = $word,)* } $($other)?
+        }
+    };
+    (
+        @define [$($attributes:tt)*] [$($about:tt)*] [$all_type:ty = $all:expr]
+        $name:ident { $($(#[$what:meta])* $variant:ident = $word:expr,)* } $($other:ident)?
+    ) => {
+        $($attributes)*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum $name { $($(#[$what])* $variant,)* }
+
+        impl $name {
+            /// All values, in the order of their declaration.
+            pub const ALL: $all_type = $all;
+
+            /// The word for it.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self { $(Self::$variant => $word,)* }
+            }
+
+            /// What this is the word for.
+            #[must_use]
+            pub fn from_word(word: &str) -> Option<Self> {
+                Self::ALL.iter().copied().find(|known| known.as_str() == word) $(.or(Some(Self::$other)))?
+            }
+        }
+
+        impl $crate::json::Json for $name {
+            fn read(text: &str) -> Result<Self, $crate::json::Fault> {
+                Self::from_word(&String::read(text)?)
+                    .ok_or_else(|| $crate::json::Fault::new("has an unknown value"))
+            }
+
+            fn write(&self, out: &mut String) {
+                $crate::json::quote(self.as_str(), out);
+            }
+        }
+
+        with_schema! { impl $crate::schema::Schema for $name {
+            fn schema(known: &mut $crate::schema::Known) -> serde_json::Value {
+                known.refer(stringify!($name), |_| {
+                    let words = serde_json::json!({ "type": "string", "enum": [$($word),*] });
+                    $crate::schema::described(words, concat!($($about),*))
+                })
+            }
+        } }
+    };
+}
+
+/// For applications: what has a form in JSON has it for serde_json too.
+macro_rules! by_serde {
+    ($($name:ident),*) => {$(
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                $crate::json::serialize(self, to)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                $crate::json::deserialize(from)
+            }
+        }
+    )*};
+}
+
+/// `RequestKind` and `Request`, from each request's type, payload and response type.
+macro_rules! request_types {
+    ([$($open:ident)?] $($(#[doc = $what:tt])* $kind:ident $(($payload:ty))? => $reply:expr,)*) => {
+        words! {
+            /// What a client may ask.
+            $(#[$open])?
+            pub enum RequestKind { $($(#[doc = $what])* $kind = stringify!($kind),)* }
+        }
+
+        impl RequestKind {
+            /// The type of the reply.
+            #[must_use]
+            pub const fn reply(self) -> &'static str {
+                match self { $(Self::$kind => $reply,)* }
+            }
+        }
+
+        /// A request with its payload.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        $(#[$open])?
+        pub enum Request { $($(#[doc = $what])* $kind $(($payload))?,)* }
+
+        /// Serializes the payload, without the envelope.
+        impl serde::Serialize for Request {
+            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                $($(if let Self::$kind(payload) = self {
+                    return $crate::json::serialize::<$payload, S>(payload, to);
+                })?)*
+                $crate::json::serialize(&$crate::wire::Empty {}, to)
+            }
+        }
+
+        impl Request {
+            /// What it asks.
+            #[must_use]
+            pub const fn kind(&self) -> RequestKind {
+                match self { $(Self::$kind { .. } => RequestKind::$kind,)* }
+            }
+
+            /// Reads the payload of a request of this kind.
+            pub(crate) fn read_unchecked(kind: RequestKind, payload: &str) -> Result<Self, $crate::json::Fault> {
+                let object = $crate::json::Object::read(payload)?;
+                Ok(match kind {
+                    $(RequestKind::$kind => Self::$kind $((<$payload>::from_members(&object)?))?,)*
+                })
+            }
+
+            /// Appends its payload.
+            pub(crate) fn write(&self, out: &mut String) {
+                $($(if let Self::$kind(payload) = self {
+                    return <$payload as $crate::json::Json>::write(payload, out);
+                })?)*
+                out.push_str("{}");
+            }
+        }
+    };
+}
+
+/// The table of requests. A row has the type, the payload and the response's tag, and then optionally:
+///
+/// - `write Variant(Payload)`: the request changes replicated state, and this is its `WriteReply`.
+/// - `ordered by after`: the envelope may name an earlier write that must have a result first.
+/// - `feature NAME`: servers that do not announce this feature refuse the request.
+macro_rules! requests {
+    ($(
+        $(#[doc = $what:tt])* $kind:ident $(($payload:ty))? => $reply:ident
+        $(, write $variant:ident($result:ty))? $(, ordered by $after:ident)? $(, feature $feature:ident)?;
+    )*) => {
+        request_types! { [non_exhaustive] $($(#[doc = $what])* $kind $(($payload))? => tag::$reply,)* }
+
+        impl RequestKind {
+            /// Whether the request changes replicated state, and so is remembered for retries.
+            #[must_use]
+            pub const fn is_write(self) -> bool {
+                match self { $(Self::$kind => !concat!($(stringify!($variant))?).is_empty(),)* }
+            }
+
+            /// Whether the envelope may have `after`, which keeps such writes in order across retries.
+            #[must_use]
+            pub const fn is_ordered(self) -> bool {
+                match self { $(Self::$kind => !concat!($(stringify!($after))?).is_empty(),)* }
+            }
+        }
+
+        impl Request {
+            /// Reads a payload and checks it.
+            ///
+            /// # Errors
+            /// `invalid_argument` or `too_large`, with the invalid field.
+            pub fn read(kind: RequestKind, payload: &str) -> Result<Self, Error> {
+                Self::read_unchecked(kind, payload)?.checked()
+            }
+
+            /// Encodes the request with its envelope.
+            #[must_use]
+            pub fn encode(&self, origin: Option<&str>, id: $crate::id::RequestId) -> String {
+                $crate::envelope::envelope(self.kind().as_str(), origin, Some(id), |out| self.write(out))
+            }
+
+            /// The feature without which a server would refuse the request or ignore a part of it.
+            #[must_use]
+            pub const fn feature(&self) -> Option<&'static str> {
+                match (self.option_feature(), self) {
+                    (Some(feature), _) => Some(feature),
+                    $($((None, Self::$kind { .. }) => Some(feature::$feature),)?)*
+                    (None, _) => None,
+                }
+            }
+
+            /// The schemas of all requests.
+            #[cfg(feature = "schema")]
+            pub(crate) fn schemas(known: &mut $crate::schema::Known) -> Vec<$crate::schema::Message> {
+                vec![$(known.message(
+                    $crate::schema::Sort::Request { reply: tag::$reply, is_ordered: RequestKind::$kind.is_ordered() },
+                    stringify!($kind),
+                    concat!($($what),*),
+                    &[$(<$payload>::describe_fields)?],
+                ),)*]
+            }
+        }
+
+        /// The response to a successful write.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum WriteReply {$($(
+            #[doc = concat!("The response to `", stringify!($kind), "`.")]
+            $variant($result),
+        )?)*}
+
+        impl WriteReply {
+            /// The type of the message.
+            #[must_use]
+            pub const fn tag(&self) -> &'static str {
+                match self { $($(Self::$variant(_) => tag::$reply,)?)* }
+            }
+
+            /// Appends the payload as JSON.
+            pub fn write(&self, out: &mut String) {
+                match self { $($(Self::$variant(payload) => $crate::json::Json::write(payload, out),)?)* }
+            }
+        }
+    };
+}
+
+/// The optional features of the protocol.
+macro_rules! features {
+    ($($(#[doc = $what:tt])* $name:ident = $word:literal,)*) => {
+        /// The values of `Welcome.features`.
+        pub mod feature {
+            $($(#[doc = $what])* pub const $name: &str = $word;)*
+
+            /// Every feature of this version.
+            pub const ALL: &[&str] = &[$($name),*];
+        }
+    };
+}
+
+/// What servers send: answers, which have the number of their request, and pushes, which have none. Each with its type
+/// and the groups of fields that its payload has.
+macro_rules! sent {
+    ($($(#[doc = $what:tt])* $tag:ident = $word:literal: $sort:ident($($payload:ident)&+),)*) => {
+        /// Types of what servers send.
+        pub mod tag {
+            $($(#[doc = $what])* pub const $tag: &str = $word;)*
+        }
+
+        /// The schemas of all that servers send.
+        #[cfg(feature = "schema")]
+        pub(crate) fn sent_schemas(known: &mut $crate::schema::Known) -> Vec<$crate::schema::Message> {
+            vec![$(known.message(
+                $crate::schema::Sort::$sort,
+                $word,
+                concat!($($what),*),
+                &[$($payload::describe_fields),+],
+            ),)*]
+        }
+    };
+}

@@ -1,0 +1,56 @@
+//! Validation and encoding of requests.
+
+use super::*;
+use crate::id::RoomName;
+
+#[test]
+fn invalid_payloads_name_the_field() {
+    use RequestKind::{DeleteMessage, GetMessages, GetRooms, Publish, Subscribe};
+    let long_room = format!(r#"{{"room":"{}","data":1}}"#, "r".repeat(122));
+    let long_event = format!(r#"{{"room":"a","data":1,"event":"{}"}}"#, "e".repeat(201));
+    for (kind, payload, field) in [
+        (Publish, r#"{"data":1}"#, "room"),
+        (Publish, r#"{"room":"a","user":"b","data":1}"#, "room"),
+        (Publish, r#"{"room":"a/","data":1}"#, "room"),
+        (Publish, r#"{"room":"a"}"#, "data"),
+        (Publish, r#"{"user":"a","from":"b/c","data":1}"#, "from"),
+        (Publish, r#"{"room":"a","event":"","data":1}"#, "event"),
+        (Publish, &long_room, "room"),
+        (Publish, &long_event, "event"),
+        (Subscribe, r#"{"room":"a","all":true}"#, "room"),
+        (Subscribe, r#"{"room":"a","user":"b"}"#, "user"),
+        (GetMessages, r#"{"room":"a","limit":0}"#, "limit"),
+        (GetRooms, r#"{"limit":1001}"#, "limit"),
+        (DeleteMessage, r#"{"room":"a"}"#, "revision"),
+    ] {
+        let error = Request::read(kind, payload).unwrap_err();
+        assert_eq!(error.field.as_deref(), Some(field), "{payload}");
+    }
+}
+
+#[test]
+fn requests_round_trip_and_name_their_feature() {
+    use RequestKind::{Publish, Subscribe};
+    for (kind, payload, feature) in [
+        (Publish, r#"{"user":"a b","data":null,"event":"e","store":false}"#, Some("publish")),
+        (Subscribe, r#"{"room":"a/b"}"#, Some("subscribe_options")),
+        (Subscribe, r#"{"all":true,"presence":false}"#, Some("subscribe_options")),
+        (Subscribe, r#"{"prefix":"a/","presence":true}"#, None),
+    ] {
+        let request = Request::read(kind, payload).unwrap();
+        assert_eq!(serde_json::to_string(&request).unwrap(), payload);
+        assert_eq!(request.feature(), feature);
+    }
+}
+
+#[test]
+fn a_room_excludes_nested_and_similar_names() {
+    let room = RoomName::new("a/b").unwrap();
+    for (name, is_member) in
+        [("a/b/c", true), ("a/b/c/d", false), ("a/bc/d", false), ("a/b", false)]
+    {
+        let name = name.parse().unwrap();
+        assert_eq!(room.contains(&name), is_member);
+        assert_eq!(RoomName::of(&name).as_ref() == Some(&room), is_member);
+    }
+}

@@ -1,0 +1,94 @@
+//! The rules of requests that their field types do not express. Clients and servers both apply them.
+
+use super::{
+    ConnectUser, Error, ErrorCode, Filter, GetMessages, GetRooms, GetSequenceNumber,
+    GetUserAddress, Hello, Publish, Request, SendMessage, Subscribe, VERSION, feature,
+};
+use crate::id::Username;
+use crate::json::Fault;
+use crate::limits;
+
+impl Request {
+    /// The feature that an optional field of the request needs.
+    /// `deletions` needs none: a server that ignores it never deletes a message.
+    pub(super) const fn option_feature(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::SendMessage(
+                SendMessage { event: Some(_), .. } | SendMessage { store: Some(false), .. },
+            ) => feature::MESSAGE_OPTIONS,
+            Self::Subscribe(
+                Subscribe { filter: Filter::Room(_) | Filter::User(_), .. }
+                | Subscribe { presence: Some(false), .. },
+            ) => feature::SUBSCRIBE_OPTIONS,
+            _ => return None,
+        })
+    }
+
+    /// Checks the rules that the field types do not express.
+    ///
+    /// # Errors
+    /// `invalid_argument` or `too_large`, with the invalid field.
+    pub fn checked(self) -> Result<Self, Error> {
+        let is_list = |names: &[Username]| (1..=limits::USERNAMES).contains(&names.len());
+        let (field, what) = match &self {
+            Self::Hello(Hello { token: Some(token), .. }) if token.len() > limits::TOKEN_BYTES => {
+                ("token", "is too long")
+            }
+            Self::Hello(Hello { versions: Some(known), .. }) if !known.contains(&VERSION) => {
+                ("versions", "must include 1, the only supported version")
+            }
+            Self::ConnectUser(ConnectUser { ip: None, port: Some(_), .. }) => {
+                ("ip", "is required with port")
+            }
+            Self::ConnectUser(ConnectUser { ip: Some(_), port: None, .. }) => {
+                ("port", "is required with ip")
+            }
+            Self::ConnectUser(ConnectUser { port: Some(0), .. }) => {
+                ("port", "is not a whole number from 1 to 65535")
+            }
+            Self::ConnectUser(ConnectUser { meta: Some(meta), .. })
+                if meta.as_str().len() > limits::META_BYTES =>
+            {
+                return Err(too_large("meta", "meta is larger than 1024 bytes as JSON"));
+            }
+            Self::SendMessage(SendMessage { data, .. }) | Self::Publish(Publish { data, .. })
+                if data.as_str().len() > limits::DATA_BYTES =>
+            {
+                return Err(too_large("data", "data is larger than 16384 bytes as JSON"));
+            }
+            Self::GetUserAddress(GetUserAddress { usernames })
+            | Self::Subscribe(Subscribe {
+                filter: Filter::Usernames(usernames),
+                inbox: None,
+                ..
+            }) if !is_list(usernames) => ("usernames", "must have 1 to 1000 names"),
+            Self::GetSequenceNumber(GetSequenceNumber { count: Some(count) })
+                if !(1..=limits::SEQUENCE_COUNT).contains(count) =>
+            {
+                ("count", "is not a whole number from 1 to 10000")
+            }
+            Self::Publish(publish) => return publish.sender().map(|_| self),
+            Self::GetMessages(GetMessages { limit, .. })
+            | Self::GetRooms(GetRooms { limit, .. }) => {
+                return page_size(*limit).map(|_| self);
+            }
+            _ => return Ok(self),
+        };
+        Err(Fault::new(what).within(field).into())
+    }
+}
+
+fn too_large(field: &str, what: &str) -> Error {
+    Error { code: ErrorCode::TooLarge, ..Error::in_field(field, what) }
+}
+
+/// The number of items that `limit` asks for.
+///
+/// # Errors
+/// `invalid_argument` if the limit is out of range.
+pub fn page_size(limit: Option<u32>) -> Result<usize, Error> {
+    match limit.unwrap_or(limits::DEFAULT_PAGE_ITEMS) {
+        limit @ 1..=limits::PAGE_ITEMS => Ok(limit as usize),
+        _ => Err(Error::in_field("limit", "limit is not a whole number from 1 to 1000")),
+    }
+}

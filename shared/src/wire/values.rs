@@ -1,0 +1,203 @@
+//! Small value types that the released API shares with the current one.
+//!
+//! They are exhaustive and released, so they cannot grow. A new field belongs in the payload that contains them.
+
+#[cfg(not(target_arch = "wasm32"))]
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Deref;
+
+use crate::id::{Device, Revision, Username};
+use crate::json::{Fault, Field, Json, Members, Object};
+use crate::meta::Meta;
+
+/// A page passes addresses on as they are written. The server reads them; to do so here as well would add three
+/// kilobytes to what a page loads.
+#[cfg(target_arch = "wasm32")]
+pub(crate) type IpAddr = crate::meta::Data;
+
+fields! {
+    /// The public data of an online device. Its fields are flattened into [`Address`] and [`Change`](super::Change).
+    #[derive(Default, Hash)]
+    pub struct Presence {
+        /// The device's IP address.
+        pub ip: Option<IpAddr>,
+        /// The device's port, 1 to 65535.
+        pub port: Option<u16>,
+        /// Application-defined metadata.
+        pub meta: Option<Meta>,
+        /// When the device registered, in Unix milliseconds, if known.
+        pub connected_at_ms: Option<u64>,
+    }
+}
+
+#[cfg(not(target_arch = "wasm32"))]
+impl Presence {
+    /// Where it is reached.
+    #[must_use]
+    pub fn address(&self) -> Option<SocketAddr> {
+        Some(SocketAddr::new(self.ip?, self.port?))
+    }
+}
+
+/// Reached there, and nothing more is known.
+#[cfg(not(target_arch = "wasm32"))]
+impl From<SocketAddr> for Presence {
+    fn from(address: SocketAddr) -> Self {
+        Self { ip: Some(address.ip()), port: Some(address.port()), ..Self::default() }
+    }
+}
+
+impl Field for Presence {
+    fn find(object: &Object<'_>, _: &str) -> Result<Self, Fault> {
+        Self::from_members(object)
+    }
+
+    fn put(&self, object: &mut Members<'_>, _: &str) {
+        self.add_members(object);
+    }
+}
+
+#[cfg(feature = "schema")]
+impl crate::schema::Member for Presence {
+    fn describe(object: &mut crate::schema::Fields<'_>, _: &'static str, _: &str) {
+        Self::describe_fields(object);
+    }
+}
+
+objects! {
+    /// The address of one of a user's devices.
+    pub struct Address {
+        /// The device.
+        pub device: Device,
+        /// The device's address and metadata.
+        pub presence: Presence,
+        /// The revision of its last change.
+        pub revision: Revision,
+    }
+
+    /// A user who is online.
+    pub struct User {
+        /// The username.
+        pub username: Username,
+        /// The address of each device, sorted by device name.
+        pub addresses: Vec<Address>,
+    }
+
+    /// A network address.
+    #[derive(Copy)]
+    pub struct Endpoint {
+        /// The IP address.
+        pub ip: std::net::IpAddr,
+        /// The port.
+        pub port: u16,
+    }
+
+    /// An empty payload.
+    pub struct Empty {}
+}
+
+/// So that what is told has the names of the contract here too: `address.ip`.
+impl Deref for Address {
+    type Target = Presence;
+
+    fn deref(&self) -> &Presence {
+        &self.presence
+    }
+}
+
+/// The address in a `ConnectUser`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(not(target_arch = "wasm32"), derive(Copy))]
+pub enum Ip {
+    /// The one the server sees the client at.
+    Observed,
+    /// This one.
+    Literal(IpAddr),
+}
+
+/// What [`Ip::Observed`] is on the wire.
+pub const OBSERVED: &str = "observed";
+
+#[cfg(not(target_family = "wasm"))]
+impl serde::Serialize for Ip {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Observed => to.serialize_str(OBSERVED),
+            Self::Literal(ip) => to.collect_str(ip),
+        }
+    }
+}
+
+impl Json for Ip {
+    fn read(text: &str) -> Result<Self, Fault> {
+        if text == r#""observed""# {
+            return Ok(Self::Observed);
+        }
+        let fault = |_| Fault::new("is neither an IPv4 or IPv6 address nor \"observed\"");
+        IpAddr::read(text).map(Self::Literal).map_err(fault)
+    }
+
+    fn write(&self, out: &mut String) {
+        match self {
+            Self::Observed => crate::json::quote(OBSERVED, out),
+            Self::Literal(ip) => ip.write(out),
+        }
+    }
+}
+
+#[cfg(feature = "schema")]
+impl crate::schema::Schema for Ip {
+    fn schema(_: &mut crate::schema::Known) -> serde_json::Value {
+        serde_json::json!({ "type": "string", "examples": ["203.0.113.7", "2001:db8::7", OBSERVED] })
+    }
+}
+
+words! {
+    /// Why a registration was removed.
+    pub enum Reason {
+        /// The client unregistered.
+        Left = "left",
+        /// The session expired.
+        Expired = "expired",
+    }
+}
+
+by_serde!(Reason);
+
+words! {
+    /// A server's role in its cluster.
+    pub enum Role {
+        /// It orders the writes.
+        Leader = "leader",
+        /// It follows a leader.
+        Follower = "follower",
+        /// It is running for election.
+        Candidate = "candidate",
+        /// It holds no state and waits to be admitted.
+        Blank = "blank",
+    }
+}
+
+words! {
+    /// Whether a member is reachable from the responding server.
+    pub enum MemberState {
+        /// Connected and responsive.
+        Up = "up",
+        /// Disconnected or unresponsive.
+        Down = "down",
+    }
+}
+
+by_serde!(Role, MemberState);
+
+words! {
+    /// The health of a cluster.
+    pub enum Health {
+        /// Lookups and writes are available, and every server participates.
+        Healthy = "healthy",
+        /// Lookups and writes are available, but some servers do not participate.
+        Degraded = "degraded",
+        /// Lookups and writes are unavailable on the responding server.
+        Unavailable = "unavailable",
+    }
+}
