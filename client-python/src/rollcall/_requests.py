@@ -13,14 +13,11 @@ from typing import Any
 
 from ._feed import Feed
 from ._types import RollcallError
+from ._wire import WRITES
 
 Key = tuple[str, str]
 """A username and a device."""
 
-WRITES = frozenset(
-    ("ConnectUser", "DisconnectUser", "GetSequenceNumber", "SendMessage", "EndSession", "Publish", "DeleteMessage")
-)
-"""Requests that are applied once, however often they are sent."""
 WINDOW = 64
 """The cluster remembers so many writes of a client, from the oldest without an outcome on."""
 THROTTLED_WINDOW = 8

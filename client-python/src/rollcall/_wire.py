@@ -9,6 +9,10 @@ from ._types import RollcallError
 
 PART_BYTES = 4096
 """Servers split large responses into parts of this size, which makes a slow download's progress visible."""
+WRITES = frozenset(
+    ("ConnectUser", "DisconnectUser", "GetSequenceNumber", "SendMessage", "EndSession", "Publish", "DeleteMessage")
+)
+"""Requests that are applied once, however often they are sent."""
 FEATURES = {"Publish": "publish", "GetMessages": "history", "GetRooms": "rooms", "DeleteMessage": "delete"}
 
 
