@@ -3,6 +3,7 @@
 //!
 //! It reads text only; what the compiler and clippy can check is left to them.
 
+mod compatibility;
 mod console;
 mod declarations;
 mod imports;
