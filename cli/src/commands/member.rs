@@ -134,6 +134,10 @@ async fn ask(args: &ClientArgs, what: &str) -> Result<(StatusCode, String), Fail
     if status == StatusCode::UNAUTHORIZED {
         return Err(client::refusal(&leader.url, answer).await);
     }
+    // The server cannot check a JWT for revocations at the moment.
+    if status == StatusCode::SERVICE_UNAVAILABLE {
+        return Ok((StatusCode::ACCEPTED, "waiting for a leader".to_owned()));
+    }
     let text = answer.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     Ok((status, String::from_utf8_lossy(&text).trim().to_owned()))
 }

@@ -47,7 +47,13 @@ fn measure(what: &str, snapshots: bool, write: impl Fn(usize, usize) -> Write) {
         let (session, round) = (at % SESSIONS, at / SESSIONS);
         let (client, generation) = clients[session].clone();
         let request = RequestId(1 + round as u64);
-        Command::Write { client, generation, request, write: write(session, round) }
+        Command::Write {
+            client,
+            generation,
+            request,
+            write: write(session, round),
+            issued_at_s: None,
+        }
     };
     let mut effects = Vec::new();
     let mut kept = None;

@@ -48,7 +48,10 @@ fn run(at_a_time: u64) -> f64 {
         for link in 0..at_a_time {
             let (link, request) = (LinkId(link), RequestId(round));
             let write = Write::Sequence { count: 1 };
-            cluster.tell(SERVERS, Input::Client(ClientInput::Write { link, request, write }));
+            cluster.tell(
+                SERVERS,
+                Input::Client(ClientInput::Write { link, request, write, issued_at_s: None }),
+            );
         }
         cluster.settle();
         assert_eq!(cluster.answered, at_a_time, "each write is answered in its round");

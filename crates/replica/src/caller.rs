@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rollcall_shared::time::Instant;
 
-use crate::command::{Call, CallId, Called, Submitted};
+use crate::command::{Call, CallId, Called, Submitted, Token};
 use crate::consensus::ids::Index;
 use crate::{Directory, Refused};
 
@@ -25,6 +25,7 @@ pub(crate) struct Caller {
 #[derive(Clone, Debug)]
 struct Pending {
     call: Call,
+    token: Option<Token>,
     bytes: usize,
     started: Instant,
     /// The number of attempts that may reach the log.
@@ -44,7 +45,7 @@ pub(crate) enum Attempt {
 }
 
 impl Caller {
-    pub(crate) fn push(&mut self, now: Instant, id: CallId, call: Call) {
+    pub(crate) fn push(&mut self, now: Instant, id: CallId, call: Call, token: Option<Token>) {
         // A flood of messages leaves space for revocations and webhook cursors.
         let limit = if matches!(call, Call::Publish { .. }) { MAX_BYTES / 2 } else { MAX_BYTES };
         if self.bytes >= limit {
@@ -53,7 +54,7 @@ impl Caller {
         let bytes = FIXED_BYTES + call.bytes();
         self.bytes += bytes;
         self.pending
-            .insert(id, Pending { call, bytes, started: now, attempts: 0, since: Index(0) });
+            .insert(id, Pending { call, token, bytes, started: now, attempts: 0, since: Index(0) });
         self.unsent.insert(id);
     }
 
@@ -89,7 +90,8 @@ impl Caller {
                 pending.since = directory.applied();
             }
             let (since, call) = (pending.since, pending.call.clone());
-            match send(Box::new(Submitted { id, floor, since, at_ms: 0, call })) {
+            let token = pending.token.clone().filter(|_| directory.users().checks_tokens());
+            match send(Box::new(Submitted { id, floor, since, at_ms: 0, call, token })) {
                 Attempt::Sent => pending.attempts += 1,
                 Attempt::Unavailable => return,
                 Attempt::Overloaded => self.refuse(id, Refused::Overloaded),

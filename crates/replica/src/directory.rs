@@ -349,9 +349,9 @@ impl Directory {
         self.applied = index;
         match command {
             Command::Open { client, principal } => Outcome::Opened(self.open(client, principal)),
-            Command::Write { client, generation, request, write } => {
-                Outcome::Written(self.write(&client, generation, request, write, effects))
-            }
+            Command::Write { client, generation, request, write, issued_at_s } => Outcome::Written(
+                self.write(&client, generation, request, write, issued_at_s, effects),
+            ),
             Command::Expire { client, generation } => {
                 Outcome::Expired(self.expire(&client, generation, Reason::Expired, effects))
             }
@@ -466,6 +466,7 @@ impl Directory {
         generation: Generation,
         request: RequestId,
         write: Write,
+        issued_at_s: Option<u64>,
         effects: &mut Vec<Effect>,
     ) -> Written {
         let Some(session) = self.sessions.get(client) else {
@@ -489,7 +490,7 @@ impl Directory {
         {
             return refusal;
         }
-        if self.is_revoked(session.principal(), &write) {
+        if self.is_revoked(session.principal(), &write, issued_at_s) {
             return Written::Revoked;
         }
         let holder = session.holder.clone();

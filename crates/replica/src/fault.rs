@@ -104,11 +104,15 @@ pub enum Fault {
     KeyForgotten,
     /// A full webhook backlog drops events without a gap.
     WebhookGapOmitted,
+    /// A session's write is applied although an earlier entry revoked its token.
+    RevokedWriteApplied,
+    /// A call is applied although an earlier entry revoked its token.
+    RevokedCallApplied,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 50] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
         Self::ReadsByBelief,
@@ -157,6 +161,8 @@ impl Fault {
         Self::CallAppliedTwice,
         Self::KeyForgotten,
         Self::WebhookGapOmitted,
+        Self::RevokedWriteApplied,
+        Self::RevokedCallApplied,
     ];
 }
 

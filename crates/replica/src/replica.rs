@@ -364,7 +364,9 @@ impl Replica {
                 self.handle_linked(link, (client, principal));
             }
             ClientInput::Open { link, request } => self.handle_open(link, request),
-            ClientInput::Write { link, request, write } => self.handle_write(link, request, write),
+            ClientInput::Write { link, request, write, issued_at_s } => {
+                self.handle_write(link, request, write, issued_at_s);
+            }
             ClientInput::Read { read } => self.handle_read(read),
             ClientInput::Suspect { link } => self.handle_suspect(link),
             ClientInput::Unlinked { link } => self.handle_unlinked(link),

@@ -38,6 +38,8 @@ pub enum ClientInput {
         request: RequestId,
         /// What to do.
         write: Write,
+        /// See [`crate::command::Command::Write`].
+        issued_at_s: Option<u64>,
     },
     /// Something is to be read; [`ClientOutput::Readable`] says when the state is new enough.
     Read {

@@ -373,7 +373,7 @@ impl World {
         let write = Write::Sequence { count: 1 };
         let now = self.now;
         let core = self.server(id).replica.as_mut()?.consensus_mut();
-        let command = Command::Write { client, generation, request, write };
+        let command = Command::Write { client, generation, request, write, issued_at_s: None };
         let index = core.propose(now, command).ok()?;
         self.settle();
         Some((index, self.core(id).commit() >= index))

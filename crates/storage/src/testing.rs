@@ -271,7 +271,7 @@ impl Server {
                 let generation = live.map_or(Generation(index.0), |(generation, _)| generation);
                 let request = RequestId(self.requests);
                 let write = self.write();
-                Command::Write { client, generation, request, write }
+                Command::Write { client, generation, request, write, issued_at_s: None }
             }
         })
     }

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 
-use rollcall_replica::command::{Call, CallId, Called};
+use rollcall_replica::command::{Call, CallId, Called, Token};
 use rollcall_replica::webhooks::Webhooks;
 use rollcall_replica::{Directory, Refused};
 use rollcall_shared::id::{ClientId, Subject, Username};
@@ -38,7 +38,7 @@ pub(crate) struct CallPort {
 }
 
 enum Request {
-    Call(Call, oneshot::Sender<Result<Called, Refused>>),
+    Call(Call, Option<Token>, oneshot::Sender<Result<Called, Refused>>),
     Directory(oneshot::Sender<Directory>),
 }
 
@@ -56,8 +56,20 @@ impl Calls {
     /// Applies a write at most once, retrying through elections for up to 3 seconds. On success the backend's
     /// state includes the write.
     pub(crate) async fn call(&self, call: Call) -> Result<Called, Refused> {
+        self.call_with(call, None).await
+    }
+
+    /// Like [`Self::call`], unless the log revokes `token` first.
+    pub(crate) async fn call_with(
+        &self,
+        call: Call,
+        token: Option<Token>,
+    ) -> Result<Called, Refused> {
         let (reply, result) = oneshot::channel();
-        self.requests.send(Request::Call(call, reply)).await.map_err(|_| Refused::NoQuorum)?;
+        self.requests
+            .send(Request::Call(call, token, reply))
+            .await
+            .map_err(|_| Refused::NoQuorum)?;
         result.await.unwrap_or(Err(Refused::OutcomeUnknown))
     }
 
@@ -96,13 +108,13 @@ impl CallPort {
     }
 
     /// Passes one round's share of the queued calls to `start`.
-    pub(super) fn feed(&mut self, mut start: impl FnMut(CallId, Call)) {
+    pub(super) fn feed(&mut self, mut start: impl FnMut(CallId, Call, Option<Token>)) {
         for _ in 0..PER_ROUND {
             match self.first.take().or_else(|| self.requests.try_recv().ok()) {
-                Some(Request::Call(call, reply)) => {
+                Some(Request::Call(call, token, reply)) => {
                     self.last.number += 1;
                     self.callers.insert(self.last, reply);
-                    start(self.last, call);
+                    start(self.last, call, token);
                 }
                 Some(Request::Directory(reply)) => self.readers.push(reply),
                 None => return,

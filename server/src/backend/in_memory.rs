@@ -4,9 +4,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rollcall_replica::Directory;
 use rollcall_replica::command::{Call, CallId, Command, Opened, Principal, Submitted, Write};
 use rollcall_replica::directory::{Bounds, Effect, Outcome};
+use rollcall_replica::{Directory, Format};
 use rollcall_shared::id::{ClientId, RequestId};
 use rollcall_shared::wire::{MemberState, Presence};
 
@@ -47,7 +47,8 @@ impl InMemory {
         let write =
             Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
         let request = RequestId(1);
-        let (_, effects) = self.apply(Command::Write { client, generation, request, write });
+        let (_, effects) =
+            self.apply(Command::Write { client, generation, request, write, issued_at_s: None });
         let steps = effects.into_iter().filter_map(|effect| match effect {
             Effect::Changed(change) => Some(Step::Changed(Announcement::new(change))),
             _ => None,
@@ -59,10 +60,22 @@ impl InMemory {
     }
 
     pub(crate) fn reserve(&self, prefix: &str) {
-        let (id, call) = (CallId { origin: 1, number: 1 }, Call::Reserve(prefix.parse().unwrap()));
-        self.apply(Command::Format(rollcall_replica::Format::NEWEST));
+        self.call(Format::NEWEST, Call::Reserve(prefix.parse().unwrap()));
+    }
+
+    /// Applies a call, in a log of at least this format.
+    pub(crate) fn call(&self, format: Format, call: Call) {
+        self.apply(Command::Format(format));
         let since = self.directory.lock().unwrap().0.applied();
-        self.apply(Command::Call(Box::new(Submitted { id, floor: 0, since, at_ms: 0, call })));
+        let id = CallId { origin: 1, number: since.0 };
+        self.apply(Command::Call(Box::new(Submitted {
+            id,
+            floor: 0,
+            since,
+            at_ms: 0,
+            call,
+            token: None,
+        })));
         let (directory, state) = &mut *self.directory.lock().unwrap();
         Arc::make_mut(state).advance(&[], directory.users().clone());
     }

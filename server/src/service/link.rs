@@ -68,7 +68,10 @@ pub(crate) struct State {
     pub(crate) app: Option<Subject>,
     /// Whether a `Hello` is waiting for keys or a read point.
     pub(crate) is_logging_in: bool,
-    /// Whether an adapter has as much unprocessed input as it accepts.
+    /// Whether the grant is from a `Hello` that has not been checked at a read point. The link keeps it, so that
+    /// requests behind a failed `Hello` get an error that clients retry.
+    pub(crate) is_unconfirmed: bool,
+    /// Whether reading pauses because an adapter's queue is full or a write waits for a read point.
     pub(crate) is_backlogged: bool,
     /// What it has asked lately.
     asked: Account,

@@ -7,7 +7,7 @@ pub(crate) mod adapter;
 pub(super) mod admit;
 pub(crate) mod caller;
 pub(super) mod results;
-pub(super) mod session;
+mod session;
 mod wait;
 
 use rollcall_replica::{MemberChange, Unchanged};

@@ -17,7 +17,7 @@ use super::hub::Hub;
 use super::link::{Closing, Link, Ticket};
 use super::links::Links;
 use super::ops::admit::Admission;
-use super::ops::{results, session};
+use super::ops::results;
 use super::outbox::Outbox;
 use super::output::{Notice, Response};
 use super::reads::{Query, Read, Reads};
@@ -88,7 +88,7 @@ impl Shard {
     /// Returns whether the request passed the checks.
     pub(crate) fn handle(&self, link: &Rc<Link>, ticket: Ticket, request: Request) -> bool {
         let admitted = if request.kind().is_write() {
-            session::write(&self.admission, &self.sessions(), link, ticket, request)
+            self.write(link, ticket, request)
         } else {
             self.execute(link, ticket, request)
         };
@@ -108,7 +108,10 @@ impl Shard {
             Request::Subscribe(subscribe) => read(Query::Subscribe(subscribe)),
             Request::Unsubscribe(payload) => respond(self.hub.unsubscribe(link, payload)),
             Request::GetStatus => {
-                let whole = self.service.shows_full_status(link.state().grant.as_ref());
+                let state = link.state();
+                let grant = state.grant.as_ref().filter(|_| !state.is_unconfirmed);
+                let whole = self.service.shows_full_status(grant);
+                drop(state);
                 respond(Ok(Response::Status(Box::new(self.service.status(link.way, whole)))));
             }
             Request::Ping => respond(Ok(Response::Pong)),

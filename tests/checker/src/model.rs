@@ -307,7 +307,13 @@ impl State {
     fn command(&self) -> Command {
         let client = "c".parse().expect("a client id");
         let (generation, request) = (Generation(1), RequestId(self.next_write));
-        Command::Write { client, generation, request, write: Write::Sequence { count: 1 } }
+        Command::Write {
+            client,
+            generation,
+            request,
+            write: Write::Sequence { count: 1 },
+            issued_at_s: None,
+        }
     }
 
     /// There is a new link between two servers; what the old one carried is lost.

@@ -44,7 +44,14 @@ pub(crate) fn seeds() -> [Vec<u8>; 2] {
     ];
     let commands = (0..).zip(calls).map(|(number, call)| {
         let id = CallId { origin: 1, number };
-        Command::Call(Box::new(Submitted { id, floor: 0, since: Index(0), at_ms: 1, call }))
+        Command::Call(Box::new(Submitted {
+            id,
+            floor: 0,
+            since: Index(0),
+            at_ms: 1,
+            call,
+            token: None,
+        }))
     });
     let log = encode(commands.chain([Command::ExpireRecords(8)]));
     [encode(replay(&log).pieces().map(Command::Load)), log]

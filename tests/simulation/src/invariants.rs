@@ -17,6 +17,7 @@ mod promises;
 mod pushes;
 mod read_points;
 mod replaced;
+mod revocations;
 mod sessions;
 mod split;
 mod storage;
@@ -241,6 +242,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<sessions::Sessions>::default(),
         Box::<calls::Calls>::default(),
         Box::<webhooks::Webhooks>::default(),
+        Box::<revocations::Revocations>::default(),
         Box::<storage::Storage>::default(),
         Box::<damage::Damaged>::default(),
     ]
@@ -259,6 +261,7 @@ pub fn of_clients() -> Vec<Box<dyn Invariant>> {
         Box::<sessions::Sessions>::default(),
         Box::<calls::Calls>::default(),
         Box::<webhooks::Webhooks>::default(),
+        Box::<revocations::Revocations>::default(),
     ]
 }
 

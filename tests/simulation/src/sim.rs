@@ -31,7 +31,7 @@ use std::fmt;
 use std::hash::Hasher;
 
 use rollcall_replica::Refused;
-use rollcall_replica::command::{Call, CallId, Called};
+use rollcall_replica::command::{Call, CallId, Called, Token};
 use rollcall_replica::directory::Bounds;
 use rollcall_replica::{ClientInput, Directory};
 
@@ -127,7 +127,13 @@ pub(crate) trait World: Sized {
     fn tell_later(sim: &mut Sim<Self>, node: u32, input: ClientInput);
 
     /// Starts a call on a server that is awake.
-    fn call(sim: &mut Sim<Self>, node: u32, number: u64, call: Call) -> Outcome;
+    fn call(
+        sim: &mut Sim<Self>,
+        node: u32,
+        number: u64,
+        call: Call,
+        token: Option<Token>,
+    ) -> Outcome;
 
     /// The next result of a server's calls.
     fn poll_called(&mut self, node: u32) -> Option<(CallId, Result<Called, Refused>)>;

@@ -17,7 +17,7 @@ use rollcall_simulation::Kind::{self, *};
 use rollcall_simulation::{Count, Counts, Plan, run};
 
 /// The kind of run that shows each fault, and how many seeds must be enough.
-const FAULTS: [(Fault, Kind, u64); 45] = [
+const FAULTS: [(Fault, Kind, u64); 47] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
     (ReadsByBelief, Sessions, 200),
@@ -63,6 +63,8 @@ const FAULTS: [(Fault, Kind, u64); 45] = [
     (CallAppliedTwice, General, 200),
     (KeyForgotten, Gateways, 50),
     (WebhookGapOmitted, General, 50),
+    (RevokedWriteApplied, General, 50),
+    (RevokedCallApplied, Gateways, 50),
 ];
 
 /// Those that the checker finds sooner: `tests/checker/tests/planted.rs` holds it to them.

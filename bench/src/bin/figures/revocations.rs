@@ -65,7 +65,7 @@ fn with_revocations(bytes: &[u8], count: u64) -> Vec<u8> {
             issued_before: now(),
             until_ms: at_ms + 3_600_000,
         };
-        let call = Submitted { id, floor: number, since, at_ms, call };
+        let call = Submitted { id, floor: number, since, at_ms, call, token: None };
         head.index = since.next();
         directory.apply(head.index, Command::Call(call.into()), &mut Vec::new());
     }

@@ -42,13 +42,22 @@ impl Directory {
         }
     }
 
-    /// Whether this is a join whose token was revoked after its server had authorized it (R47).
-    pub(super) fn is_revoked(&self, principal: &Principal, write: &Write) -> bool {
+    /// Whether an earlier entry revoked the token of a session's write (R47). For a write without a time, a
+    /// revocation lasts until [`Command::ExpireRecords`] removes it.
+    pub(super) fn is_revoked(
+        &self,
+        principal: &Principal,
+        write: &Write,
+        iat: Option<u64>,
+    ) -> bool {
         let Principal::Subject(subject) = principal else { return false };
-        let Write::Connect { presence, issued_at_s: iat @ Some(_), .. } = write else {
-            return false;
+        let iat = match write {
+            Write::Connect { issued_at_s, .. } => iat.or(*issued_at_s),
+            _ => iat,
         };
-        self.users.revocations.refuses(subject, *iat, presence.connected_at_ms.unwrap_or(0))
+        iat.is_some()
+            && self.users.revocations.refuses(subject, iat, write.date_ms().unwrap_or(0))
+            && !planted(Fault::RevokedWriteApplied)
     }
 
     /// The commands that apply the retention settings and drop what has expired at `date_ms`.
@@ -85,7 +94,7 @@ impl Directory {
         submitted: Submitted,
         effects: &mut Vec<Effect>,
     ) -> Option<Called> {
-        let Submitted { id, floor, since, at_ms, call } = submitted;
+        let Submitted { id, floor, since, at_ms, call, token } = submitted;
         if let Some(result) = self.call_results.results.get(&id)
             && !planted(Fault::CallAppliedTwice)
         {
@@ -94,7 +103,11 @@ impl Directory {
         if self.call_results.may_have_forgotten(id, since) {
             return None;
         }
-        let result = self.execute(call, at_ms, effects);
+        let is_revoked = token.is_some_and(|token| {
+            self.users.revocations.refuses(&token.subject, Some(token.issued_at_s), at_ms)
+                && !planted(Fault::RevokedCallApplied)
+        });
+        let result = if is_revoked { Called::Revoked } else { self.execute(call, at_ms, effects) };
         self.call_results.remember(id, floor, self.applied, result);
         Some(result)
     }

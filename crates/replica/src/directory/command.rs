@@ -18,7 +18,7 @@ use crate::directory::snapshot::Piece;
 use crate::directory::{Bounds, MessageBounds};
 use crate::format::{OnlySince, read_extended};
 use crate::{Format, OptionalSince, Since};
-pub use call::{Call, CallId, Called, Idempotency, Submitted};
+pub use call::{Call, CallId, Called, Idempotency, Submitted, Token};
 pub use publication::{MessageOptions, Publication};
 
 /// Who stands behind a session: what ownership is decided by.
@@ -56,6 +56,10 @@ pub enum Command {
         request: RequestId,
         /// What to do.
         write: Write,
+        /// The `iat` of the JWT that authorized the write, or 0 if it has none. Its subject is the session's
+        /// principal. `None` cannot be revoked (R47).
+        #[serde(with = "Since::<5>")]
+        issued_at_s: Option<u64>,
     },
     /// Ends a session whose client was gone for too long.
     Expire {
@@ -99,7 +103,7 @@ pub enum Write {
         /// What everybody may know of it. The leader adds the time.
         #[serde(with = "StoredPresence")]
         presence: Presence,
-        /// The `iat` of the JWT that authorized the write, or 0 if it has none. `None` cannot be revoked.
+        /// The same as in [`Command::Write`], for a log in format 4.
         #[serde(with = "Since::<4>")]
         issued_at_s: Option<u64>,
     },
@@ -234,6 +238,15 @@ impl Write {
                 *sent_at_ms = date_ms
             }
             _ => {}
+        }
+    }
+
+    /// The time in Unix milliseconds, if the write has one.
+    pub(crate) const fn date_ms(&self) -> Option<u64> {
+        match self {
+            Self::Connect { presence, .. } => presence.connected_at_ms,
+            Self::Say { sent_at_ms, .. } | Self::Publish { sent_at_ms, .. } => Some(*sent_at_ms),
+            _ => None,
         }
     }
 

@@ -11,6 +11,7 @@ mod order;
 mod pages;
 mod registrations;
 mod resume;
+mod revoked;
 mod sessions;
 mod webhooks;
 
@@ -79,7 +80,13 @@ impl Bench {
             let write = write.replace("{}", &number.to_string());
             let write = transcript::parse_write(&write.split(' ').collect::<Vec<_>>());
             let (client, request) = (client.clone(), RequestId(number));
-            lines = self.apply(Command::Write { client, generation, request, write });
+            lines = self.apply(Command::Write {
+                client,
+                generation,
+                request,
+                write,
+                issued_at_s: None,
+            });
         }
         lines
     }

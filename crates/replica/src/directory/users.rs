@@ -116,6 +116,12 @@ impl Users {
         self.format >= Format(4)
     }
 
+    /// Whether writes carry their token into the log, where a revoked one is refused.
+    #[must_use]
+    pub fn checks_tokens(&self) -> bool {
+        self.format >= crate::command::Token::SINCE
+    }
+
     /// The revoked tokens.
     #[must_use]
     pub const fn revocations(&self) -> &Revocations {

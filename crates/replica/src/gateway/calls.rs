@@ -7,13 +7,13 @@ use super::entry::Step;
 use super::queue::Waiter;
 use crate::Refused;
 use crate::caller::Attempt;
-use crate::command::{Call, CallId, Called, Command};
+use crate::command::{Call, CallId, Called, Command, Token};
 
 impl Gateway {
     /// Starts a call. All ids have the same origin and increasing numbers.
-    pub fn call(&mut self, now: Instant, id: CallId, call: Call) {
+    pub fn call(&mut self, now: Instant, id: CallId, call: Call, token: Option<Token>) {
         self.now = now;
-        self.caller.push(now, id, call);
+        self.caller.push(now, id, call, token);
         self.flush_calls();
     }
 

@@ -24,7 +24,9 @@ impl Gateway {
             ClientInput::Open { link, request } => {
                 self.await_session(link, Request::Open(request));
             }
-            ClientInput::Write { link, request, write } => self.write(link, request, write),
+            ClientInput::Write { link, request, write, issued_at_s } => {
+                self.write(link, request, write, issued_at_s);
+            }
             ClientInput::Read { read } => self.reads.push(read, self.now + self.config.patience),
             ClientInput::Suspect { link } => self.suspect(link),
             ClientInput::Unlinked { link } => self.unlinked(link),
@@ -36,13 +38,13 @@ impl Gateway {
         session.is_some_and(|(_, owner)| owner == principal)
     }
 
-    fn write(&mut self, link: LinkId, request: RequestId, write: Write) {
+    fn write(&mut self, link: LinkId, request: RequestId, write: Write, issued_at_s: Option<u64>) {
         let Some(known) = self.links.get(link) else { return };
         if let LinkSession::Live(generation) = known.session {
             let client = known.who.0.clone();
-            self.submit(&client, PendingWrite::new(link, generation, request, write));
+            self.submit(&client, PendingWrite::new(link, generation, request, write, issued_at_s));
         } else {
-            self.await_session(link, Request::Write(request, write));
+            self.await_session(link, Request::Write(request, write, issued_at_s));
         }
     }
 
@@ -109,7 +111,7 @@ impl Gateway {
         if self.queue.is_full() {
             return self.refuse(link, request, Refused::Overloaded);
         }
-        let mut command = pending.command(client.clone());
+        let mut command = pending.command(client.clone(), self.state.directory.format());
         if let Command::Write { write, .. } = &mut command {
             write.set_date(self.date_ms, self.state.directory.format());
         }

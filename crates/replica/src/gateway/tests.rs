@@ -198,7 +198,8 @@ impl World {
         let write =
             Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
         let (link, request) = (LinkId(link), RequestId(request));
-        let told = self.want(gateway, ClientInput::Write { link, request, write });
+        let told =
+            self.want(gateway, ClientInput::Write { link, request, write, issued_at_s: None });
         match &told[..] {
             [ClientOutput::Written { written, .. }] => written.clone(),
             other => panic!("{other:?}"),
@@ -260,7 +261,8 @@ fn the_sessions_of_a_gateway_that_is_gone_end_after_their_grace_and_it_is_not_he
     // The keeper itself stands still, with something on its tongue.
     world.gateways[0].runs = false;
     let write = Write::Sequence { count: 1 };
-    let late = ClientInput::Write { link: LinkId(1), request: RequestId(9), write };
+    let late =
+        ClientInput::Write { link: LinkId(1), request: RequestId(9), write, issued_at_s: None };
     let now = world.now;
     world.gateways[0].gateway.handle(now, Input::Client(late));
     let Some(Output::Append(_, bytes)) = world.gateways[0].gateway.poll_output() else { panic!() };
@@ -304,7 +306,15 @@ fn whoever_waits_for_a_batch_is_answered_when_another_state_comes_in_its_midst()
     for request in 2..=6 {
         let write = Write::Sequence { count: 1 };
         let request = RequestId(request);
-        world.tell(1, Input::Client(ClientInput::Write { link: LinkId(1), request, write }));
+        world.tell(
+            1,
+            Input::Client(ClientInput::Write {
+                link: LinkId(1),
+                request,
+                write,
+                issued_at_s: None,
+            }),
+        );
     }
     world.tell(1, Input::Client(ClientInput::Read { read: ReadId(1) }));
     world.run();
@@ -344,7 +354,7 @@ fn nobody_is_told_that_a_write_was_not_done_which_another_state_may_have() {
     world.connect(1, 1, 1, "ann");
     world.gateways[0].hears = false;
     let (link, request, write) = (LinkId(1), RequestId(2), Write::Sequence { count: 1 });
-    world.want(1, ClientInput::Write { link, request, write });
+    world.want(1, ClientInput::Write { link, request, write, issued_at_s: None });
     world.write(Entry::Gone { node: NodeId(1) });
     world.run();
     assert_eq!(world.gateways[1].gateway.state().directory.next_number(), 2);
@@ -560,7 +570,7 @@ fn a_gateway_whose_state_is_another_one_answers_nobody_until_it_has_a_right_one(
     for request in 1..=SUM_EVERY + 1 {
         let (link, request) = (LinkId(1), RequestId(request));
         let write = Write::Sequence { count: 1 };
-        world.want(1, ClientInput::Write { link, request, write });
+        world.want(1, ClientInput::Write { link, request, write, issued_at_s: None });
     }
     assert!(world.gateways[1].gateway.differs && !world.gateways[0].gateway.differs);
     let read = ReadId(5);

@@ -66,10 +66,9 @@ impl Replica {
                     }
                 }
             }
-            Command::Write { client, generation, request, write } => {
+            Command::Write { ref client, generation, request, ref write, .. } => {
                 let (who, kind) = (client.clone(), write.kind());
-                let outcome =
-                    self.change(index, Command::Write { client, generation, request, write });
+                let outcome = self.change(index, command);
                 let Outcome::Written(written) = outcome else { return };
                 self.answer_write(&who, generation, request, kind, &written);
             }

@@ -5,15 +5,15 @@ use rollcall_shared::time::Instant;
 use super::{Following, Replica};
 use crate::Refused;
 use crate::caller::Attempt;
-use crate::command::{Call, CallId, Called, Command, Submitted};
+use crate::command::{Call, CallId, Called, Command, Submitted, Token};
 use crate::consensus::{Consensus, Rejected};
 use crate::sessions::message::{SessionBody, SessionMessage};
 
 impl Replica {
     /// Starts a call. All ids have the same origin and increasing numbers.
-    pub fn call(&mut self, now: Instant, id: CallId, call: Call) {
+    pub fn call(&mut self, now: Instant, id: CallId, call: Call, token: Option<Token>) {
         self.now = now;
-        self.caller.push(now, id, call);
+        self.caller.push(now, id, call, token);
         self.flush_calls();
     }
 
@@ -54,7 +54,8 @@ pub(super) fn propose(
     mut submitted: Box<Submitted>,
 ) -> Attempt {
     // Only a faulty follower forwards a call that the log cannot store.
-    if consensus.format() < crate::Format(4) {
+    let since = if submitted.token.is_some() { Token::SINCE } else { crate::Format(4) };
+    if consensus.format() < since {
         return Attempt::Unavailable;
     }
     submitted.at_ms = date_ms.unwrap_or(0);

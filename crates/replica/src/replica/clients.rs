@@ -30,7 +30,13 @@ impl Replica {
         }
     }
 
-    pub(super) fn handle_write(&mut self, link: LinkId, request: RequestId, mut write: Write) {
+    pub(super) fn handle_write(
+        &mut self,
+        link: LinkId,
+        request: RequestId,
+        mut write: Write,
+        issued_at_s: Option<u64>,
+    ) {
         write.limit_to(self.directory.format());
         let Some(known) = self.links.get(link) else { return };
         let (client, session) = (known.who.0.clone(), known.session);
@@ -41,8 +47,8 @@ impl Replica {
         }
         if let LinkSession::Live(generation) = session {
             self.wait_for(Waiter::Request(link, request));
-            self.submit(client, PendingWrite::new(link, generation, request, write));
-        } else if self.await_session(link, Request::Write(request, write))
+            self.submit(client, PendingWrite::new(link, generation, request, write, issued_at_s));
+        } else if self.await_session(link, Request::Write(request, write, issued_at_s))
             && session == LinkSession::Without
         {
             self.ask_for_session(link);
@@ -156,7 +162,7 @@ impl Replica {
     fn pass_on(&mut self, client: &ClientId, pending: &mut PendingWrite) -> Result<(), Refused> {
         let epoch = if let Some(leading) = &self.leading {
             let epoch = leading.epoch();
-            match self.propose_write(pending.command(client.clone())) {
+            match self.propose_write(pending.command(client.clone(), self.consensus.format())) {
                 Ok(_) => Some(epoch),
                 Err(Rejected::NotLeader) => None,
                 Err(Rejected::Overloaded) => return Err(Refused::Overloaded),
@@ -164,7 +170,8 @@ impl Replica {
         } else {
             let PendingWrite { generation, request, ref write, .. } = *pending;
             let (client, write) = (client.clone(), write.clone());
-            self.tell_leader(SessionBody::Write { client, generation, request, write })
+            let issued_at_s = pending.issued_at_s(self.directory.format());
+            self.tell_leader(SessionBody::Write { client, generation, request, write, issued_at_s })
         };
         if let Some(epoch) = epoch {
             pending.passed_on(epoch);

@@ -8,7 +8,7 @@ use rollcall_shared::time::Instant;
 
 use super::{LinkId, Replica, calls};
 use crate::caller::Attempt;
-use crate::command::{Command, Opened};
+use crate::command::{Command, Opened, Token};
 use crate::consensus::Rejected;
 use crate::consensus::ids::{Epoch, Index, PeerLink};
 use crate::sessions::Identity;
@@ -151,9 +151,11 @@ impl Replica {
             SessionBody::Detach { client, principal } => {
                 self.detach(node, &(client, principal));
             }
-            SessionBody::Write { client, generation, request, write } => {
+            SessionBody::Write { client, generation, request, write, issued_at_s } => {
+                // Only a faulty follower sends a token that the log cannot store.
+                let issued_at_s = issued_at_s.filter(|_| self.consensus.format() >= Token::SINCE);
                 let again = client.clone();
-                let command = Command::Write { client, generation, request, write };
+                let command = Command::Write { client, generation, request, write, issued_at_s };
                 let taken = self.propose_write(command);
                 if let (Err(Rejected::Overloaded), Some(leading)) = (taken, &self.leading) {
                     let epoch = leading.epoch();

@@ -12,6 +12,7 @@ mod cuts;
 mod members;
 mod order;
 mod restored;
+mod revoked;
 mod shown;
 mod standby;
 mod steps;
@@ -31,7 +32,15 @@ const UNHEARD: u64 = 3_000;
 
 fn connect(world: &mut World, id: u32, link: LinkId, request: u64, name: &str) {
     let write = registration(name, "d");
-    world.tell(id, Input::Client(ClientInput::Write { link, request: RequestId(request), write }));
+    world.tell(
+        id,
+        Input::Client(ClientInput::Write {
+            link,
+            request: RequestId(request),
+            write,
+            issued_at_s: None,
+        }),
+    );
 }
 
 fn registration(name: &str, device: &str) -> Write {
@@ -46,7 +55,15 @@ fn registration(name: &str, device: &str) -> Write {
 
 fn sequence(world: &mut World, id: u32, link: LinkId, request: u64) {
     let write = Write::Sequence { count: 1 };
-    world.tell(id, Input::Client(ClientInput::Write { link, request: RequestId(request), write }));
+    world.tell(
+        id,
+        Input::Client(ClientInput::Write {
+            link,
+            request: RequestId(request),
+            write,
+            issued_at_s: None,
+        }),
+    );
 }
 
 fn open(world: &mut World, id: u32, link: LinkId, request: u64) {

@@ -45,8 +45,8 @@ pub(crate) enum LinkSession {
 pub(crate) enum Request {
     /// A `Hello`.
     Open(RequestId),
-    /// A write.
-    Write(RequestId, Write),
+    /// A write, and the `iat` of its token.
+    Write(RequestId, Write, Option<u64>),
 }
 
 impl LinkSession {
@@ -81,7 +81,7 @@ impl Link {
 impl Request {
     pub(crate) const fn id(&self) -> RequestId {
         match self {
-            Self::Open(id) | Self::Write(id, _) => *id,
+            Self::Open(id) | Self::Write(id, ..) => *id,
         }
     }
 }
@@ -163,8 +163,8 @@ impl Links {
                 Request::Open(request) => {
                     outputs.push(ClientOutput::Opened { link, request, session: number, next_id });
                 }
-                Request::Write(request, write) => {
-                    writes.push(PendingWrite::new(link, generation, request, write));
+                Request::Write(request, write, issued_at_s) => {
+                    writes.push(PendingWrite::new(link, generation, request, write, issued_at_s));
                 }
             }
         }

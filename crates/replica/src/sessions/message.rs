@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{CallId, Generation, Principal, Submitted, Write};
 use crate::consensus::ids::Epoch;
 use crate::format::OnlySince;
-use crate::{LinkId, NoSession};
+use crate::{LinkId, NoSession, Since};
 
 /// A message about sessions. Each carries the epoch of the leader it is to or from, and is ignored
 /// in any other.
@@ -50,6 +50,9 @@ pub enum SessionBody {
         request: RequestId,
         /// What to do.
         write: Write,
+        /// See [`crate::command::Command::Write`].
+        #[serde(with = "Since::<5>")]
+        issued_at_s: Option<u64>,
     },
     /// From the leader: a write was not taken because too much waits already.
     Overloaded {

@@ -10,9 +10,9 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use rollcall_shared::id::{ClientId, RequestId};
 use rollcall_shared::limits;
 
-use crate::LinkId;
-use crate::command::{Command, Generation, Write};
+use crate::command::{Command, Generation, Token, Write};
 use crate::consensus::ids::Epoch;
+use crate::{Format, LinkId};
 
 /// The most writes of one client that are on their way from one server, and the most requests that
 /// wait on a link for its session. A client keeps to one window; its earlier links may have left
@@ -30,6 +30,7 @@ pub(crate) struct PendingWrite {
     pub(crate) generation: Generation,
     pub(crate) request: RequestId,
     pub(crate) write: Write,
+    issued_at_s: Option<u64>,
     /// How often a leader may have got it.
     copies: u32,
     /// The epoch of the last of these leaders.
@@ -43,8 +44,9 @@ impl PendingWrite {
         generation: Generation,
         request: RequestId,
         write: Write,
+        issued_at_s: Option<u64>,
     ) -> Self {
-        Self { link, generation, request, write, copies: 0, epoch: None }
+        Self { link, generation, request, write, issued_at_s, copies: 0, epoch: None }
     }
 
     /// The leader of `epoch` may have it now.
@@ -58,10 +60,17 @@ impl PendingWrite {
         self.epoch == Some(epoch)
     }
 
-    /// What the log gets.
-    pub(crate) fn command(&self, client: ClientId) -> Command {
+    /// The token's `iat`, if a log in `format` can store it. It is kept for later copies, which may
+    /// reach a newer log.
+    pub(crate) fn issued_at_s(&self, format: Format) -> Option<u64> {
+        self.issued_at_s.filter(|_| format >= Token::SINCE)
+    }
+
+    /// The command for a log in `format`.
+    pub(crate) fn command(&self, client: ClientId, format: Format) -> Command {
         let Self { generation, request, ref write, .. } = *self;
-        Command::Write { client, generation, request, write: write.clone() }
+        let (write, issued_at_s) = (write.clone(), self.issued_at_s(format));
+        Command::Write { client, generation, request, write, issued_at_s }
     }
 }
 

@@ -50,7 +50,7 @@ fn longest_entry() -> Arc<Entry> {
     };
     let (generation, request) = (Generation(u64::MAX), RequestId(limits::REQUEST_ID));
     let client = longest(limits::CLIENT_ID_BYTES);
-    let command = Command::Write { client, generation, request, write };
+    let command = Command::Write { client, generation, request, write, issued_at_s: None };
     Arc::new(Entry { epoch: EPOCH, op: Op::Command(command) })
 }
 

@@ -254,7 +254,7 @@ impl Node {
             self.waiting.extend(batch);
         }
         let now = clock::now();
-        self.calls.feed(|id, call| self.replica.call(now, id, call));
+        self.calls.feed(|id, call, token| self.replica.call(now, id, call, token));
         let count = self.waiting.len().min(OF_CLIENTS);
         for input in self.waiting.drain(..count) {
             self.replica.handle(now, Input::Client(input));

@@ -270,7 +270,7 @@ impl Node {
     /// Feeds the waiting calls, the events of the log and an expired timer.
     fn feed_due(&mut self) {
         if !self.shards.is_behind() {
-            self.calls.feed(|id, call| self.gateway.call(clock::now(), id, call));
+            self.calls.feed(|id, call, token| self.gateway.call(clock::now(), id, call, token));
         }
         while let Ok(event) = self.events.try_recv() {
             self.hear(event);

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use rollcall_replica::Users;
-use rollcall_replica::command::{Call, Called, Idempotency, Publication, Write};
+use rollcall_replica::command::{Call, Called, Idempotency, Publication, Token, Write};
 use rollcall_shared::id::{RequestId, Revision, Subject, Username};
 use rollcall_shared::limits::MESSAGE_BYTES;
 use rollcall_shared::wire::{
@@ -20,14 +20,14 @@ use tokio::time::sleep;
 use super::adapter::{Adapter, Requests};
 use super::admit::{Admitted, Input, Rejected};
 use super::{results, wait};
-use crate::auth::Grant;
+use crate::auth::{Cause, Grant};
 use crate::runtime::clock;
-use crate::service::error_texts;
 use crate::service::link::{Link, Sink, Ticket};
 use crate::service::output::Response;
 use crate::service::reads::{GetMembers, Query};
 use crate::service::shard::Shard;
 use crate::service::url_choice::UrlChoice;
+use crate::service::{error_texts, login};
 
 /// A client whose token or signature, if one is required, has been verified.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ impl Caller {
             return self.read(shard, |link| _ = shard.handle(link, ticket, request.clone())).await;
         }
         let call = self.admit(shard, [Input::Request(request, None)])?.into_call(None)?;
-        results::called(commit(shard, call).await?)
+        results::called(self.commit(shard, call).await?)
     }
 
     /// Reads a page of members, which needs the permission to subscribe to them.
@@ -84,7 +84,7 @@ impl Caller {
             Rejected(Some(index), error) => locate(index, error),
             Rejected(None, error) => error,
         })?;
-        results::published(commit(shard, admitted.into_call(key)?).await?)
+        results::published(self.commit(shard, admitted.into_call(key)?).await?)
     }
 
     pub(crate) async fn revoke(&self, shard: &Shard, revoke: Revoke) -> Result<Revoked, Error> {
@@ -95,7 +95,7 @@ impl Caller {
         // A token that is issued after the response must be valid.
         let wait_ms = (issued_before * 1000).saturating_sub(clock::unix_millis());
         sleep(Duration::from_millis(wait_ms.min(1000))).await;
-        results::revoked(commit(shard, call).await?)?;
+        results::revoked(self.commit(shard, call).await?)?;
         let (by, address) = (self.grant.as_ref().map(Grant::name), self.address.ip());
         let ttl_s = until_ms / 1000 - issued_before;
         tracing::info!(subject = subject.as_str(), issued_before, ttl_s, by, %address, "tokens revoked");
@@ -116,7 +116,7 @@ impl Caller {
         let mut is_started = false;
         while !messages.is_empty() {
             let call = Call::Publish { messages: take_entry(&mut messages), key: None };
-            commit(shard, call).await.map_err(|error| {
+            self.commit(shard, call).await.map_err(|error| {
                 let is_unknown = is_started || error.code == ErrorCode::OutcomeUnknown;
                 if is_unknown { results::partly_delivered() } else { error }
             })?;
@@ -146,6 +146,22 @@ impl Caller {
         self.check(shard, |link| shard.admission.admit(link, inputs, Instant::now()))
     }
 
+    /// Applies a write at most once, unless the caller's token is revoked. The backend retries it through an
+    /// election.
+    async fn commit(&self, shard: &Shard, call: Call) -> Result<Called, Error> {
+        let (backend, grant) = (&shard.service.backend, self.grant.as_ref());
+        if let Some(grant) = grant.filter(|_| !backend.state().users.checks_tokens()) {
+            shard.check_token(grant).await?;
+        }
+        let token = grant.and_then(|grant| {
+            Some(Token { issued_at_s: grant.issued_at_s()?, subject: grant.subject.clone()? })
+        });
+        match backend.calls().call_with(call, token).await.map_err(results::call_refused)? {
+            Called::Revoked => Err(login::refusal(Cause::Revoked)),
+            called => Ok(called),
+        }
+    }
+
     fn check<T>(&self, shard: &Shard, check: impl FnOnce(&Rc<Link>) -> T) -> T {
         let link = self.open(shard, Rc::new(Once(Cell::new(None))));
         let _unlink = Unlink(shard, &link);
@@ -169,6 +185,15 @@ impl Caller {
 }
 
 impl Shard {
+    /// Refuses a JWT that is revoked, or that cannot be checked for lack of a leader. Other credentials
+    /// cannot be revoked, and need no leader.
+    pub(crate) async fn check_token(&self, grant: &Grant) -> Result<(), Error> {
+        if !grant.is_signed() {
+            return Ok(());
+        }
+        login::check_revocation(Some(grant), &self.current_users().await?)
+    }
+
     /// A state with every write that was acknowledged before now. Waits out an election.
     pub(crate) async fn current_users(&self) -> Result<Users, Error> {
         let attempt = |_| async { self.is_readable().await.then_some(()) };
@@ -180,11 +205,6 @@ impl Shard {
 /// The ticket of a link's only request.
 pub(crate) fn first_ticket(kind: RequestKind) -> Ticket {
     Ticket { id: RequestId(1), kind, after: None, started: Instant::now() }
-}
-
-/// Applies a write at most once. The backend retries it through an election.
-async fn commit(shard: &Shard, call: Call) -> Result<Called, Error> {
-    shard.service.backend.calls().call(call).await.map_err(results::call_refused)
 }
 
 /// Removes the messages for one log entry, which is no larger than that of a native batch.

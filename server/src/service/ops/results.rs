@@ -40,11 +40,7 @@ pub(in crate::service) fn complete(
             ErrorCode::RateLimited,
             "the request named in `after` is not applied yet; retry both in order",
         )),
-        // A retry that carries a new token can receive the result of the original request.
-        Written::Revoked => Err(Error::new(
-            ErrorCode::OutcomeUnknown,
-            "a token was revoked during the request; retry the request with a current token",
-        )),
+        Written::Revoked => Err(revoked_meanwhile()),
         Written::Reused => Err(Error::in_field(
             "id",
             "this id was used by a request of another type; use a new id",
@@ -114,6 +110,13 @@ pub(super) fn revoked(called: Called) -> Result<(), Error> {
         )),
         _ => Err(error_texts::unexpected()),
     }
+}
+
+/// The error of a session's write whose token is revoked. An earlier attempt may have been applied, and a
+/// retry with a new token receives its result.
+pub(super) fn revoked_meanwhile() -> Error {
+    let message = "a token was revoked during the request; retry the request with a current token";
+    Error::new(ErrorCode::OutcomeUnknown, message)
 }
 
 /// The error of a call without a result.

@@ -5,31 +5,68 @@ use std::rc::Rc;
 use rollcall_replica::ClientInput;
 use rollcall_replica::command::Write;
 use rollcall_shared::id::Device;
-use rollcall_shared::wire::{Error, Request};
+use rollcall_shared::wire::{Error, ErrorCode, Request};
 
-use super::admit::{Admission, Input};
+use super::admit::Input;
+use super::results;
 use crate::auth::Grant;
 use crate::service::link::{Link, Pending, Ticket};
 use crate::service::sessions::Sessions;
+use crate::service::shard::Shard;
 
-/// Admits and submits a write request. Unless this fails, the link's sink receives the result later.
-pub(in crate::service) fn write(
-    admission: &Admission,
-    sessions: &Sessions<'_>,
-    link: &Rc<Link>,
-    ticket: Ticket,
-    request: Request,
-) -> Result<(), Error> {
-    let input = Input::Request(request, ticket.after);
-    for write in admission.admit(link, [input], ticket.started)?.into_writes() {
-        if let Write::EndSession { username, .. } = &write {
-            let who = link.state().grant.as_ref().map_or("operator", Grant::name).to_owned();
-            let ip = link.peer.ip();
-            tracing::info!("{who} at {ip} requested termination of the session of {username}");
+impl Shard {
+    /// Admits and submits a write request. Unless this fails, the link's sink receives the result later.
+    pub(in crate::service) fn write(
+        &self,
+        link: &Rc<Link>,
+        ticket: Ticket,
+        request: Request,
+    ) -> Result<(), Error> {
+        let input = Input::Request(request, ticket.after);
+        for write in self.admission.admit(link, [input], ticket.started)?.into_writes() {
+            if let Write::EndSession { username, .. } = &write {
+                let who = link.state().grant.as_ref().map_or("operator", Grant::name).to_owned();
+                let ip = link.peer.ip();
+                tracing::info!("{who} at {ip} requested termination of the session of {username}");
+            }
+            if self.must_confirm(link) {
+                self.submit_when_confirmed(link, ticket, write);
+            } else {
+                submit(&self.sessions(), link, ticket, write);
+            }
         }
-        submit(sessions, link, ticket, write);
+        Ok(())
     }
-    Ok(())
+
+    /// Whether the link's token needs a read point before a write: its `Hello` did not get one, or the log's
+    /// format cannot carry the token and this server may have missed a revocation.
+    fn must_confirm(&self, link: &Link) -> bool {
+        let state = link.state();
+        let Some(grant) = state.grant.as_ref().filter(|it| it.is_signed()) else { return false };
+        let is_valid_now = || {
+            self.service.readable().is_some_and(|now| grant.check_revocation(&now.users).is_ok())
+        };
+        state.is_unconfirmed
+            || !(self.service.backend.state().users.checks_tokens() || is_valid_now())
+    }
+
+    /// Reading pauses meanwhile, so the link's writes keep their order.
+    fn submit_when_confirmed(&self, link: &Rc<Link>, ticket: Ticket, write: Write) {
+        link.state().is_backlogged = true;
+        self.spawn(link, async move |shard, link| {
+            let confirmed = shard.confirm(link).await;
+            link.state().is_backlogged = false;
+            link.state().wake();
+            match confirmed {
+                _ if !shard.can_submit(link) => {}
+                Ok(()) => submit(&shard.sessions(), link, ticket, write),
+                Err(error) if error.code == ErrorCode::Unauthenticated => {
+                    shard.service.respond(link, ticket, Err(results::revoked_meanwhile()));
+                }
+                Err(error) => shard.service.respond(link, ticket, Err(error)),
+            }
+        });
+    }
 }
 
 /// Submits one attempt of an admitted write.
@@ -49,5 +86,7 @@ pub(super) fn submit(sessions: &Sessions<'_>, link: &Link, ticket: Ticket, write
     };
     sessions.announce_link(link);
     link.state().pending.push_back(Pending { ticket, named: None, about });
-    sessions.outbox.submit(ClientInput::Write { link: link.id(), request: ticket.id, write });
+    let issued_at_s = link.state().grant.as_ref().and_then(Grant::issued_at_s);
+    let (link, request) = (link.id(), ticket.id);
+    sessions.outbox.submit(ClientInput::Write { link, request, write, issued_at_s });
 }

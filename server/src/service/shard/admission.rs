@@ -28,6 +28,7 @@ impl Shard {
         let is_unconfirmed = matches!(&login, Ok(Some(grant)) if self.needs_confirmation(grant));
         if !lacks_keys && !is_unconfirmed {
             let result = self.sessions().accept(link, login);
+            link.state().is_unconfirmed &= result.is_err();
             return self.sessions().open(link, ticket, &hello, result);
         }
         link.state().is_logging_in = true;
@@ -42,6 +43,7 @@ impl Shard {
             }
             let mut result = shard.sessions().accept(&link, login);
             if result.is_ok() {
+                link.state().is_unconfirmed = true;
                 result = shard.confirm(&link).await;
             }
             // `expel_revoked` has skipped the link.
@@ -53,7 +55,7 @@ impl Shard {
             }
             link.state().is_logging_in = false;
             link.state().wake();
-            if shard.links.contains(&link) && !*shard.stopped.borrow() {
+            if shard.can_submit(&link) {
                 shard.sessions().open(&link, ticket, &hello, current.and(result));
             }
         });
@@ -67,7 +69,16 @@ impl Shard {
 
     /// Checks the link's token at a read point. After a revocation of earlier tokens, ends the session's
     /// registrations that this one does not cover.
-    async fn confirm(&self, link: &Link) -> Result<(), Error> {
+    pub(in crate::service) async fn confirm(&self, link: &Link) -> Result<(), Error> {
+        self.check_and_restrict(link).await.inspect(|()| link.state().is_unconfirmed = false)
+    }
+
+    /// Whether a task that has waited may still submit the link's request.
+    pub(in crate::service) fn can_submit(&self, link: &Link) -> bool {
+        self.links.contains(link) && !*self.stopped.borrow()
+    }
+
+    async fn check_and_restrict(&self, link: &Link) -> Result<(), Error> {
         if !self.is_readable().await {
             return Err(not_done(Refused::NoQuorum));
         }

@@ -2,6 +2,7 @@
 
 mod pusher;
 mod reloads;
+mod revocations;
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -14,6 +14,7 @@ use rollcall_shared::wire::{Error, Request};
 use send_wrapper::SendWrapper;
 
 use super::error::ApiError;
+use crate::auth::Grant;
 use crate::net::PeerEndpoint;
 use crate::net::remote::Remote;
 use crate::net::reply::{Reply, in_json, json_text};
@@ -44,6 +45,13 @@ impl Exchange {
 
     pub(super) fn service(&self) -> &Arc<Service> {
         &self.host.shard.service
+    }
+
+    pub(super) fn check_token<'a>(
+        &'a self,
+        grant: &'a Grant,
+    ) -> impl Future<Output = Result<(), Error>> + Send {
+        SendWrapper::new(self.host.shard.check_token(grant))
     }
 
     pub(super) fn is_readable(&self) -> impl Future<Output = bool> + Send + use<> {

@@ -8,7 +8,6 @@ use axum::middleware::Next;
 use axum::response::IntoResponse as _;
 use hyper::HeaderMap;
 use rollcall_shared::wire::{Error, ErrorCode, RequestKind};
-use tokio::time::timeout;
 
 use super::error::ApiError;
 use super::exchange::{Api, Exchange, Operator};
@@ -67,12 +66,7 @@ pub(super) async fn operator(exchange: Exchange, mut request: Request, next: Nex
     let Some(grant) = grant.filter(|grant| grant.rights.admin) else {
         return operators::ask_for_token(&request, remote, service);
     };
-    // A backup is a read, but a server without a quorum can still be drained.
-    if grant.is_signed() && !exchange.is_readable().await && request.method().is_safe() {
-        let error = Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE);
-        return ApiError::from(error).into_response();
-    }
-    if let Err(error) = login::check_revocation(Some(&grant), &service.backend.state().users) {
+    if let Err(error) = exchange.check_token(&grant).await {
         return ApiError::from(error).into_response();
     }
     request.extensions_mut().insert(Operator(format!("{} at {from}", grant.name())));
@@ -81,8 +75,14 @@ pub(super) async fn operator(exchange: Exchange, mut request: Request, next: Nex
 
 pub(super) async fn internal(exchange: Exchange, request: Request, next: Next) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
-    if operators::who_asks(request.headers(), remote, service) == Asks::Stranger {
-        return operators::ask_for_token(&request, remote, service);
+    match operators::who_asks(request.headers(), remote, service) {
+        Asks::Stranger => return operators::ask_for_token(&request, remote, service),
+        Asks::Reader => {}
+        Asks::Operator(grant) => {
+            if let Err(error) = exchange.check_token(&grant).await {
+                return ApiError::from(error).into_response();
+            }
+        }
     }
     next.run(request).await
 }
@@ -112,6 +112,8 @@ pub(super) fn limited(service: &Service, wait: Duration) -> Error {
     error_texts::rate_limited("address_requests_s", wait)
 }
 
+/// This server may have missed a revocation, so the service checks the token again: for a read at its read
+/// point, and for a write where it is applied.
 async fn authenticate(
     exchange: &Exchange,
     headers: &HeaderMap,
@@ -125,11 +127,6 @@ async fn authenticate(
     if !may_be_public && grant.as_ref().is_some_and(Grant::is_anonymous) {
         return Err(login::refusal(Cause::Invalid));
     }
-    // A read checks for a revocation at its own read point. A write goes ahead without one, to ride out an election.
-    if kind.is_write() && grant.as_ref().is_some_and(Grant::is_signed) {
-        let _ = timeout(READ_POINT_WAIT, exchange.is_readable()).await;
-        login::check_revocation(grant.as_ref(), &service.backend.state().users)?;
-    }
     // Without a token, only the Host header exposes DNS rebinding.
     if grant.is_none() && !operators::is_own_name(headers, service) {
         return Err(Error::new(ErrorCode::Forbidden, error_texts::OTHER_HOST));
@@ -140,5 +137,3 @@ async fn authenticate(
 
 /// The liveness check, which has a rate limit of its own.
 pub(super) const HEALTH: &str = "/healthz";
-/// How long a write waits for the latest revocations.
-const READ_POINT_WAIT: Duration = Duration::from_millis(500);

@@ -40,8 +40,13 @@ pub(super) async fn ready(exchange: Exchange) -> Reply {
 /// This server's view of the cluster, with more fields for operators.
 pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
-    let whole = operators::who_asks(&headers, remote, service) != Asks::Stranger;
     let available = is_available(&exchange).await;
+    // After the read point, this server knows every revocation.
+    let whole = match operators::who_asks(&headers, remote, service) {
+        Asks::Operator(grant) => available || !grant.is_signed(),
+        Asks::Reader => true,
+        Asks::Stranger => false,
+    };
     let way = UrlChoice::new(remote.local, &service.context, &headers);
     let webhooks = whole.then(|| service.context.webhooks.monitor.status(&*service.backend));
     let checkup = health::check(service.status(way, whole), available);

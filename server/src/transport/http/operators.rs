@@ -8,16 +8,16 @@ use hyper::http::uri::{Authority, Uri};
 use hyper::{Request, StatusCode, Version};
 
 use super::client_address;
+use crate::auth::Grant;
 use crate::net::remote::{Channel, Remote};
 use crate::net::reply::{Reply, text};
 use crate::net::upgrade::values;
 use crate::service::Service;
 
 /// Who asks for a page.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Asks {
-    /// An authenticated operator.
-    Operator,
+    /// An operator, whose token may have a revocation that this server has missed.
+    Operator(Grant),
     /// Somebody at the address for other servers and operators, who may read what is no secret.
     Reader,
     /// Anybody.
@@ -28,14 +28,11 @@ pub(super) enum Asks {
 pub(super) fn who_asks(headers: &HeaderMap, remote: &Remote, service: &Service) -> Asks {
     let from = address(headers, remote, service);
     let grant = shown_token(headers).and_then(|it| service.log_in(from, Some(it), false).ok()?);
-    if grant.is_some_and(|grant| grant.rights.admin) {
-        Asks::Operator
-    } else if remote.is_inside && is_own_name(headers, service) {
+    if remote.is_inside && is_own_name(headers, service) {
         // Everybody there may, but for pages that pose as one of this server.
-        Asks::Reader
-    } else {
-        Asks::Stranger
+        return Asks::Reader;
     }
+    grant.filter(|grant| grant.rights.admin).map_or(Asks::Stranger, Asks::Operator)
 }
 
 /// Where a request comes from, through whatever proxies.

@@ -62,6 +62,10 @@ impl Calls {
         }
         let mut earlier = self.results.insert(id, result);
         let Call::Publish { messages, key } = &submitted.call else { return Ok(()) };
+        // Invariant 17 checks this result.
+        if result == Called::Revoked && earlier.is_none_or(|it| it == result) {
+            return Ok(());
+        }
         if let Some(key) = key
             && earlier.is_none()
         {

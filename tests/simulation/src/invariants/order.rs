@@ -40,7 +40,10 @@ impl Invariant for Order {
                 let op = truth.entry(*index).map(|entry| &entry.op);
                 if let Some(Op::Command(Command::Write { client, request, .. })) = op
                     && let Some(Outcome::Written(written)) = truth.outcome(*index)
-                    && matches!(written, Written::Applied(_) | Written::Full | Written::Early)
+                    && matches!(
+                        written,
+                        Written::Applied(_) | Written::Full | Written::Early | Written::Revoked
+                    )
                     && let Some(place) = self.places.get_mut(&(client.clone(), *request))
                     && let Some((link, place)) = place.take()
                     && matches!(written, Written::Applied(_))

@@ -1,8 +1,8 @@
 //! An application's back end: it publishes through any server, revokes tokens and receives webhooks.
 
-use rollcall_replica::command::{Call, Idempotency, MessageOptions, Publication};
+use rollcall_replica::command::{Call, Idempotency, MessageOptions, Publication, Token};
 use rollcall_replica::webhooks::{Endpoint, EventType};
-use rollcall_shared::id::Revision;
+use rollcall_shared::id::{Revision, Subject};
 use rollcall_shared::meta::Data;
 
 use super::{Count, Outcome, Sim, World};
@@ -27,7 +27,7 @@ impl<W: World> Sim<W> {
         let Some(node) = self.any_running().filter(|_| self.breaking) else { return Ok(()) };
         let call = match self.random.below(8) {
             0 => {
-                let subject = format!("user-{}", self.random.below(4)).parse().expect("a subject");
+                let subject = user(self.random.below(USERS));
                 Call::Revoke { subject, issued_before: 1, until_ms: self.now / 1_000 + 1_000 }
             }
             1..=4 => publish(self.last_call, false),
@@ -60,9 +60,22 @@ impl<W: World> Sim<W> {
     fn start_call(&mut self, node: u32, call: Call) -> Outcome {
         self.last_call += 1;
         let number = self.last_call;
-        self.note(|| format!("{node} starts call {number}: {call:?}"));
-        W::call(self, node, number, call)
+        let is_signed = matches!(call, Call::Publish { .. } | Call::Revoke { .. });
+        let token =
+            is_signed.then(|| Token { subject: user(number), issued_at_s: issued_at_s(number) });
+        self.note(|| format!("{node} starts call {number} with {token:?}: {call:?}"));
+        W::call(self, node, number, call, token)
     }
+}
+
+/// One of the subjects whose tokens the back end revokes.
+pub(super) fn user(number: u64) -> Subject {
+    format!("user-{}", number % USERS).parse().expect("a subject")
+}
+
+/// The `iat` of a request's token. Every fifth one precedes the revocations.
+pub(super) fn issued_at_s(request: u64) -> u64 {
+    u64::from(!request.is_multiple_of(5))
 }
 
 /// A batch whose messages identify their request.
@@ -79,3 +92,5 @@ fn publish(request: u64, is_keyed: bool) -> Call {
         key: is_keyed.then_some(key),
     }
 }
+
+const USERS: u64 = 4;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rollcall_replica::Refused;
-use rollcall_replica::command::{Call, CallId, Called};
+use rollcall_replica::command::{Call, CallId, Called, Token};
 use rollcall_replica::consensus::ids::{Epoch, PeerLink};
 use rollcall_replica::{ClientInput, Directory, Format, Input};
 use rollcall_shared::id::NodeId;
@@ -132,11 +132,22 @@ impl World for Cluster {
         sim.tell(node, Input::Client(input))
     }
 
-    fn call(sim: &mut Sim<Self>, node: u32, number: u64, call: Call) -> Outcome {
+    fn call(
+        sim: &mut Sim<Self>,
+        node: u32,
+        number: u64,
+        call: Call,
+        token: Option<Token>,
+    ) -> Outcome {
         let awake = sim.world.servers.get_mut(&node).filter(|it| it.paused_until.is_none());
         let Some(server) = awake else { return Ok(()) };
         let Some(replica) = &mut server.replica else { return Ok(()) };
-        replica.call(server.clock.local(sim.now), CallId { origin: server.process, number }, call);
+        replica.call(
+            server.clock.local(sim.now),
+            CallId { origin: server.process, number },
+            call,
+            token,
+        );
         sim.drain(node)
     }
 

@@ -8,7 +8,7 @@ use rollcall_shared::meta::Data;
 use rollcall_shared::wire::Presence;
 
 use super::client::{Answer, Ask, Client, ClientLink, LATE, Operation};
-use super::{Count, Outcome, Sim, World};
+use super::{Count, Outcome, Sim, World, backend};
 use crate::invariants::{Event, observe, online};
 use crate::random::Random;
 
@@ -173,7 +173,8 @@ impl<W: World> Sim<W> {
             observe(&mut self.invariants, &self.truth, &sent)
                 .map_err(|(property, what)| self.failure(property, what))?;
         }
-        W::tell(self, node, ClientInput::Write { link, request, write })
+        let issued_at_s = self.plan.has_backend().then(|| backend::issued_at_s(request.0));
+        W::tell(self, node, ClientInput::Write { link, request, write, issued_at_s })
     }
 
     /// Now and then a client sends further writes behind the one that it waits for, and leaves them to
@@ -203,13 +204,23 @@ impl<W: World> Sim<W> {
         let Some(known) = self.clients.get_mut(client) else { return Ok(None) };
         let made = ClientLink { node, link, answered: None, session: None };
         known.link = Some(made);
-        let (id, principal) = (known.id.clone(), Principal::Client(known.id.clone()));
+        let id = known.id.clone();
+        let principal = self.principal(client, &id);
         W::tell(self, node, ClientInput::Linked { link, client: id, principal })?;
         if self.random.one_in(2) {
             let request = RequestId(HELLO + link.0);
             W::tell(self, node, ClientInput::Open { link, request })?;
         }
         Ok(self.clients.get(client).and_then(|known| known.link))
+    }
+
+    /// Clients have tokens in the runs whose back end revokes some.
+    pub(super) fn principal(&self, client: usize, id: &ClientId) -> Principal {
+        if self.plan.has_backend() {
+            Principal::Subject(backend::user(client as u64))
+        } else {
+            Principal::Client(id.clone())
+        }
     }
 
     /// Any server that runs.

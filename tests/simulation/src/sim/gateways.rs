@@ -15,7 +15,7 @@ mod troubles;
 use std::collections::BTreeMap;
 
 use rollcall_replica::Refused;
-use rollcall_replica::command::{Call, CallId, Called};
+use rollcall_replica::command::{Call, CallId, Called, Token};
 use rollcall_replica::consensus::ids::Position;
 use rollcall_replica::{ClientInput, Directory};
 
@@ -165,7 +165,13 @@ impl World for Gateways {
         sim.drain(node)
     }
 
-    fn call(sim: &mut Sim<Self>, node: u32, number: u64, call: Call) -> Outcome {
+    fn call(
+        sim: &mut Sim<Self>,
+        node: u32,
+        number: u64,
+        call: Call,
+        token: Option<Token>,
+    ) -> Outcome {
         let awake = sim.world.machines.get_mut(&node).filter(|it| it.paused_until.is_none());
         let Some(machine) = awake else { return Ok(()) };
         let Some(gateway) = &mut machine.gateway else { return Ok(()) };
@@ -173,6 +179,7 @@ impl World for Gateways {
             machine.clock.local(sim.now),
             CallId { origin: machine.process, number },
             call,
+            token,
         );
         sim.drain(node)
     }

@@ -120,7 +120,7 @@ pub(super) fn earlier(random: &mut Random) -> Directory {
         for (request, write) in (1..).zip([connect, Write::Sequence { count: 3 }]) {
             let (client, generation) = (client.clone(), Generation(opened.0));
             let request = RequestId(request);
-            apply(Command::Write { client, generation, request, write });
+            apply(Command::Write { client, generation, request, write, issued_at_s: None });
         }
     }
     state

@@ -168,7 +168,10 @@ impl Sim {
             self.tell(node, Input::Client(ClientInput::Linked { link, client, principal }))?;
         }
         let (request, write) = (RequestId(number), Write::Sequence { count: 1 });
-        self.tell(node, Input::Client(ClientInput::Write { link, request, write }))
+        self.tell(
+            node,
+            Input::Client(ClientInput::Write { link, request, write, issued_at_s: None }),
+        )
     }
 
     fn end_probes(&mut self) -> Outcome {

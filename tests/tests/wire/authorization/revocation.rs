@@ -1,14 +1,17 @@
 //! Revocation across servers and restarts, by HTTP and `rollcall revoke`.
 
+use futures::future::join_all;
 use rollcall_tests::{
-    api::Events,
+    api::{Connection, Events, JSON},
     cluster::Cluster,
     command::run,
+    http::{get, operator_key},
+    raw::RawLink,
     server::{Server, new_directory},
     tokens::now,
     wire::{Client, eventually},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{
@@ -111,6 +114,123 @@ async fn a_server_that_missed_the_revocation_accepts_nothing() {
     cluster.wait_ready().await;
     log_in(cluster.server(3), &backend()).await.register("marker", 1).await;
     assert!(!app.is_online("team/ann").await);
+}
+
+/// A token that may do everything.
+fn root(subject: &str) -> String {
+    let all = json!(["*"]);
+    token(
+        subject,
+        &json!({ "register": all, "watch": all, "publish": all, "numbers": true, "admin": true }),
+    )
+}
+
+/// Publishes the only message of `team`, and returns every HTTP write with its body.
+async fn http_writes(server: &Server) -> [(String, &'static str); 5] {
+    let (_, first) =
+        http(server, &backend(), r#"POST /v1/messages {"room":"team","data":0}"#).await;
+    [
+        ("POST /v1/messages".to_owned(), r#"{"room":"team","data":1}"#),
+        ("POST /v1/messages".to_owned(), r#"{"messages":[{"room":"team","data":2}]}"#),
+        ("POST /v1/sequence".to_owned(), "{}"),
+        ("POST /v1/revocations".to_owned(), r#"{"sub":"bob"}"#),
+        (format!("DELETE /v1/messages/{}?room=team", first["revision"]), ""),
+    ]
+}
+
+/// Checks that none of [`http_writes`] was applied.
+async fn assert_untouched(server: &Server, bob: &str) {
+    let mut bob = log_in(server, bob).await;
+    assert_eq!(bob.call("GetSequenceNumber", json!({})).await["first"], 1);
+    let page = bob.call("GetMessages", json!({ "room": "team" })).await;
+    let data: Vec<&Value> =
+        page["messages"].as_array().unwrap().iter().map(|it| &it["data"]).collect();
+    assert_eq!(data, [&json!(0)]);
+}
+
+#[tokio::test]
+async fn a_revoked_token_does_nothing_while_the_cluster_restarts() {
+    let (mut cluster, _files) = cluster().await;
+    let (eve, bob) = (root("eve"), root("bob"));
+    let writes = http_writes(cluster.server(2)).await;
+    // Server 1 certainly does not know of the revocation.
+    cluster.kill9(1);
+    cluster.leader_among(&[2, 3]).await;
+    revoke(cluster.server(2), &json!({ "sub": "eve" })).await;
+    [2, 3].into_iter().for_each(|id| cluster.kill9(id));
+    cluster.restart(1).await;
+
+    let others = [
+        "POST /drain?over_ms=0",
+        "POST /members?remove=3",
+        "GET /backup",
+        "GET /metrics",
+        "GET /v1/messages?room=team",
+    ];
+    let mut requests = Vec::new();
+    for (request, body) in writes.into_iter().chain(others.map(|it| (it.to_owned(), ""))) {
+        let (mut connection, headers) =
+            (Connection::open(cluster.server(1)).await, bearer(&eve) + JSON);
+        requests
+            .push(async move { (connection.send(&request, &headers, body).await.status, request) });
+    }
+    let mut socket = Client::new(cluster.server(1)).await;
+    socket.submit("Hello", json!({ "token": eve })).await;
+    let last = socket.submit("Publish", json!({ "room": "team", "data": 3 })).await;
+    let restart = async {
+        // This response takes as long as a failed read point, and the other requests wait longer.
+        assert_eq!(get(cluster.server(1), "/readyz").await.status, 503);
+        cluster.restart_all(&[2, 3]).await;
+    };
+    for (status, request) in tokio::join!(join_all(requests), restart).0 {
+        assert!(matches!(status, 401 | 503), "{request}: {status}");
+    }
+    let reply = socket.reply_unless_closed(last).await;
+    assert!(reply.as_ref().is_none_or(|it| it["type"] == "Error"), "{reply:?}");
+    cluster.wait_ready().await;
+    assert_untouched(cluster.server(1), &bob).await;
+}
+
+#[tokio::test]
+async fn a_request_whose_body_arrives_after_the_revocation_is_refused() {
+    let (server, eve, bob) = (strict_server(), root("eve"), root("bob"));
+    let mut requests = Vec::new();
+    for (request, body) in http_writes(&server).await.into_iter().filter(|it| !it.1.is_empty()) {
+        let (mut link, headers, length) =
+            (RawLink::connect(&server).await, bearer(&eve) + JSON, body.len());
+        let head = format!(
+            "{request} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\
+             Expect: 100-continue\r\n\r\n"
+        );
+        link.send(head.as_bytes()).await;
+        assert!(link.head().await.starts_with("HTTP/1.1 100"));
+        requests.push((link, body));
+    }
+    revoke(&server, &json!({ "sub": "eve" })).await;
+    for (mut link, body) in requests {
+        link.send(body.as_bytes()).await;
+        let head = link.head().await;
+        assert!(head.starts_with("HTTP/1.1 401"), "{body}: {head}");
+    }
+    assert_untouched(&server, &bob).await;
+}
+
+#[tokio::test]
+async fn without_a_quorum_operators_need_a_credential_that_cannot_be_revoked() {
+    let (mut cluster, _files) = cluster().await;
+    (1..=3).for_each(|id| cluster.kill9(id));
+    cluster.restart(1).await;
+    let (server, jwt) = (cluster.server(1), root("ann"));
+    let key = operator_key(server).await;
+    let requests =
+        ["POST /drain?over_ms=0", "POST /members?remove=3", "GET /metrics", "GET /v1/status"];
+    let responses = join_all(requests.map(|request| send(server, &jwt, request))).await;
+    assert_eq!(responses.iter().map(|it| it.status).collect::<Vec<_>>(), [503, 503, 503, 200]);
+    assert_eq!(responses[3].expect(200)["version"], Value::Null);
+    assert_eq!(get(server, "/healthz").await.status, 200);
+    assert_eq!(send(server, &key, "GET /metrics").await.status, 200);
+    let (status, body) = http(server, &key, "POST /drain?over_ms=60000").await;
+    assert!(status == 202 && body["version"].is_string(), "{status} {body}");
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use crate::wire::encode;
 
 fn command(request: u64, write: Write) -> Command {
     let (client, generation) = ("c".parse().unwrap(), Generation(1));
-    Command::Write { client, generation, request: RequestId(request), write }
+    Command::Write { client, generation, request: RequestId(request), write, issued_at_s: None }
 }
 
 fn say(request: u64) -> Command {

@@ -52,7 +52,12 @@ fn talk_of_clients(world: &mut World) {
         let write = Write::Sequence { count: 1 };
         world.tell(
             1,
-            Input::Client(ClientInput::Write { link, request: RequestId(request), write }),
+            Input::Client(ClientInput::Write {
+                link,
+                request: RequestId(request),
+                write,
+                issued_at_s: None,
+            }),
         );
     }
     world.crash(1);

@@ -218,7 +218,7 @@ fn write(epoch: u64, number: u64) -> Arc<Entry> {
     let client = "c".parse().unwrap();
     let write = Write::Sequence { count: 1 };
     let (generation, request) = (Generation(1), RequestId(number));
-    let op = Op::Command(Command::Write { client, generation, request, write });
+    let op = Op::Command(Command::Write { client, generation, request, write, issued_at_s: None });
     Arc::new(Entry { epoch: Epoch(epoch), op })
 }
 

@@ -9,6 +9,7 @@ use super::{Generation, Publication};
 use crate::consensus::ids::Index;
 use crate::format::encoded_bytes;
 use crate::webhooks::Endpoint;
+use crate::{Format, Since};
 
 /// A write outside any session.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -106,6 +107,8 @@ pub enum Called {
     Conflict,
     /// A limit on keys, revocations, endpoints or prefixes is reached; not applied.
     Full,
+    /// An earlier entry revoked the call's token; not applied. Only a call with a [`Token`] has this result.
+    Revoked,
 }
 
 /// Identifies a call across its retries.
@@ -132,6 +135,24 @@ pub struct Submitted {
     pub at_ms: u64,
     /// The write.
     pub call: Call,
+    /// The JWT that authorized the call. Other credentials cannot be revoked.
+    #[serde(with = "Since::<5>")]
+    pub token: Option<Token>,
+}
+
+/// The claims of a JWT that decide whether it is revoked (R47).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Token {
+    /// The subject.
+    pub subject: Subject,
+    /// The `iat` claim in Unix seconds, or 0 if it is missing.
+    pub issued_at_s: u64,
+}
+
+impl Token {
+    /// The first format in which every write carries its token. In an older one, the server that accepts a
+    /// write must check the token at a read point.
+    pub const SINCE: Format = Format(5);
 }
 
 impl Call {

@@ -58,7 +58,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             .prop_map(|(client, principal)| Command::Open { client, principal }),
         write.prop_map(|(client, generation, request, write)| {
             let (generation, request) = (Generation(generation), RequestId(request));
-            Command::Write { client, generation, request, write }
+            Command::Write { client, generation, request, write, issued_at_s: None }
         }),
         (any_client(), any::<u64>()).prop_map(|(client, generation)| Command::Expire {
             client,

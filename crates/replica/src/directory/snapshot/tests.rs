@@ -187,6 +187,7 @@ fn small() -> Directory {
         generation: Generation(generation),
         request: RequestId(request),
         write: transcript::parse_write(words),
+        issued_at_s: None,
     };
     let commands = [
         open(&["a"]),

@@ -29,15 +29,16 @@ impl App {
 
     /// Applies a command after passing it through its stored form.
     pub(super) fn apply(&mut self, command: &Command) -> Outcome {
-        let bytes = Format(4).write(command, Vec::new()).unwrap();
-        super::apply(&mut self.directory, Format(4).read(&bytes).unwrap().0, &mut self.effects)
+        let format = self.directory.format();
+        let bytes = format.write(command, Vec::new()).unwrap();
+        super::apply(&mut self.directory, format.read(&bytes).unwrap().0, &mut self.effects)
     }
 
     /// An attempt by an origin that has no other call pending.
     pub(super) fn attempt(&self, origin: u64, call: Call) -> Command {
         let (since, at_ms) = (self.directory.applied(), self.now_ms);
         let id = CallId { origin, number: since.0 };
-        Command::Call(Box::new(Submitted { id, floor: id.number, since, at_ms, call }))
+        Command::Call(Box::new(Submitted { id, floor: id.number, since, at_ms, call, token: None }))
     }
 
     pub(super) fn call(&mut self, call: Call) -> Called {
@@ -53,12 +54,22 @@ impl App {
 
     /// Writes in the session of `client`, whose subject and device have the same name.
     pub(super) fn write(&mut self, client: &str, write: Write) -> Outcome {
+        self.write_with(client, write, None)
+    }
+
+    /// The same with the `iat` of a token.
+    pub(super) fn write_with(
+        &mut self,
+        client: &str,
+        write: Write,
+        issued_at_s: Option<u64>,
+    ) -> Outcome {
         let principal = Principal::Subject(client.parse().unwrap());
         let client = ClientId::new(client).unwrap();
         self.apply(&Command::Open { client: client.clone(), principal });
         let generation = self.directory.live_session(&client).unwrap().0;
         let request = RequestId(self.directory.applied().0);
-        self.apply(&Command::Write { client, generation, request, write })
+        self.apply(&Command::Write { client, generation, request, write, issued_at_s })
     }
 
     pub(super) fn join(&mut self, client: &str, name: &str) {
@@ -93,9 +104,9 @@ impl App {
             let mut builder = Builder::default();
             while !builder.is_whole() {
                 let piece = self.directory.piece(builder.next(), max_bytes);
-                let bytes = Format(4).write(&piece, Vec::new()).unwrap();
+                let bytes = self.directory.format().write(&piece, Vec::new()).unwrap();
                 assert!(max_bytes == 0 || bytes.len() <= max_bytes);
-                builder.push(Format(4).read(&bytes).unwrap().0).unwrap();
+                builder.push(self.directory.format().read(&bytes).unwrap().0).unwrap();
             }
             assert_eq!(builder.finish().unwrap(), self.directory);
         }

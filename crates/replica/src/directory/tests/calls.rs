@@ -198,7 +198,7 @@ fn a_failed_call_is_unknown_only_if_an_attempt_may_reach_the_log() {
     ] {
         let directory = app.directory.clone().in_format(Format(format));
         let (mut caller, mut attempts) = (Caller::default(), attempts.into_iter());
-        caller.push(Instant::default(), CallId::default(), NUMBER);
+        caller.push(Instant::default(), CallId::default(), NUMBER, None);
         for now in [0, 2999, 3000].map(Instant::from_millis) {
             caller.retry_all(now);
             caller.flush(now, &directory, |_| attempts.next().unwrap());

@@ -405,7 +405,16 @@ fn settle(
             let lines = model.write(name, generation, number, write, room);
             let write = transcript::parse_write(&write.split(' ').collect::<Vec<_>>());
             let (generation, request) = (Generation(generation), RequestId(number));
-            (Command::Write { client: id(client), generation, request, write }, lines)
+            (
+                Command::Write {
+                    client: id(client),
+                    generation,
+                    request,
+                    write,
+                    issued_at_s: None,
+                },
+                lines,
+            )
         }
         Step::Expire { client, lives_ago } => {
             let generation = life(client, *lives_ago);

@@ -320,7 +320,8 @@ fn a_session_holds_so_many_and_all_of_a_subject_ten_times_as_many() {
             let (device, presence) = (Device::default(), Presence::default());
             let write = Write::Connect { username, device, presence, issued_at_s: None };
             let (client, request) = (client.clone(), RequestId(*number as u64));
-            let outcome = apply(Command::Write { client, generation, request, write });
+            let outcome =
+                apply(Command::Write { client, generation, request, write, issued_at_s: None });
             matches!(outcome, Outcome::Written(Written::Applied(_)))
         };
         (1..=names).filter(|number| connect(number)).count()

@@ -373,7 +373,7 @@ fn live_a_life(directory: &mut Directory, name: &str, count: u64) -> Generation 
 fn take(directory: &mut Directory, name: &str, generation: Generation, request: u64) -> Written {
     let (client, request) = (ClientId::new(name).unwrap(), RequestId(request));
     let write = Write::Sequence { count: 1 };
-    let command = Command::Write { client, generation, request, write };
+    let command = Command::Write { client, generation, request, write, issued_at_s: None };
     match apply(directory, command, &mut Vec::new()) {
         Outcome::Written(written) => written,
         other => panic!("a write ends as written, not {other:?}"),

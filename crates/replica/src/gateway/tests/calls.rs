@@ -1,7 +1,7 @@
 //! Calls and format 4 writes on gateways.
 
 use super::*;
-use crate::command::{Call, CallId, Called};
+use crate::command::{Call, CallId, Called, Token};
 
 #[test]
 fn new_writes_are_refused_while_an_older_gateway_is_present() {
@@ -10,7 +10,12 @@ fn new_writes_are_refused_while_an_older_gateway_is_present() {
     world.write(Entry::Joined { node: NodeId(9), about });
     world.join(1);
     world.link(1, 1, "ann");
-    let close = ClientInput::Write { link: LinkId(1), request: RequestId(1), write: Write::Close };
+    let close = ClientInput::Write {
+        link: LinkId(1),
+        request: RequestId(1),
+        write: Write::Close,
+        issued_at_s: None,
+    };
     let told = world.want(1, close.clone());
     assert!(matches!(told[..], [ClientOutput::Refused { why: Refused::Unsupported, .. }]));
     world.write(Entry::Gone { node: NodeId(9) });
@@ -24,7 +29,7 @@ fn a_snapshot_that_contains_a_revocation_completes_the_call_and_notifies_clients
     let mut world = World::new(2);
     let revoke = Call::Revoke { subject: "ann".parse().unwrap(), issued_before: 1, until_ms: 9 };
     world.gateways[1].hears = false;
-    world.gateways[1].gateway.call(world.now, CallId::default(), revoke);
+    world.gateways[1].gateway.call(world.now, CallId::default(), revoke, None);
     world.run();
     world.install(2, 1);
     world.gateways[1].hears = true;
@@ -33,4 +38,39 @@ fn a_snapshot_that_contains_a_revocation_completes_the_call_and_notifies_clients
     assert!(matches!(world.gateways[1].told[..], [ClientOutput::Revoked { subject: None }]));
     let result = world.gateways[1].gateway.poll_called();
     assert_eq!(result, Some((CallId::default(), Ok(Called::Done))));
+}
+
+#[test]
+fn the_log_refuses_revoked_writes_of_a_lagging_gateway_from_format_5_on() {
+    for format in [Format(4), Token::SINCE] {
+        let mut world = World::of(State::new(Position(1), Revision(100), format), 0);
+        world.write(Entry::Joined { node: NodeId(9), about: About { format, ..About::default() } });
+        (1..=2).for_each(|node| world.join(node));
+        let (link, subject) = (LinkId(1), || "eve".parse().unwrap());
+        let (client, principal) = ("c".parse().unwrap(), Principal::Subject(subject()));
+        world.want(2, ClientInput::Linked { link, client, principal });
+        world.want(2, ClientInput::Open { link, request: RequestId(1) });
+        world.gateways[1].hears = false;
+        let revoke = Call::Revoke { subject: subject(), issued_before: 2, until_ms: u64::MAX };
+        world.gateways[0].gateway.call(world.now, CallId::default(), revoke, None);
+        world.run();
+        let (request, write) = (RequestId(2), Write::Sequence { count: 1 });
+        world.want(2, ClientInput::Write { link, request, write, issued_at_s: Some(1) });
+        let (id, token) =
+            (CallId { origin: 2, number: 1 }, Token { subject: subject(), issued_at_s: 1 });
+        world.gateways[1].gateway.call(world.now, id, Call::Sequence { count: 1 }, Some(token));
+        world.gateways[1].hears = true;
+        world.run();
+        let Some(ClientOutput::Written { written, .. }) = world.gateways[1].told.last().cloned()
+        else {
+            panic!("the write has no result");
+        };
+        let called = world.gateways[1].gateway.poll_called().unwrap().1.unwrap();
+        // Format 4 cannot store the token, so there the server must check it before it submits.
+        let is_checked = format == Token::SINCE;
+        assert_eq!(
+            (written == Written::Revoked, called == Called::Revoked),
+            (is_checked, is_checked)
+        );
+    }
 }

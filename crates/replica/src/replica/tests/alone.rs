@@ -420,7 +420,7 @@ fn input(words: &[&str]) -> Input {
         "open" => Input::Client(ClientInput::Open { link, request: request() }),
         "write" => {
             let write = transcript::parse_write(&words[3..]);
-            Input::Client(ClientInput::Write { link, request: request(), write })
+            Input::Client(ClientInput::Write { link, request: request(), write, issued_at_s: None })
         }
         "unlink" => Input::Client(ClientInput::Unlinked { link }),
         _ => panic!("not a command: {words:?}"),

@@ -350,7 +350,10 @@ fn the_log_says_what_is_new_once_all_servers_know_it() {
         let (username, device) = ("ann".parse().unwrap(), "d".parse().unwrap());
         let write =
             Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
-        world.tell(id, Input::Client(ClientInput::Write { link, request, write }));
+        world.tell(
+            id,
+            Input::Client(ClientInput::Write { link, request, write, issued_at_s: None }),
+        );
         world.pass(100);
         told(world, id, link)
     };

@@ -37,7 +37,12 @@ fn overload(world: &mut World, request: u64) {
 }
 
 fn write(link: LinkId, request: u64, write: Write) -> Input {
-    Input::Client(ClientInput::Write { link, request: RequestId(request), write })
+    Input::Client(ClientInput::Write {
+        link,
+        request: RequestId(request),
+        write,
+        issued_at_s: None,
+    })
 }
 
 /// Server 1 writes a device for which there is no room: leader 3 has that in its log, and server 2
@@ -163,7 +168,8 @@ fn a_late_copy_from_an_earlier_session_answers_nobody() {
     told(&mut world, 3, link);
     let (client, request): (ClientId, _) = ("c".parse().unwrap(), RequestId(5));
     let write = Write::Sequence { count: 1 };
-    let command = Command::Write { client, generation: Generation(0), request, write };
+    let command =
+        Command::Write { client, generation: Generation(0), request, write, issued_at_s: None };
     let now = world.now;
     world.server(3).replica.as_mut().unwrap().consensus_mut().propose(now, command).unwrap();
     sequence(&mut world, 3, link, 5);

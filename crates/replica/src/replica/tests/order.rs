@@ -12,7 +12,12 @@ use crate::{ClientInput, ClientOutput, Input, LinkId, Output};
 
 fn number(link: LinkId, request: u64) -> Input {
     let write = Write::Sequence { count: 1 };
-    Input::Client(ClientInput::Write { link, request: RequestId(request), write })
+    Input::Client(ClientInput::Write {
+        link,
+        request: RequestId(request),
+        write,
+        issued_at_s: None,
+    })
 }
 
 /// What is on its way from one server to another on a link.

@@ -131,7 +131,12 @@ fn a_large_backup_is_copied_from_whoever_has_it() {
         let write = Write::Connect { username, device, presence, issued_at_s: None };
         before.tell(
             1,
-            Input::Client(ClientInput::Write { link, request: RequestId(number + 1), write }),
+            Input::Client(ClientInput::Write {
+                link,
+                request: RequestId(number + 1),
+                write,
+                issued_at_s: None,
+            }),
         );
     }
     let old = before.replica(1).directory().clone();

@@ -37,7 +37,12 @@ fn a_follower_that_holds_more_than_it_applied_shows_nothing() {
     tell_only(
         &mut world,
         3,
-        Input::Client(ClientInput::Write { link, request: super::RequestId(2), write }),
+        Input::Client(ClientInput::Write {
+            link,
+            request: super::RequestId(2),
+            write,
+            issued_at_s: None,
+        }),
     );
     poll(&mut world, 3);
     carry(&mut world, 3, 1);
@@ -108,7 +113,12 @@ fn a_leader_hands_over_as_soon_as_its_last_write_is_there() {
     tell_only(
         &mut world,
         3,
-        Input::Client(ClientInput::Write { link, request: super::RequestId(2), write }),
+        Input::Client(ClientInput::Write {
+            link,
+            request: super::RequestId(2),
+            write,
+            issued_at_s: None,
+        }),
     );
     tell_only(&mut world, 3, Input::Shutdown);
     let before = world.now;

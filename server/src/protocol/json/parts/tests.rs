@@ -41,7 +41,13 @@ fn directory(devices: &[usize]) -> Directory {
                 issued_at_s: None,
             };
             let request = RequestId(request);
-            let write = Command::Write { client: client.clone(), generation, request, write };
+            let write = Command::Write {
+                client: client.clone(),
+                generation,
+                request,
+                write,
+                issued_at_s: None,
+            };
             directory.apply(directory.applied().next(), write, &mut Vec::new());
         }
     }
@@ -178,7 +184,8 @@ fn joiners_of_a_large_room_encode_only_what_has_changed() {
     let device = directory.users().get(&username).unwrap().devices()[0].0.clone();
     let write =
         Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
-    let update = Command::Write { client, generation, request: RequestId(601), write };
+    let update =
+        Command::Write { client, generation, request: RequestId(601), write, issued_at_s: None };
     directory.apply(directory.applied().next(), update, &mut Vec::new());
     assert!((1..1024).contains(&join(&directory)));
 }

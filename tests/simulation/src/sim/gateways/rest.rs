@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use rollcall_replica::ClientInput;
 use rollcall_replica::LinkId;
-use rollcall_replica::command::{Generation, Principal};
+use rollcall_replica::command::Generation;
 use rollcall_replica::directory::FIRST_GRACE;
 use rollcall_shared::id::{ClientId, RequestId};
 
@@ -40,7 +40,7 @@ impl Sim<Gateways> {
         self.last_client_link += 1;
         let link = LinkId(self.last_client_link);
         self.world.second_links.insert(client, (node, link));
-        let principal = Principal::Client(id.clone());
+        let principal = self.principal(client, &id);
         Gateways::tell(self, node, ClientInput::Linked { link, client: id, principal })?;
         if self.random.one_in(2) {
             let request = RequestId(SECOND + link.0);

@@ -13,7 +13,12 @@ impl Scripted {
         let write = Write::Publish { publication, sent_at_ms: 0, after: None };
         let (generation, request) = (Generation(1), RequestId(self.core.last().0));
         let client = format!("c{client}").parse().unwrap();
-        self.core.propose(self.now, Command::Write { client, generation, request, write }).unwrap();
+        self.core
+            .propose(
+                self.now,
+                Command::Write { client, generation, request, write, issued_at_s: None },
+            )
+            .unwrap();
         self.drain();
     }
 

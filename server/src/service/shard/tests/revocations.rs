@@ -1,0 +1,139 @@
+//! Writes with a JWT on a server that may have missed the token's revocation.
+
+use futures::poll;
+use jsonwebtoken::{EncodingKey, Header, encode};
+use rollcall_replica::Format;
+use rollcall_replica::command::{Call, Token};
+use rollcall_shared::wire::{ErrorCode, GetSequenceNumber, Request};
+use serde_json::json;
+use tokio::task::{LocalSet, yield_now};
+
+use super::*;
+use crate::runtime::clock;
+use crate::service::ops::caller::Caller;
+
+const SECRET: &str = "0123456789abcdef0123456789abcdef";
+const WRITE: &str = r#"{"type":"GetSequenceNumber","id":2}"#;
+
+/// A server without a lease, and a link on which eve has sent `Hello`.
+struct Fixture {
+    backend: Arc<InMemory>,
+    shard: Rc<Shard>,
+    link: Rc<Link>,
+    format: Format,
+}
+
+impl Fixture {
+    /// Returns after the `Hello` has, or has not, received its read point.
+    async fn new(format: Format, is_confirmed: bool) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let [secret, auth] = ["secret", "auth.toml"].map(|name| directory.path().join(name));
+        std::fs::write(&secret, SECRET).unwrap();
+        std::fs::write(&auth, format!("[auth]\nsecret_file = '{}'", secret.display())).unwrap();
+        let config = Config { auth: Some(auth), ..Config::default() };
+        let (backend, shard, link) = configured_shard(config, false);
+        backend.call(format, Call::Sequence { count: 1 });
+        let now = clock::unix_millis() / 1000;
+        let rights = json!({ "numbers": true, "admin": true });
+        let claims = json!({ "sub": "eve", "iat": now, "exp": now + 600, "rollcall": rights });
+        let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
+        let token = encode(&Header::default(), &claims, &key).unwrap();
+        let hello = json!({ "type": "Hello", "id": 1, "payload": { "token": token } });
+        shard.handle_text(&link, &hello.to_string(), 1);
+        let it = Self { backend, shard, link, format };
+        it.answer_read(is_confirmed).await;
+        it.shard.outbox.take();
+        it.link.take_sent();
+        it
+    }
+
+    fn revoke(&self) {
+        let subject = "eve".parse().unwrap();
+        let call = Call::Revoke { subject, issued_before: u64::MAX, until_ms: u64::MAX };
+        self.backend.call(self.format, call);
+    }
+
+    /// Expects that the shard has sent nothing but one read point request, and answers it.
+    async fn answer_read(&self, is_readable: bool) {
+        yield_now().await;
+        let [ClientInput::Read { read }] = self.shard.outbox.take()[..] else {
+            panic!("the shard does not wait for a read point");
+        };
+        let output = match is_readable {
+            true => ClientOutput::Readable { read },
+            false => ClientOutput::Unreadable { read },
+        };
+        self.shard.handle_delivery(answers(&self.backend, vec![output]));
+        yield_now().await;
+    }
+
+    fn has_submitted_write(&self) -> bool {
+        let batch = self.shard.outbox.take();
+        matches!(batch.last(), Some(ClientInput::Write { issued_at_s: Some(_), .. }))
+    }
+}
+
+/// Runs a test as a local task, so that `yield_now` lets the shard's tasks run.
+async fn run(test: impl Future<Output = ()> + 'static) {
+    let tasks = LocalSet::new();
+    tasks.run_until(tasks.spawn_local(test)).await.unwrap();
+}
+
+#[tokio::test]
+async fn in_format_5_a_write_carries_its_token_and_waits_for_nothing() {
+    run(async {
+        let it = Fixture::new(Token::SINCE, true).await;
+        it.shard.handle_text(&it.link, WRITE, 1);
+        assert!(it.has_submitted_write());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn in_format_4_or_after_a_failed_hello_a_write_needs_a_read_point() {
+    run(async {
+        for (format, is_confirmed) in [(Format(4), true), (Token::SINCE, false)] {
+            for (is_readable, is_revoked, error) in
+                [(true, false, ""), (false, false, "no_quorum"), (true, true, "token was revoked")]
+            {
+                let it = Fixture::new(format, is_confirmed).await;
+                it.shard.handle_text(&it.link, WRITE, 1);
+                assert!(!it.link.state().may_read(), "a later write could overtake it");
+                is_revoked.then(|| it.revoke());
+                it.answer_read(is_readable).await;
+                assert_eq!(it.has_submitted_write(), error.is_empty(), "{format} {error}");
+                assert!(it.link.take_sent().concat().contains(error));
+                assert!(it.link.state().may_read());
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn in_format_4_an_http_write_is_checked_at_a_read_point() {
+    run(async {
+        let it = Fixture::new(Format(4), true).await;
+        let grant = it.link.state().grant.clone();
+        let caller = Caller { address: it.link.peer, way: it.link.way, grant, app: None };
+        let request = Request::GetSequenceNumber(GetSequenceNumber::new());
+        let mut call = Box::pin(caller.call(&it.shard, request));
+        assert!(poll!(&mut call).is_pending());
+        it.revoke();
+        it.answer_read(true).await;
+        assert_eq!(call.await.err().map(|error| error.code), Some(ErrorCode::Unauthenticated));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_failed_hello_does_not_unlock_the_full_status() {
+    run(async {
+        for is_confirmed in [true, false] {
+            let it = Fixture::new(Token::SINCE, is_confirmed).await;
+            it.shard.handle_text(&it.link, r#"{"type":"GetStatus","id":2}"#, 1);
+            assert_eq!(it.link.take_sent().concat().contains(r#""version""#), is_confirmed);
+        }
+    })
+    .await;
+}
