@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::{
     raw::{CLOSE, FINAL, RawLink, upgrade_request},
     server::Server,
+    tokens::now,
     wire::eventually,
 };
 
@@ -66,10 +67,7 @@ impl Socket {
 
     /// The `auth` value for the socket id followed by `rest`.
     pub fn sign(&self, rest: &str) -> String {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, secret(self.app).as_bytes());
-        let tag = hmac::sign(&key, format!("{}:{rest}", self.id).as_bytes());
-        let hex: String = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-        format!("key-{}:{hex}", self.app)
+        format!("key-{}:{}", self.app, signature(self.app, &format!("{}:{rest}", self.id)))
     }
 
     /// The signed `data` of `pusher:subscribe`.
@@ -125,6 +123,18 @@ pub async fn refusal(server: &Server, target: &str, headers: &str) -> u16 {
     let frame = upgrade(server, target, headers).await.0.frame().await.expect("a close frame");
     assert_eq!(frame.opcode, CLOSE, "{}", frame.payload.escape_ascii());
     u16::from_be_bytes([frame.payload[0], frame.payload[1]])
+}
+
+/// The path and signed query of `POST /apps/<app>/events`.
+pub fn trigger_target(app: u32, body_md5: &str) -> String {
+    let path = format!("/apps/{app}/events");
+    let query = format!("auth_key=key-{app}&auth_timestamp={}&body_md5={body_md5}", now());
+    format!("{path}?{query}&auth_signature={}", signature(app, &format!("POST\n{path}\n{query}")))
+}
+
+fn signature(app: u32, text: &str) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret(app).as_bytes());
+    hmac::sign(&key, text.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn secret(app: u32) -> String {

@@ -94,6 +94,7 @@ impl<'a> AppRequest<'a> {
         let body = body::read_up_to(rest::BODY_BYTES, service, share, body).await?;
         self.query.verify_body(&body)?;
         service.reserve().await?;
+        Signed::verify_current(&service.context.access().pusher, app)?;
         let answer = match route {
             Route::Events => self.trigger(rest::trigger(app, &body)?).await?,
             Route::BatchEvents => self.trigger(rest::batch(app, &body)?).await?,

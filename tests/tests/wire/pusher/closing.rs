@@ -2,8 +2,8 @@
 
 use rollcall_tests::{
     http::{Metrics, request},
-    pusher::{Socket, app, refusal, upgrade},
-    raw::{CLOSE, TEXT},
+    pusher::{Socket, app, refusal, trigger_target, upgrade},
+    raw::{CLOSE, RawLink, TEXT},
     server::{CONFIG, Server},
     wire::eventually,
 };
@@ -149,4 +149,27 @@ async fn a_reload_closes_only_the_sockets_whose_credentials_are_gone() {
     kept.join("private-a", None).await;
     kept.whisper("private-a", json!(1)).await;
     kept.expect_nothing().await;
+}
+
+#[tokio::test]
+async fn a_trigger_is_refused_if_its_credentials_are_gone_before_its_body_arrives() {
+    let (body, md5) =
+        (r#"{"name":"a","channel":"a","data":""}"#, "07d3d9f2ef82be6f4547d406123c6b38");
+    let server = Server::with_auth(&[1, 2, 3].map(|id| app(id, "")).concat(), &[], &[]);
+    let mut requests = Vec::new();
+    for (id, status) in [(1, 200), (2, 401), (3, 401)] {
+        let (mut link, target) = (RawLink::connect(&server).await, trigger_target(id, md5));
+        let headers = format!("Content-Length: {}\r\nExpect: 100-continue\r\n", body.len());
+        link.send(format!("POST {target} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").as_bytes())
+            .await;
+        assert!(link.head().await.starts_with("HTTP/1.1 100"));
+        requests.push((link, status));
+    }
+    server.rewrite(CONFIG, &(app(1, "") + &app(2, "").replace("signing", "rotated")));
+    server.reload().await;
+    for (mut link, status) in requests {
+        link.send(body.as_bytes()).await;
+        let head = link.head().await;
+        assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{head}");
+    }
 }

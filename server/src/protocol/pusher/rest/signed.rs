@@ -92,6 +92,13 @@ impl Signed {
         )))
     }
 
+    /// Refuses a request whose app has lost its credentials in a reload since [`Self::verify`].
+    pub(crate) fn verify_current(apps: &Apps, app: &App) -> Result<(), Error> {
+        let removed =
+            || refused("the app was removed or its secret changed; sign the request again");
+        apps.successor(app).map(drop).ok_or_else(removed)
+    }
+
     fn required(&self, name: &str) -> Result<&str, Error> {
         self.get(name).ok_or_else(|| refused(format!("{name} is missing; add it to the query")))
     }
