@@ -50,6 +50,8 @@ pub(super) fn charge_writes<'a>(
                 published += 1;
                 published_bytes += publication.data.as_str().len();
             }
+            // No request limit covers an app's signed requests.
+            Write::EndSession { .. } if link.state().app.is_some() => published += 1,
             _ => {}
         }
     }

@@ -7,9 +7,11 @@ mod revocations;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use rollcall_replica::{ClientInput, ClientOutput, ReadId};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::Revision;
+use rollcall_shared::wire::ErrorCode;
 
 use super::Shard;
 use crate::backend::in_memory::InMemory;
@@ -20,6 +22,7 @@ use crate::protocol::Protocol as _;
 use crate::protocol::json::Native;
 use crate::service::Service;
 use crate::service::link::{Closing, Link};
+use crate::service::ops::caller::Caller;
 use crate::service::url_choice::UrlChoice;
 
 impl Shard {
@@ -296,4 +299,20 @@ async fn resumes_share_one_pass_over_the_presence_events_of_other_rooms() {
         (1..100).find(|_| sent(&shard, &link).contains(&is("UserConnected", false)))
     });
     assert_eq!(turns, [3, 1, 1].map(Some));
+}
+
+#[tokio::test]
+async fn the_terminations_of_a_pusher_app_count_against_its_rate_limit() {
+    let mut config = Config::default();
+    config.tuning.publish_messages_s = 1;
+    let (_, shard, link) = configured_shard(config, true);
+    let terminate = |app: &str| {
+        let caller =
+            Caller { address: link.peer, way: link.way, grant: None, app: app.parse().ok() };
+        // An admitted termination waits for the backend.
+        let result = caller.terminate(&shard, "ann".parse().unwrap()).now_or_never();
+        result.map(|result| result.unwrap_err().code)
+    };
+    assert_eq!((0..1000).find_map(|_| terminate("$pusher/1")), Some(ErrorCode::RateLimited));
+    assert_eq!(terminate("$pusher/2"), None);
 }

@@ -1,12 +1,11 @@
 //! A reload applies to the next request or event, even if the shard's thread has not been notified yet.
 
-use rollcall_shared::wire::{ErrorCode, Filter, Request};
+use rollcall_shared::wire::{Filter, Request};
 use tempfile::NamedTempFile;
 
 use super::*;
 use crate::access::Access;
 use crate::protocol::pusher::socket::Socket;
-use crate::service::ops::caller::Caller;
 
 const WATCH_ALL: &str = r#"{ watch = ["*"] }"#;
 

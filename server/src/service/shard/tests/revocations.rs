@@ -4,13 +4,12 @@ use futures::poll;
 use jsonwebtoken::{EncodingKey, Header, encode};
 use rollcall_replica::Format;
 use rollcall_replica::command::{Call, Token};
-use rollcall_shared::wire::{ErrorCode, GetSequenceNumber, Request};
+use rollcall_shared::wire::{GetSequenceNumber, Request};
 use serde_json::json;
 use tokio::task::{LocalSet, yield_now};
 
 use super::*;
 use crate::runtime::clock;
-use crate::service::ops::caller::Caller;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const WRITE: &str = r#"{"type":"GetSequenceNumber","id":2}"#;
