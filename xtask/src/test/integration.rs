@@ -50,9 +50,10 @@ pub(super) fn without(names: impl IntoIterator<Item = &'static str>) -> Vec<&'st
 
 /// Tests of `wire` and `clients` that do not run on gateways, and why; all others do. What is different there,
 /// docs/internals/gateways.md says.
-pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 17] = [
+pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 18] = [
     ("arguments::", BEFORE_THE_LOG),
     ("attacks::", BEFORE_THE_LOG),
+    ("authorization::revocation::without_a_quorum", "a single gateway is available"),
     ("bad_frames::", BEFORE_THE_LOG),
     ("bad_input::", BEFORE_THE_LOG),
     ("tls::", BEFORE_THE_LOG),
