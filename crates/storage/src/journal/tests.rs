@@ -11,8 +11,11 @@ use std::collections::BTreeMap;
 
 use super::*;
 use rollcall_replica::consensus::ids::Index;
+use rollcall_shared::id::NodeId;
 
+use crate::fault::OpenError;
 use crate::memory::{Memory, MemoryFile};
+use crate::recovery::{Cut, Recovered, recover};
 use crate::testing::{NODE, Random, Server, difference, prefix};
 
 /// A server and its folder. What it was given is known to the end of the next start.
