@@ -72,7 +72,7 @@ groups:
             servers; see docs/deployment/capacity-planning.md.
 
       - alert: RollcallDiskNearlyFull
-        # A data directory can grow to 4 * max(snapshot size, 64 MiB).
+        # A data directory can grow to 4 * max(snapshot size, `journal_bytes`); this assumes the default of 64 MiB.
         expr: >-
           rollcall_storage_free_bytes
           < 4 * clamp_min(rollcall_storage_snapshot_bytes, 64 * 1024 * 1024)

@@ -14,7 +14,7 @@ use std::{
 use rustix::process::geteuid;
 use tempfile::TempDir;
 
-use crate::server::new_directory;
+use crate::{server::new_directory, wire::eventually};
 
 /// It vanishes when this is dropped.
 #[derive(Debug)]
@@ -92,6 +92,26 @@ impl SmallDisk {
         self.from_shell.read_line(&mut answer).expect("the shell answers");
         assert_eq!(answer.trim(), "done", "`{command}` fails: is this root?");
     }
+}
+
+/// The names of the files in a directory that contain this text.
+pub fn files_with(directory: &Path, text: &str) -> Vec<String> {
+    let mut grep = Command::new("grep");
+    // A file may vanish meanwhile, so only the output counts.
+    let found = grep.args(["-rlsaF", "-e", text, "."]).current_dir(directory).output();
+    let found = String::from_utf8(found.expect("grep is installed").stdout);
+    found.expect("the names are UTF-8").lines().map(str::to_owned).collect()
+}
+
+/// Waits until no file in the directory contains `erased`, and one contains `retained`.
+pub async fn is_erased(directory: &Path, erased: &str, retained: &str) {
+    eventually("the messages are erased", async || {
+        match (files_with(directory, retained), files_with(directory, erased)) {
+            (with, without) if !with.is_empty() && without.is_empty() => Ok(()),
+            found => Err(format!("{retained} and {erased} are in {found:?}")),
+        }
+    })
+    .await;
 }
 
 impl Drop for SmallDisk {

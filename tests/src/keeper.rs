@@ -1,5 +1,8 @@
 //! Whoever keeps a log, for tests of what holds with each.
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::json;
+
 use crate::{etcd::Etcd, postgres::Postgres};
 
 /// What all of them can do.
@@ -12,6 +15,9 @@ pub trait Keeper {
 
     /// Forgets all entries that are there.
     fn forget(&self) -> impl Future<Output = ()>;
+
+    /// Whether a client of the store can still read this text, from the log or a snapshot.
+    fn contains(&self, text: &str) -> impl Future<Output = bool>;
 }
 
 impl Keeper for Etcd {
@@ -26,6 +32,28 @@ impl Keeper for Etcd {
     async fn forget(&self) {
         self.compact().await;
     }
+
+    async fn contains(&self, text: &str) -> bool {
+        // All keys, at each revision from the newest back to the compacted one.
+        let mut request = json!({ "key": "AA==", "range_end": "AA==" });
+        let mut found = self.ask(0, "kv/range", &request).await;
+        let newest: Option<u64> =
+            found["header"]["revision"].as_str().and_then(|it| it.parse().ok());
+        for revision in (1..=newest.unwrap_or_else(|| panic!("{found}"))).rev() {
+            request["revision"] = json!(revision);
+            found = self.ask(0, "kv/range", &request).await;
+            if found.to_string().contains("has been compacted") {
+                break;
+            }
+            assert!(found.get("header").is_some(), "{found}");
+            let values = found["kvs"].as_array().into_iter().flatten();
+            let mut values = values.filter_map(|it| STANDARD.decode(it["value"].as_str()?).ok());
+            if values.any(|value| String::from_utf8_lossy(&value).contains(text)) {
+                return true;
+            }
+        }
+        false
+    }
 }
 
 impl Keeper for Postgres {
@@ -39,6 +67,12 @@ impl Keeper for Postgres {
 
     async fn forget(&self) {
         self.execute("DELETE FROM rollcall.entry");
+    }
+
+    async fn contains(&self, text: &str) -> bool {
+        let all = "SELECT said FROM rollcall.entry UNION ALL SELECT value FROM rollcall.record";
+        let query = format!("SELECT 1 FROM ({all}) it WHERE position('{text}'::bytea IN said) > 0");
+        !self.execute(&query).trim().is_empty()
     }
 }
 

@@ -89,7 +89,9 @@ impl Cluster {
             let (patience, snapshot_every) = (Config::PATIENCE, Config::SNAPSHOT_EVERY);
             let apply_at_once = Config::APPLY_AT_ONCE;
             let messages = rollcall_replica::MessageBounds::default();
-            let config = Config { consensus, patience, snapshot_every, apply_at_once, messages };
+            let compaction = Default::default();
+            let config =
+                Config { consensus, patience, snapshot_every, compaction, apply_at_once, messages };
             Replica::new(now, config, Stored::empty(NodeId(id)))
         });
         let servers: Vec<_> = servers.collect();

@@ -519,7 +519,7 @@ impl Consensus {
                 self.marks.appended.clear();
                 self.marks.appended.push_back((lsn, self.stored.log.last()));
             }
-            Record::Voter | Record::Compact { .. } => {}
+            Record::Voter | Record::Compact { .. } | Record::Erase => {}
         }
         if matches!(record, Record::Adopt(_) | Record::Compact { .. }) {
             self.copies.offers.forget_useless(&self.stored.log);

@@ -228,6 +228,12 @@ impl Directory {
         self.first
     }
 
+    /// Whether the state was loaded from a backup.
+    #[must_use]
+    pub const fn is_restored(&self) -> bool {
+        self.earlier > 0
+    }
+
     /// The index of the last command applied, 0 before the first.
     #[must_use]
     pub const fn applied(&self) -> Index {

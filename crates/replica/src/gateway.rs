@@ -6,7 +6,9 @@
 
 mod calls;
 mod clients;
+mod config;
 pub mod entry;
+mod erasure;
 mod hearing;
 mod keeper;
 mod queue;
@@ -26,53 +28,19 @@ use rollcall_shared::time::Instant;
 use crate::caller::Caller;
 use crate::command::Opened;
 use crate::consensus::ids::{Index, Position};
-use crate::directory::{Bounds, Change, Effect, MessageBounds, Outcome};
+use crate::directory::{Change, Effect, Outcome};
 use crate::fault::{Fault, planted};
 use crate::sessions::Identity;
 use crate::sessions::links::{LinkSession, Links};
 use crate::sessions::message::Session;
 use crate::{ClientInput, ClientOutput, LinkId, NoSession, Refused};
+pub use config::Config;
 use entry::{Batch, Entry, Step, Unreadable};
 use hearing::Hearing;
 use keeper::Keeper;
 use queue::{Queue, Waiter};
 use reads::Reads;
 use state::State;
-
-/// What must be known at the start.
-#[derive(Clone, Copy, Debug)]
-pub struct Config {
-    /// How long a session outlives its last link, where this gateway is the keeper; as the next two.
-    pub grace: Duration,
-    /// How many of everything there may be.
-    pub bounds: Bounds,
-    /// How much of what is said is kept.
-    pub messages: MessageBounds,
-    /// How long a request waits for the log before it is answered that it is not heard.
-    pub patience: Duration,
-    /// How long nothing is heard of the log before clients are told to move, and how long it may take for a batch before
-    /// this gateway gives up its place.
-    pub cutoff: Duration,
-    /// How long the log keeps what nobody needs: a gateway may be on its way with the state of another one.
-    pub trimmed_after: Duration,
-    /// It keeps no more than about three times so many bytes, for as long as gateways write down what they have.
-    pub trimmed_after_bytes: u64,
-    /// How many steps are applied before what else happens has its turn.
-    pub apply_at_once: u64,
-}
-
-impl Config {
-    /// The default of `patience`.
-    pub const PATIENCE: Duration = Duration::from_secs(1);
-    /// The default of `cutoff`: longer than an etcd is without a leader.
-    pub const CUTOFF: Duration = Duration::from_secs(5);
-    /// The default of `trimmed_after`.
-    pub const TRIMMED_AFTER: Duration = Duration::from_secs(60);
-    /// The default of `trimmed_after_bytes`: an etcd has room for 2 GB, with what it has not cleared up yet.
-    pub const TRIMMED_AFTER_BYTES: u64 = 256 << 20;
-    /// The default of `apply_at_once`: a few milliseconds' work.
-    pub const APPLY_AT_ONCE: u64 = 1_024;
-}
 
 /// What happens to a gateway.
 #[derive(Clone, Debug)]
@@ -156,6 +124,8 @@ pub struct Gateway {
     unanswered: VecDeque<(Instant, LinkId, RequestId)>,
     /// Up to there it finds the state again after a restart.
     kept: Position,
+    /// The gateway must save the state up to this position and report that (G17).
+    save_point: Position,
     /// When the time was looked at last.
     ticked: Instant,
     hearing: Hearing,
@@ -188,6 +158,7 @@ impl Gateway {
             now,
             date_ms: None,
             kept: state.position,
+            save_point: state.save_point(),
             state,
             me: None,
             entries: VecDeque::new(),
@@ -353,7 +324,7 @@ impl Gateway {
         }
         self.hearing.told();
         self.entries.retain(|(at, _)| *at > state.position);
-        self.state = state;
+        (self.save_point, self.state) = (state.save_point(), state);
         self.sums.clear();
         self.differs = false;
         let revision = self.state.directory.revision();
@@ -424,6 +395,9 @@ impl Gateway {
             if let Some(step) = applying.steps.next() {
                 let waiter = applying.waiters.next().unwrap_or_default();
                 self.room -= 1;
+                if let Step::Command(command) = &step {
+                    self.observe(at, command);
+                }
                 self.apply(gateway, step, waiter);
                 self.sum_up();
             } else {
@@ -489,6 +463,7 @@ impl Gateway {
 
     fn begin_anew(&mut self) {
         self.me = None;
+        self.keeper.turn(false, self.told);
         for (link, request) in self.queue.begin_anew() {
             self.refuse(link, request, Refused::NoQuorum);
         }
@@ -574,7 +549,8 @@ impl Gateway {
         let Some(me) = self.me else { return false };
         let format = self.state.directory.format();
         let is_long = self.told - self.told_then >= KEPT_EVERY_BYTES;
-        let Some((number, batch)) = self.queue.poll(format, me, self.kept, is_long) else {
+        let is_urgent = is_long || !self.must_save() && self.queue.reported() < self.save_point;
+        let Some((number, batch)) = self.queue.poll(format, me, self.kept, is_urgent) else {
             return false;
         };
         (self.told_then, self.given) = (self.told, (number, self.now));

@@ -13,6 +13,7 @@
 mod caller;
 pub mod consensus;
 pub mod directory;
+pub mod erasure;
 pub mod fault;
 mod format;
 pub mod gateway;
@@ -35,5 +36,5 @@ pub use directory::{
 };
 pub use format::{Format, OptionalSince, Since};
 pub use history::{History, Past};
-pub use replica::{Config, Input, Output, Relayed, Replica};
+pub use replica::{Compaction, Config, Input, Output, Relayed, Replica};
 pub use requests::{ClientInput, ClientOutput, LinkId, NoSession, ReadId, Refused};

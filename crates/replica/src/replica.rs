@@ -8,6 +8,7 @@
 mod apply;
 mod calls;
 mod clients;
+mod compaction;
 mod leading;
 mod standby;
 
@@ -31,6 +32,8 @@ use crate::sessions::links::Links;
 use crate::sessions::message::{SessionBody, SessionMessage};
 use crate::sessions::writes::Writes;
 use crate::{ClientInput, ClientOutput, Format, LinkId, Refused};
+pub use compaction::Compaction;
+use compaction::Compactor;
 
 /// What must be known at the start.
 #[derive(Clone, Debug)]
@@ -41,6 +44,8 @@ pub struct Config {
     pub patience: Duration,
     /// After how many entries the log is cut off behind a snapshot.
     pub snapshot_every: u64,
+    /// The other triggers of a snapshot.
+    pub compaction: Compaction,
     /// How many committed entries are applied before what else happens has its turn; of very many,
     /// one in 16.
     pub apply_at_once: u64,
@@ -151,7 +156,7 @@ pub enum Output {
 pub struct Replica {
     consensus: Consensus,
     patience: Duration,
-    snapshot_every: u64,
+    compactor: Compactor,
     apply_at_once: u64,
     messages: MessageBounds,
     now: Instant,
@@ -229,10 +234,14 @@ impl Replica {
             directory = snapshot.directory.clone();
             applied = snapshot.index;
         }
+        let mut compactor = Compactor::new(config.snapshot_every, config.compaction);
+        if stored.log.last() > Index(0) {
+            compactor.erasure.arm_soon(now);
+        }
         Self {
             consensus: Consensus::new(now, config.consensus, stored),
             patience: config.patience,
-            snapshot_every: config.snapshot_every,
+            compactor,
             apply_at_once: config.apply_at_once.max(1),
             messages: config.messages,
             now,
@@ -398,7 +407,7 @@ impl Replica {
         let more = (self.is_behind() && !self.consensus.has_stopped()).then_some(self.now);
         let aged = leading.and_then(|_| self.next_aged()).map(|at| at.max(self.tends_from));
         let calls = self.caller.poll_timeout();
-        [self.consensus.poll_timeout(), calls, session, waiting, more, aged]
+        [self.consensus.poll_timeout(), calls, session, waiting, more, aged, self.next_erasure()]
             .into_iter()
             .flatten()
             .min()
@@ -415,7 +424,7 @@ impl Replica {
             } else if self.is_behind() && self.room > 0 {
                 // Not before all else was handled: a snapshot may have taken the place of the entries.
                 self.apply_some();
-            } else if !self.settle() && !self.answer_owed() {
+            } else if !self.settle() && !self.answer_owed() && !self.erase() {
                 // A part of the backlog at least, so that it stays bounded whatever comes in a round.
                 let behind = self.committed.0.saturating_sub(self.applied.0);
                 self.room = self.apply_at_once.max(behind / BACKLOG_PART);
@@ -438,7 +447,13 @@ impl Replica {
             Agreed::Close { peer, link, why } => {
                 self.outputs.push_back(Output::ClosePeer { peer, link, why });
             }
-            Agreed::Store(record) => self.outputs.push_back(Output::Store(record)),
+            Agreed::Store(record) => {
+                // The entries that a new log replaces are never applied here, but stay on disk.
+                if matches!(record, Record::Adopt(_)) {
+                    self.compactor.erasure.arm(self.now);
+                }
+                self.outputs.push_back(Output::Store(record));
+            }
             Agreed::Unlinked { peer, link } => self.server_lost(peer, link),
             Agreed::Leading { epoch } => self.begin_leading(epoch),
             Agreed::Settled { epoch } => self.settles = Some((epoch, self.committed)),

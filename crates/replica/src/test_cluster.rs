@@ -18,7 +18,7 @@ use crate::consensus::message::{Frame, Message};
 use crate::consensus::timings::Timings;
 use crate::consensus::{Consensus, MemberChange, RoleKind, StopReason, Unchanged};
 use crate::directory::{Bounds, FIRST_GRACE};
-use crate::{ClientInput, ClientOutput, Config, Input, LinkId, Output, Replica};
+use crate::{ClientInput, ClientOutput, Compaction, Config, Input, LinkId, Output, Replica};
 
 /// Servers, what is on its way between them, and what they store.
 pub(crate) struct World {
@@ -41,6 +41,8 @@ pub(crate) struct World {
     pub(crate) grace: Duration,
     /// After how many entries servers that start from here on take a snapshot.
     pub(crate) snapshot_every: u64,
+    /// Their other snapshot triggers.
+    pub(crate) compaction: Compaction,
     /// How many entries they apply at once.
     pub(crate) apply_at_once: u64,
     /// Those that run the first version, as far as new links go.
@@ -113,6 +115,7 @@ impl World {
             bounds: Bounds::default(),
             grace: FIRST_GRACE,
             snapshot_every: 20,
+            compaction: Compaction::default(),
             apply_at_once: Config::APPLY_AT_ONCE,
             old: BTreeSet::new(),
         }
@@ -191,7 +194,9 @@ impl World {
         let apply_at_once = self.apply_at_once;
         let patience = Config::PATIENCE;
         let messages = crate::directory::MessageBounds::default();
-        let config = Config { consensus, patience, snapshot_every, apply_at_once, messages };
+        let compaction = self.compaction;
+        let config =
+            Config { consensus, patience, snapshot_every, compaction, apply_at_once, messages };
         let (now, disk) = (self.now, self.server(id).disk.clone());
         let server = self.server(id);
         server.replica = Some(Replica::new(now, config, disk));

@@ -25,6 +25,12 @@ impl Failed {
         let file = file.into();
         move |why| Self { doing, file, why }
     }
+
+    /// Whether the disk or the user's quota is full.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        matches!(self.why.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    }
 }
 
 impl fmt::Display for Failed {

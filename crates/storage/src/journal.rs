@@ -4,6 +4,7 @@
 //! Owns when a segment is full, when a snapshot is due and which files are needed no more; who runs
 //! it decides on which thread. Every call does all it has to do before it returns.
 
+mod rolling;
 mod start;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -16,9 +17,9 @@ use rollcall_replica::consensus::log::Snapshot;
 
 use crate::fault::Failed;
 use crate::folder::Folder;
-use crate::frame::{self, FrameKind, Preamble};
+use crate::frame::{self, FrameKind};
 use crate::names;
-use crate::record::{self, Line, SegmentHead, SnapshotRef, State};
+use crate::record::{self, Line, SnapshotRef, State};
 use crate::recovery::Kept;
 use crate::salts::Salts;
 use crate::segment::{self, Segment};
@@ -37,9 +38,23 @@ pub struct Settings {
     pub rewrite_bytes: u64,
 }
 
+impl Settings {
+    /// The settings for a journal that is due for a snapshot at `snapshot_after` bytes.
+    #[must_use]
+    pub fn scaled(snapshot_after: u64) -> Self {
+        let segment_bytes = segment::BYTES.min(snapshot_after / 4);
+        Self { segment_bytes, snapshot_after, rewrite_bytes: segment_bytes / 4 }
+    }
+
+    /// The journal size at which a snapshot is due, after one of `snapshot_bytes`.
+    fn threshold(&self, snapshot_bytes: u64) -> u64 {
+        self.snapshot_after.max(snapshot_bytes).max(1)
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
-        Self { segment_bytes: segment::BYTES, snapshot_after: 64 << 20, rewrite_bytes: 4 << 20 }
+        Self::scaled(64 << 20)
     }
 }
 
@@ -67,9 +82,16 @@ pub struct Journal<F: Folder> {
     unsynced: bool,
     snapshots: Snapshots,
     obsolete: Vec<String>,
+    /// The total size of all segments that became obsolete.
+    discarded_bytes: u64,
+    /// Whether the last attempt to allocate a regular segment failed.
+    is_short_of_space: bool,
+    /// Whether a [`Record::Erase`] is pending.
+    must_erase: bool,
 }
 
 /// What is known of snapshots.
+#[derive(Default)]
 struct Snapshots {
     /// The one that counts.
     base: Option<SnapshotRef>,
@@ -81,6 +103,8 @@ struct Snapshots {
     newest: Option<(Lsn, Arc<Snapshot>)>,
     /// The one that is being written.
     writing: Option<u64>,
+    /// An erasure needs a snapshot of at least this entry.
+    required: Index,
     /// The files there are.
     files: BTreeSet<u64>,
     next: u64,
@@ -121,6 +145,7 @@ impl<F: Folder> Journal<F> {
             Record::Compact { snapshot, .. } => {
                 self.snapshots.newest = Some((self.given, Arc::clone(snapshot)));
             }
+            Record::Erase => self.must_erase = true,
             _ => {}
         }
         if let Some(line) = Line::new(record, staged) {
@@ -160,7 +185,7 @@ impl<F: Folder> Journal<F> {
         if !self.group.is_empty() {
             let size = frame::size(self.group.len()) as u64;
             if !self.segment.has_room(size) || self.segment.format() != self.format {
-                self.roll(size)?;
+                self.roll(self.before.clone(), &[], size)?;
             }
             self.segment.push(FrameKind::Group, &self.group)?;
             self.group.clear();
@@ -190,6 +215,9 @@ impl<F: Folder> Journal<F> {
             self.snapshots.base = Some(snapshot);
             self.forget(snapshot);
         }
+        if self.must_erase && self.durable == self.given && self.group.is_empty() {
+            self.erase()?;
+        }
         Ok(self.durable)
     }
 
@@ -213,6 +241,17 @@ impl<F: Folder> Journal<F> {
     /// Takes the file that [`Journal::make_spare`] has made, for the next segment.
     pub fn offer_spare(&mut self, file: F::File) {
         self.spare = Some(file);
+        self.is_short_of_space = false;
+    }
+
+    /// Reports that the disk has no space for a spare. A snapshot is then due as soon as it frees a segment.
+    pub const fn spare_refused(&mut self) {
+        self.is_short_of_space = true;
+    }
+
+    /// Whether the last attempt to allocate a regular segment failed.
+    pub const fn is_short_of_space(&self) -> bool {
+        self.is_short_of_space
     }
 
     /// Makes the file of a next segment ahead, on any thread; one at a time. Says `progress` between
@@ -249,7 +288,7 @@ impl<F: Folder> Journal<F> {
     /// A snapshot that is to be written now, one at a time. [`SnapshotWriter`] does it, on any
     /// thread; [`Journal::snapshot_written`] takes it.
     pub fn poll_snapshot(&mut self) -> Option<SnapshotJob> {
-        if self.snapshots.writing.is_some() || self.urgency() == 0 {
+        if self.snapshots.writing.is_some() || !self.is_snapshot_due() {
             return None;
         }
         let base = self.snapshots.last();
@@ -263,11 +302,47 @@ impl<F: Folder> Journal<F> {
         Some(job)
     }
 
+    fn is_snapshot_due(&self) -> bool {
+        let newest = self.stored.log.snapshot_index();
+        let frees_segment = || self.segments.iter().skip(1).any(|it| it.last <= newest);
+        self.urgency() > 0 || self.is_erasing() || self.is_short_of_space && frees_segment()
+    }
+
+    /// Whether an erasure has yet to start its segment. [`Journal::sync`] tries that again.
+    pub const fn must_erase(&self) -> bool {
+        self.must_erase
+    }
+
+    /// Whether an erasure waits for its snapshot.
+    fn is_erasing(&self) -> bool {
+        self.snapshots.last().map_or(Index(0), |last| last.index) < self.snapshots.required
+    }
+
+    /// The journal size at which a snapshot is due.
+    pub fn threshold(&self) -> u64 {
+        self.settings.threshold(self.snapshot_bytes())
+    }
+
+    /// Whether the journal has outgrown its share of the disk, twice the threshold. The remaining space is then left to
+    /// the snapshot.
+    pub fn is_oversized(&self) -> bool {
+        self.urgency() >= 2
+    }
+
+    /// The total size of all segments that became obsolete since the start.
+    pub const fn discarded_bytes(&self) -> u64 {
+        self.discarded_bytes
+    }
+
+    /// The sizes in use.
+    pub const fn settings(&self) -> Settings {
+        self.settings
+    }
+
     /// How many times as much is written behind the last snapshot as makes a new one due.
     #[must_use]
     pub fn urgency(&self) -> u64 {
-        let behind = self.bytes();
-        behind / self.settings.snapshot_after.max(self.snapshot_bytes()).max(1)
+        self.bytes() / self.threshold()
     }
 
     /// Counts on a snapshot once the next group is durable, if none that is newer has come meanwhile.
@@ -292,6 +367,12 @@ impl<F: Folder> Journal<F> {
     /// is due is tried.
     pub fn snapshot_given_up(&mut self) {
         self.snapshots.writing = None;
+    }
+
+    /// Offers the newest snapshot to [`Journal::poll_snapshot`] again, after it was given up.
+    pub fn retry_snapshot(&mut self) {
+        let newest = self.stored.log.snapshot();
+        self.snapshots.newest = newest.map(|snapshot| (self.given, Arc::clone(snapshot)));
     }
 
     /// Files that are needed no more, to be removed by anyone.
@@ -340,29 +421,13 @@ impl<F: Folder> Journal<F> {
         }
     }
 
-    /// Goes on in a new segment that has room for a frame of `size` bytes.
-    fn roll(&mut self, size: u64) -> Result<(), Failed> {
-        let previous = self.segment.end();
-        let (node, number) = (self.stored.node, previous.number + 1);
-        let state = self.before.clone();
-        let last = state.last;
-        let snapshot = self.snapshots.base;
-        let previous = Some(previous);
-        let head = SegmentHead { node, number, bytes: 0, previous, state, snapshot };
-        let room = self.settings.segment_bytes;
-        let spare = self.spare.take();
-        let preamble = Preamble { format: self.format, salt: self.salts.next() };
-        let segment = segment::make(&self.folder, spare, room, preamble, head, &[], size)?;
-        std::mem::replace(&mut self.segment, segment).seal()?;
-        self.segments.push_back(Kept { number, last, bytes: self.segment.used() });
-        Ok(())
-    }
-
     /// What is not needed any more since this snapshot counts.
     fn forget(&mut self, base: SnapshotRef) {
-        while self.segments.get(1).is_some_and(|second| second.last <= base.index) {
-            let first = self.segments.pop_front();
-            self.obsolete.extend(first.map(|first| names::journal(first.number)));
+        // Recovery starts at the same segment.
+        let first = self.segments.iter().rposition(|segment| segment.last <= base.index);
+        for segment in self.segments.drain(..first.unwrap_or(0)) {
+            self.discarded_bytes += segment.bytes;
+            self.obsolete.push(names::journal(segment.number));
         }
         let keep = [Some(base), self.snapshots.written, self.snapshots.gathered];
         let keep = keep.map(|snapshot| snapshot.map(|snapshot| snapshot.number));

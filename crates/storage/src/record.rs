@@ -59,7 +59,7 @@ impl Line {
                 (Base::Snapshot(_), None) => unreachable!("a snapshot is staged before"),
             },
             Record::Voter => Self::Voter,
-            Record::Compact { .. } => return None,
+            Record::Compact { .. } | Record::Erase => return None,
         })
     }
 

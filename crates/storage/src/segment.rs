@@ -31,6 +31,22 @@ pub(crate) struct Segment<File> {
     buffer: Vec<u8>,
 }
 
+/// The space for a new segment.
+#[derive(Clone, Copy)]
+pub(crate) struct Size {
+    /// The length of the file.
+    pub(crate) bytes: u64,
+    /// How many more bytes must be free on the disk.
+    pub(crate) reserve: u64,
+}
+
+impl Size {
+    /// A running server leaves a quarter of a regular segment free, so that it can restart on a disk that it filled.
+    pub(crate) const fn with_reserve(bytes: u64, regular: u64) -> Self {
+        Self { bytes, reserve: regular / 4 }
+    }
+}
+
 /// What is kept free for a mark and the seal.
 const TAIL_ROOM: u64 = 2 * frame::size(0) as u64;
 
@@ -42,7 +58,7 @@ pub(crate) fn make_spare<F: Folder>(
     mut progress: impl FnMut(),
 ) -> Result<F::File, Failed> {
     let name = names::SPARE;
-    let mut file = prepare(folder, name, bytes)?;
+    let mut file = prepare(folder, name, bytes, Size::with_reserve(bytes, bytes).reserve)?;
     for start in (0..bytes).step_by(ZEROS as usize) {
         // Linux caches a large write in large folios, and each later append would dirty a whole folio.
         for offset in (start..bytes.min(start + ZEROS)).step_by(PAGE.len()) {
@@ -56,19 +72,22 @@ pub(crate) fn make_spare<F: Folder>(
     Ok(file)
 }
 
-fn prepare<F: Folder>(folder: &F, name: &str, bytes: u64) -> Result<F::File, Failed> {
+fn prepare<F: Folder>(folder: &F, name: &str, bytes: u64, reserve: u64) -> Result<F::File, Failed> {
     let mut file = folder.create(name).map_err(Failed::new("create", name))?;
-    file.allocate(bytes).map_err(Failed::new("allocate space for", name))?;
+    file.allocate(bytes + reserve).map_err(Failed::new("allocate space for", name))?;
+    if reserve > 0 {
+        file.truncate(bytes).map_err(Failed::new("cut", name))?;
+    }
     file.sync().map_err(Failed::new("sync", name))?;
     Ok(file)
 }
 
-/// Makes a segment of `room` bytes, or more if its beginning and the `next` bytes of frames need more,
-/// that begins with a group unless that is empty. `spare` is the file of [`make_spare`] with that room.
+/// Makes a segment of this size, or more if its beginning and the `next` bytes of frames need more,
+/// that begins with a group unless that is empty. `spare` is the file of [`make_spare`] with that size.
 pub(crate) fn make<F: Folder>(
     folder: &F,
     spare: Option<F::File>,
-    room: u64,
+    size: Size,
     preamble: Preamble,
     mut head: SegmentHead,
     group: &[u8],
@@ -82,11 +101,11 @@ pub(crate) fn make<F: Folder>(
     // With the longest number in it, so that the length is right for the shortest too.
     head.bytes = u64::MAX;
     let beginning = frame::PREAMBLE + frame::size(encode(&head).len()) + frame::size(group.len());
-    let bytes = room.max(beginning as u64 + next + TAIL_ROOM);
+    let bytes = size.bytes.max(beginning as u64 + next + TAIL_ROOM);
     head.bytes = bytes;
     let (mut file, made_as) = match spare {
-        Some(file) if bytes == room => (file, names::SPARE),
-        _ => (prepare(folder, names::NEXT, bytes)?, names::NEXT),
+        Some(file) if bytes == size.bytes => (file, names::SPARE),
+        _ => (prepare(folder, names::NEXT, bytes, size.reserve)?, names::NEXT),
     };
     let mut buffer = frame::preamble(FileKind::Journal, preamble).to_vec();
     frame::push(&mut buffer, salt, 0, FrameKind::Head, &encode(&head));

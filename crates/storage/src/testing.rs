@@ -114,6 +114,7 @@ impl Server {
             3..=4 => self.adopt(),
             5 => self.adopt_snapshot(),
             6 if !self.stored.voter => Record::Voter,
+            10 => Record::Erase,
             7..=9 if self.commit > self.stored.log.snapshot_index() => self.compact(),
             _ => {
                 let (first, epoch) = (self.stored.log.last().next(), self.stored.established);

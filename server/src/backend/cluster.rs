@@ -23,7 +23,7 @@ use rollcall_replica::consensus::ids::{Boot, ClusterId, ProcessId};
 use rollcall_replica::consensus::journal::Stored;
 use rollcall_replica::consensus::timings::Timings;
 use rollcall_replica::directory::Bounds;
-use rollcall_replica::{MemberChange, Replica, Unchanged};
+use rollcall_replica::{Compaction, MemberChange, Replica, Unchanged};
 use rollcall_shared::id::{NodeId, Revision};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -62,7 +62,9 @@ impl Member {
     pub(crate) fn open(context: Arc<Context>) -> Result<Self, StartError> {
         let (settings, seed) = replica_config(&context.config)?;
         let opened = match &context.config.data_dir {
-            Some(path) => Some(open_folder(path, &settings, seed)?),
+            Some(path) => {
+                Some(open_folder(path, &settings, context.config.tuning.journal_bytes, seed)?)
+            }
             None => None,
         };
         let stored = opened.as_ref().map(|opened| opened.stored.clone());
@@ -215,6 +217,7 @@ pub(crate) fn check_folder(config: &Config) -> Result<(), StartError> {
 fn open_folder(
     path: &Path,
     settings: &rollcall_replica::Config,
+    journal_bytes: u64,
     seed: u64,
 ) -> Result<Opened, StartError> {
     let folder = lock_folder(path).map_err(StartError::Folder)?;
@@ -222,7 +225,7 @@ fn open_folder(
     if let Some(hint) = other_members(read.stored(), &settings.consensus.members) {
         tracing::info!("{hint}");
     }
-    read.open(seed).map_err(|fault| StartError::Storage(path.to_owned(), fault))
+    read.open(journal_bytes, seed).map_err(|fault| StartError::Storage(path.to_owned(), fault))
 }
 
 /// Reads the folder of a server, and looks whether it is that of this one.
@@ -311,6 +314,11 @@ fn replica_config(config: &Config) -> Result<(rollcall_replica::Config, u64), St
         consensus,
         patience: rollcall_replica::Config::PATIENCE,
         snapshot_every: rollcall_replica::Config::SNAPSHOT_EVERY,
+        compaction: Compaction {
+            // The snapshot that the storage writes is then at most one segment old.
+            bytes: Compaction::default().bytes.min(config.tuning.journal_bytes / 4),
+            erase_within: config.tuning.erase_within(),
+        },
         apply_at_once: rollcall_replica::Config::APPLY_AT_ONCE,
         messages: config.tuning.messages(),
     };

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Command, FromArgMatches};
-use rollcall_replica::MessageBounds;
+use rollcall_replica::{MessageBounds, erasure};
 use rollcall_shared::limits;
 
 /// Times, sizes and limits, which hold for all that a server serves. Only a command line makes others than the defaults, so
@@ -141,6 +141,16 @@ pub struct Tuning {
     #[arg(long, value_name = "SECONDS", default_value_t = 24 * 60 * 60,
           value_parser = whole(1..=365 * 24 * 60 * 60))]
     pub(crate) message_age_s: u64,
+    /// Erase deleted, expired, evicted, refused and `store: false` messages from the data directory within this many
+    /// seconds. Each erasure writes a snapshot, at most twice in this time. On gateways, the coordinator's value applies
+    #[arg(long, value_name = "SECONDS", default_value_t = erasure::DEFAULT_WITHIN.as_secs(),
+          value_parser = whole(1..=30 * 24 * 60 * 60))]
+    pub(crate) erase_within_s: u64,
+    /// Write a snapshot when the journal reaches this many bytes or the size of the previous snapshot, whichever is
+    /// larger. A lower value needs less disk space and more I/O (not for gateways)
+    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20,
+          value_parser = whole(1 << 20..=64 << 30))]
+    pub(crate) journal_bytes: u64,
     /// Serve connections on this many threads; 0 means one per core and at least two. With 1, clients and
     /// replication share a thread
     #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = count(0..=1024))]
@@ -153,6 +163,10 @@ pub struct Tuning {
 }
 
 impl Tuning {
+    pub(crate) const fn erase_within(&self) -> Duration {
+        Duration::from_secs(self.erase_within_s)
+    }
+
     /// How much is kept of what was said.
     pub(crate) const fn messages(&self) -> MessageBounds {
         MessageBounds {

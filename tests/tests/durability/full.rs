@@ -10,7 +10,7 @@ use rollcall_tests::{
     roaming::Place,
     server::{Keeps, Server},
     strace::injecting,
-    wire::eventually,
+    wire::{Client, eventually},
     witness::Witness,
 };
 use tokio::time::sleep;
@@ -32,14 +32,19 @@ async fn a_server_whose_disk_fills_up_ends_and_has_everything_once_there_is_room
     // Long before, while there was still time.
     assert_says(&said, &["no space for the next segment"]);
 
-    // It needs room to start as well.
+    // It has left enough space to start again.
+    let mut load = pouring.end().await;
+    server.restart();
+    Client::new(&server).await.lookup(&["ann"]).await;
+    server.kill9();
+
+    disk.fill(0);
     let (code, said) = server.refuses_to_start().await;
     assert_eq!(code, Some(1), "{said}");
     assert_says(&said, &[&folder, "No space left"]);
 
     disk.resize(4 * ONE_SEGMENT);
     server.restart();
-    let mut load = pouring.end().await;
     eprintln!("{} writes were acknowledged", load.promised());
     load.finds_everything(place).await;
     let mut witness = witness;
@@ -126,8 +131,8 @@ async fn wait_for_end(server: &mut Server) {
     }
 }
 
-/// Room for one segment of 16 MiB and what begins the next one, MiB.
-const ONE_SEGMENT: u64 = 24;
+/// Space for one segment of 16 MiB and the reserve for a restart, but not for a small segment, in MiB.
+const ONE_SEGMENT: u64 = 21;
 /// Bytes of a large write.
 const LARGE: usize = 900;
 const FILLING: Duration = Duration::from_secs(90);

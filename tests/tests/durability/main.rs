@@ -8,7 +8,9 @@
 //! Stories that repeat something do so more often where [`rounds`] is told to.
 
 mod damage;
+mod erasure;
 mod faults;
+mod floods;
 mod folders;
 mod frames;
 mod full;

@@ -19,6 +19,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
+mod erasure;
 mod migration;
 mod moving;
 mod rollback;

@@ -43,6 +43,9 @@ pub enum Record {
         /// The first entry that is kept.
         keep: Index,
     },
+    /// The storage must write the newest snapshot, and then delete all older snapshots and all entries except those
+    /// after it. The stored state does not change.
+    Erase,
 }
 
 /// Payload of [`Record::Adopt`].
@@ -168,6 +171,7 @@ impl Stored {
             }
             Record::Voter => self.voter = true,
             Record::Compact { snapshot, keep } => self.log.compact(Arc::clone(snapshot), *keep),
+            Record::Erase => {}
         }
     }
 

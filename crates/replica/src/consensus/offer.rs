@@ -11,6 +11,7 @@ use std::sync::Arc;
 use rollcall_shared::id::NodeId;
 
 use super::ids::Index;
+use super::journal::Record;
 use super::log::{Log, Snapshot};
 use super::message::Part;
 use super::{Consensus, Role};
@@ -85,6 +86,11 @@ impl Offers {
 }
 
 impl Consensus {
+    /// Issues [`Record::Erase`]. The entries that are retained for other servers stay in memory only.
+    pub(crate) fn erase(&mut self) {
+        self.store(Record::Erase);
+    }
+
     /// The piece of a snapshot that `node` asks for, or the first piece of the one it is to copy.
     ///
     /// All that decides whether this server has that snapshot is its index: a snapshot is of committed

@@ -11,11 +11,13 @@ use rollcall_shared::id::ClientId;
 use rollcall_shared::time::Instant;
 
 use super::entry::Step;
+use super::erasure::Erasure;
 use super::queue::Waiter;
 use super::{Gateway, Output};
 use crate::Format;
 use crate::command::Command;
-use crate::consensus::ids::Position;
+use crate::consensus::ids::{Index, Position};
+use crate::erasure::Deadline;
 use crate::sessions::Identity;
 use crate::sessions::timers::Timers;
 
@@ -33,6 +35,7 @@ pub(super) struct Keeper {
     trimmed: Position,
     /// The next such place, since when nobody needs what is before it, and how much the log had said by then.
     to_trim: (Position, Instant, u64),
+    pub(super) erasure: Erasure,
 }
 
 impl Keeper {
@@ -72,6 +75,11 @@ impl Gateway {
         let is_keeper = first.is_some() && first == self.me;
         if is_keeper != self.keeper.is_on {
             self.keeper.turn(is_keeper, self.told);
+            self.keeper.erasure.deadline = Deadline::new(self.config.erase_within);
+            // The previous coordinator may have left an erasure unfinished.
+            if self.state.directory.applied() > Index(0) {
+                self.keeper.erasure.deadline.arm_soon(self.now);
+            }
         }
         if !is_keeper {
             return;
@@ -93,6 +101,7 @@ impl Gateway {
         }
         if self.now >= self.keeper.tends_from {
             self.keeper.tends_from = self.now + TENDING;
+            self.start_erasure();
             self.tend();
         }
     }
@@ -143,7 +152,8 @@ impl Gateway {
         // One that has said nothing yet may never have a state, and must not fill the log.
         let kept = self.state.gateways.values().map(|member| member.kept);
         let needed = kept.filter(|kept| kept.0 > 0 || !is_long).min();
-        let few = if is_long { 1 } else { super::KEPT_EVERY };
+        let is_erasing = self.keeper.trimmed < self.keeper.erasure.marker;
+        let few = if is_long || is_erasing { 1 } else { super::KEPT_EVERY };
         if place.0 >= self.keeper.trimmed.0.saturating_add(few) {
             self.keeper.trimmed = place;
             self.outputs.push_back(Output::Trim(place));

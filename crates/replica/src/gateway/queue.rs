@@ -53,6 +53,11 @@ impl Queue {
         self.waiting.is_empty() && self.given.is_empty()
     }
 
+    /// The saved position that this gateway reported last.
+    pub(super) const fn reported(&self) -> Position {
+        self.told
+    }
+
     /// Whether so much waits that clients must ask elsewhere.
     pub(super) fn is_full(&self) -> bool {
         self.waiting.len() >= MOST_WAITING
@@ -64,15 +69,15 @@ impl Queue {
     }
 
     /// The next batch and its number, if something waits or much more is kept than was said, and the log has the one before.
-    /// Where the log has become long in the mean time, anything more is much.
+    /// If a trim is urgent, any newly saved position is reported.
     pub(super) fn poll(
         &mut self,
         format: Format,
         gateway: Position,
         kept: Position,
-        is_long: bool,
+        is_urgent: bool,
     ) -> Option<(u64, Vec<u8>)> {
-        let few = if is_long { 1 } else { KEPT_EVERY };
+        let few = if is_urgent { 1 } else { KEPT_EVERY };
         let is_due = kept.0 >= self.told.0.saturating_add(few);
         if self.busy_for.is_some() || self.waiting.is_empty() && !is_due {
             return None;

@@ -58,6 +58,11 @@ impl State {
         first.map(|(node, member)| (*node, member))
     }
 
+    /// The save point of a gateway that starts from this state, which may include a marker (G17).
+    pub(super) fn save_point(&self) -> Position {
+        if self.directory.applied() > Index(0) { self.position } else { Position(0) }
+    }
+
     /// Whether any gateway that is there has a link of this client.
     pub(crate) fn is_attached(&self, client: &ClientId) -> bool {
         self.directory.attached(client).iter().any(|gateway| self.is_there(*gateway))

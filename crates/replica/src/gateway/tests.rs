@@ -1,6 +1,7 @@
 //! A few gateways on a log that takes and gives everything at once; what can go wrong with logs is the simulator's.
 
 mod calls;
+mod erasure;
 mod standby;
 
 use rollcall_shared::id::{ClientId, NodeId, Username};
@@ -12,7 +13,7 @@ use super::*;
 use crate::Format;
 use crate::command::{Applied, Command, Principal, Write, Written};
 use crate::consensus::ids::{Index, ReadId};
-use crate::directory::Directory;
+use crate::directory::{Bounds, Directory, MessageBounds};
 
 /// The log, and who reads it.
 struct World {
@@ -41,6 +42,7 @@ struct Reader {
 }
 
 const GRACE: Duration = Duration::from_secs(10);
+const ERASE_WITHIN: Duration = Duration::from_secs(200);
 
 impl Reader {
     fn poll(&mut self) -> Option<Output> {
@@ -71,6 +73,7 @@ impl World {
             cutoff: Config::CUTOFF,
             trimmed_after: Duration::from_secs(1),
             trimmed_after_bytes: Config::TRIMMED_AFTER_BYTES,
+            erase_within: ERASE_WITHIN,
             apply_at_once: 3,
         };
         let gateway = Gateway::new(self.now, config, self.begins_with.clone());

@@ -17,6 +17,10 @@ pub struct Trimmer {
     /// The last position that the gateways no longer need, until it is trimmed.
     requested: Option<Position>,
     stored: Option<Stored>,
+    /// The last position that this gateway trimmed.
+    trimmed: Position,
+    /// Whether the running task is the first step of an erasure (G17).
+    is_erasing: bool,
     /// The log bytes received when the last snapshot began.
     told_then: u64,
     inspect_at: Instant,
@@ -72,6 +76,8 @@ impl Trimmer {
             return None;
         }
         self.running = self.next(gateway);
+        self.is_erasing =
+            self.running == Some(Task::Snapshot) && gateway.keeper.erasure.wants_snapshot;
         if self.running == Some(Task::Snapshot) {
             self.told_then = gateway.told;
         }
@@ -82,10 +88,18 @@ impl Trimmer {
         if gateway.now >= self.inspect_at {
             return Some(Task::Inspect);
         }
-        let Some(stored) = self.stored else { return Some(Task::Snapshot) };
+        let erasure = &gateway.keeper.erasure;
+        let Some(stored) = self.stored.filter(|_| !erasure.wants_snapshot) else {
+            return Some(Task::Snapshot);
+        };
         let through = self.requested?;
         if through <= stored.position || planted(Fault::TrimBeforeSnapshot) {
             return Some(Task::Trim(through));
+        }
+        if self.trimmed < erasure.marker {
+            // Requests may advance faster than snapshots, so each snapshot is used for a trim.
+            let is_unused = self.trimmed < stored.position;
+            return Some(if is_unused { Task::Trim(stored.position) } else { Task::Snapshot });
         }
         // A large state is not rewritten to free a short log.
         let worthwhile = (stored.bytes / 2).min(gateway.config.trimmed_after_bytes);
@@ -93,7 +107,7 @@ impl Trimmer {
     }
 
     /// Handles the result of the running task.
-    pub fn handle(&mut self, gateway: &Gateway, finished: Finished) {
+    pub fn handle(&mut self, gateway: &mut Gateway, finished: Finished) {
         let Some(task) = self.running.take() else { return };
         let interval = gateway.config.trimmed_after.min(INSPECT_EVERY);
         self.inspect_at = gateway.now + interval;
@@ -101,9 +115,19 @@ impl Trimmer {
             self.failures = if finished == Finished::Failed { self.failures + 1 } else { 0 };
         }
         match finished {
-            Finished::Stored(stored) => self.stored = Some(stored),
+            Finished::Stored(stored) => {
+                self.stored = Some(stored);
+                if self.is_erasing {
+                    gateway.append_marker();
+                }
+            }
             Finished::Incomplete => self.stored = None,
-            Finished::Trimmed => _ = self.requested.take_if(|through| task == Task::Trim(*through)),
+            Finished::Trimmed => {
+                if let Task::Trim(through) = task {
+                    self.trimmed = through;
+                    self.requested.take_if(|requested| *requested == through);
+                }
+            }
             // Abandoned chunks take up space until the next trim, so retries slow down.
             Finished::Failed => {
                 self.retry_at = gateway.now + interval * (1 << self.failures.min(DOUBLINGS_MAX));

@@ -8,7 +8,7 @@ use crate::command::{Command, Generation, Written};
 use crate::consensus::entry::Op;
 use crate::consensus::ids::Index;
 use crate::consensus::log::Snapshot;
-use crate::directory::{Directory, Effect, Outcome};
+use crate::directory::{Effect, Outcome};
 use crate::sessions::links::LinkSession;
 use crate::sessions::writes::PendingWrite;
 
@@ -17,16 +17,13 @@ use super::{Output, Refused, Replica};
 impl Replica {
     /// Applies committed entries in order, as many as there is room for in this round.
     pub(super) fn apply_some(&mut self) {
-        let committed = self.committed.0;
-        let due = Index(committed - committed % self.snapshot_every.max(1));
-        let said = |directory: &Directory| directory.users().messages().said() / SNAPSHOT_BYTES;
         let mut state = None;
         while self.is_behind() && self.room > 0 {
             let next = self.applied.next();
             let entry =
                 self.consensus.entry(next).expect("committed entries are held till applied");
             let op = entry.op.clone();
-            let said_before = said(&self.directory);
+            let is_point = self.compactor.count(next, entry);
             let takes = if matches!(op, Op::Command(Command::Load(_))) { LOAD } else { 1 };
             self.room = self.room.saturating_sub(takes);
             self.applied = next;
@@ -36,11 +33,13 @@ impl Replica {
                     self.outputs.push_back(Output::Installed { revision: init.first_revision });
                 }
                 Op::Admit { .. } => {}
-                Op::Command(command) => self.apply(next, command),
+                Op::Command(command) => {
+                    self.compactor.erasure.observe(self.now, &self.directory, &command);
+                    self.apply(next, command);
+                }
             }
             // Until the cluster is in use some server may still be empty and need INIT itself (R26).
-            let much_was_said = next > due && said(&self.directory) > said_before;
-            if (next == due || much_was_said) && self.directory.applied() > Index(0) {
+            if is_point && self.directory.applied() > Index(0) {
                 state = Some((next, self.directory.clone()));
             }
         }
@@ -150,6 +149,7 @@ impl Replica {
     pub(super) fn install(&mut self, snapshot: &Snapshot) {
         self.directory = snapshot.directory.clone();
         self.applied = snapshot.index;
+        self.compactor.installed();
         self.committed = self.committed.max(snapshot.index);
         let revision = self.directory.revision();
         self.outputs.push_back(Output::Installed { revision });
@@ -176,7 +176,5 @@ impl Replica {
     }
 }
 
-/// After so many bytes of what was said a snapshot is taken, however few entries they are in.
-const SNAPSHOT_BYTES: u64 = 64 << 20;
 /// As many other entries take as long as one that loads a part of a backup.
 const LOAD: u64 = 64;

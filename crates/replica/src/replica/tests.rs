@@ -6,6 +6,7 @@
 mod alone;
 mod attaching;
 mod cluster;
+mod compaction;
 mod copies;
 mod cut_off;
 mod cuts;

@@ -12,10 +12,11 @@ use super::{Journal, Settings, Snapshots};
 use crate::fault::{Failed, OpenError};
 use crate::folder::Folder;
 use crate::frame::Preamble;
-use crate::record::{Line, SegmentHead, State};
+use crate::names;
+use crate::record::{Line, SegmentHead, SnapshotRef, State};
 use crate::recovery::{Cut, Found, Kept, Recovered, recover};
 use crate::salts::Salts;
-use crate::{names, segment};
+use crate::segment::{self, Size};
 
 impl<F: Folder> Journal<F> {
     /// Opens the journal of a server, or begins one in an empty folder. `seed` is random.
@@ -33,7 +34,8 @@ impl<F: Folder> Journal<F> {
         Ok(Self::go_on(folder, recovered, settings, seed)?)
     }
 
-    /// Goes on with what [`recover`] has found in the same folder. `seed` is random.
+    /// Goes on with what [`recover`] has found in the same folder. `seed` is random. On a full disk, this needs space
+    /// only for a small segment.
     ///
     /// # Errors
     /// The disk fails.
@@ -46,79 +48,102 @@ impl<F: Folder> Journal<F> {
         // What a process that was killed has written is there, but perhaps not durable.
         folder.sync().map_err(Failed::new("sync", "the data directory"))?;
         let Recovered { stored, cut, segments: mut found, base, next_snapshot } = recovered;
-        let node = stored.node;
-        let number = found.back().map_or(1, |newest| newest.end.number + 1);
-        let mut left = settings.rewrite_bytes;
+        let mut salts = Salts::new(seed);
+        let bytes: u64 = found.iter().map(|found| found.end.offset).sum();
+        let is_oversized = bytes / settings.threshold(base.map_or(0, |base| base.bytes)) >= 2;
+        // Before there is a log there is little to keep, and the log goes on in a new segment where it is of a
+        // newer format. An oversized journal leaves the space to its snapshot.
+        let is_small = stored.log.last() == Index(0) || is_oversized;
+        let small = Size { bytes: settings.segment_bytes.min(SMALL_BYTES), reserve: 0 };
+        let smallest = Size { bytes: small.bytes.min(settings.segment_bytes / 16), reserve: 0 };
+        let regular = Size::with_reserve(settings.segment_bytes, settings.segment_bytes);
+        let mut left = if is_oversized { 0 } else { settings.rewrite_bytes };
         let mut anew = VecDeque::new();
         while let Some(last) = found.pop_back_if(|last| last.end.offset <= left) {
             left -= last.end.offset;
             anew.push_front(last);
         }
-        // What was cut off the log since may have needed a newer one.
-        let before = anew.back().map(|found| found.format).unwrap_or_default();
-        let format = stored.log.format().max(before).for_files();
-        let (state, group) = beginning(&stored, !found.is_empty(), &anew, format);
-        let (last, previous) = (state.last, found.back().map(|found| found.end));
-        let head = SegmentHead { node, number, bytes: 0, previous, state, snapshot: base };
-        let mut salts = Salts::new(seed);
-        // Before there is a log there is little to keep, and the log goes on in a new segment where it is of a
-        // newer format.
-        let is_new = stored.log.last() == Index(0);
-        let room =
-            if is_new { settings.segment_bytes.min(NEW_BYTES) } else { settings.segment_bytes };
-        let preamble = Preamble { format, salt: salts.next() };
-        let segment = segment::make(&folder, None, room, preamble, head, &group, 0)?;
+        let mut make = |found: &VecDeque<Found>, anew: &VecDeque<Found>, size| {
+            let newest = anew.back().or_else(|| found.back());
+            let number = newest.map_or(1, |newest| newest.end.number + 1);
+            // What was cut off the log since may have needed a newer one.
+            let before = anew.back().map(|found| found.format).unwrap_or_default();
+            let format = stored.log.format().max(before).for_files();
+            let (state, group) = beginning(&stored, !found.is_empty(), anew, format);
+            let (node, last, previous) = (stored.node, state.last, found.back().map(|it| it.end));
+            let head = SegmentHead { node, number, bytes: 0, previous, state, snapshot: base };
+            let preamble = Preamble { format, salt: salts.next() };
+            let segment = segment::make(&folder, None, size, preamble, head, &group, 0)?;
+            let kept = Kept { number, last, bytes: segment.used() };
+            Ok::<_, Failed>((segment, kept))
+        };
+        let mut made = make(&found, &anew, if is_small { small } else { regular });
+        let is_short_of_space = made.as_ref().is_err_and(Failed::is_full);
+        if is_short_of_space {
+            found.append(&mut anew);
+            remove_leftovers(&folder, &stored, found.iter().map(|it| it.end.number), base)?;
+            made = make(&found, &anew, smallest);
+        }
+        let (segment, kept) = made?;
         if let Some(found) = found.back() {
             segment::seal(&folder, found)?;
         }
-        let mut segments: VecDeque<_> = found.iter().map(Found::kept).collect();
-        segments.push_back(Kept { number, last, bytes: segment.used() });
+        let segments: VecDeque<_> = found.iter().map(Found::kept).chain([kept]).collect();
+        remove_leftovers(&folder, &stored, segments.iter().map(|it| it.number), base)?;
         let files = base.iter().map(|base| base.number).collect();
-        let (written, gathered, newest, writing) = Default::default();
-        let snapshots =
-            Snapshots { base, written, gathered, newest, writing, files, next: next_snapshot };
         let journal = Self {
             before: State::of(&stored),
             folder,
             settings,
             salts,
             stored: Stored { restored: None, ..stored.clone() },
+            format: segment.format(),
             segment,
             segments,
             spare: None,
             group: Vec::new(),
-            format,
             given: Lsn(0),
             written: Lsn(0),
             durable: Lsn(0),
             unsynced: false,
-            snapshots,
+            snapshots: Snapshots { base, files, next: next_snapshot, ..Snapshots::default() },
             obsolete: Vec::new(),
+            discarded_bytes: 0,
+            is_short_of_space,
+            must_erase: false,
         };
-        journal.remove_leftovers()?;
         Ok((journal, stored, cut))
     }
+}
 
-    fn remove_leftovers(&self) -> Result<(), Failed> {
-        let mut needed: BTreeSet<_> =
-            self.segments.iter().map(|segment| names::journal(segment.number)).collect();
-        needed.extend(self.snapshots.files.iter().map(|number| names::snapshot(*number)));
-        let begun = match self.stored.log.entry(Index(1)).map(|entry| &entry.op) {
-            Some(Op::Init(init)) => init.restored,
-            _ => false,
-        };
-        if self.stored.log.cluster().is_none() {
-            needed.insert(names::READMITTED.to_owned());
-        }
-        if !begun {
-            // What a cluster is to begin with is not ours to remove unless one has.
-            needed.insert(names::RESTORED.to_owned());
-        }
-        let found = self.folder.names().map_err(Failed::new("read", "the data directory"))?;
-        for name in found.iter().filter(|name| names::is_ours(name) && !needed.contains(*name)) {
-            self.folder.remove(name).map_err(Failed::new("remove", name))?;
-        }
-        Ok(())
+/// Removes the files that recovery does not need besides these segments and this snapshot.
+fn remove_leftovers<F: Folder>(
+    folder: &F,
+    stored: &Stored,
+    segments: impl Iterator<Item = u64>,
+    base: Option<SnapshotRef>,
+) -> Result<(), Failed> {
+    let mut needed: BTreeSet<_> = segments.map(names::journal).collect();
+    needed.extend(base.map(|base| names::snapshot(base.number)));
+    if stored.log.cluster().is_none() {
+        needed.insert(names::READMITTED.to_owned());
+    }
+    if !began_with_backup(stored) {
+        // What a cluster is to begin with is not ours to remove unless one has.
+        needed.insert(names::RESTORED.to_owned());
+    }
+    let found = folder.names().map_err(Failed::new("read", "the data directory"))?;
+    for name in found.iter().filter(|name| names::is_ours(name) && !needed.contains(*name)) {
+        folder.remove(name).map_err(Failed::new("remove", name))?;
+    }
+    Ok(())
+}
+
+/// Whether the log started from a restored backup.
+pub(super) fn began_with_backup(stored: &Stored) -> bool {
+    match stored.log.entry(Index(1)).map(|entry| &entry.op) {
+        Some(Op::Init(init)) => init.restored,
+        _ => stored.log.snapshot().is_some_and(|snapshot| snapshot.directory.is_restored()),
     }
 }
 
@@ -147,5 +172,5 @@ fn beginning(
     (state, group)
 }
 
-/// How long the first segment of a new folder is.
-const NEW_BYTES: u64 = 64 << 10;
+/// The length of the first segment of a new data directory, and after a start on a full disk.
+const SMALL_BYTES: u64 = 64 << 10;

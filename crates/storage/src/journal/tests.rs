@@ -6,6 +6,7 @@ mod faults;
 mod folders;
 mod growth;
 mod lives;
+mod space;
 
 use std::collections::BTreeMap;
 

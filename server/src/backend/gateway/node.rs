@@ -68,6 +68,8 @@ pub(super) struct Node {
     /// How many commands the state had that was written down last, and how much the log had said by then; none where
     /// another one is to be, at once.
     kept_at: Option<(u64, u64)>,
+    /// After a failed save, the earliest time for one that an erasure needs.
+    retry_save_at: Instant,
     /// Told when nothing is answered any more, once.
     over: Option<oneshot::Sender<Over>>,
 }
@@ -140,6 +142,7 @@ impl Node {
             cutoff: Config::CUTOFF,
             trimmed_after: settings.tuning.store_retention,
             trimmed_after_bytes: Config::TRIMMED_AFTER_BYTES,
+            erase_within: settings.tuning.erase_within(),
             apply_at_once: Config::APPLY_AT_ONCE,
         };
         let Place {
@@ -183,6 +186,7 @@ impl Node {
             else_after: (source == CatchUp::CopyOrLog).then_some(after),
             keeping: Pending(None),
             kept_at,
+            retry_save_at: began,
             over: Some(over),
         };
         match source {
@@ -246,7 +250,8 @@ impl Node {
                 Happened::Maintained(finished) => self.maintained(finished),
                 Happened::Halted => self.halt(),
                 Happened::Resumed => self.fail(rollback::STORE_RESUMED),
-                Happened::Kept(kept) => kept.into_iter().for_each(|at| self.feed(Input::Kept(at))),
+                Happened::Kept(Some(at)) => self.feed(Input::Kept(at)),
+                Happened::Kept(None) => self.retry_save_at = clock::now() + RETRY_SAVE,
                 Happened::ClientsToldToGo => self.leave().await,
                 Happened::Copy(to) => copy = Some(to),
                 Happened::Nothing => {}
@@ -418,7 +423,7 @@ impl Node {
     }
 
     fn maintained(&mut self, finished: Option<Finished>) {
-        self.trimmer.handle(&self.gateway, finished.unwrap_or(Finished::Failed));
+        self.trimmer.handle(&mut self.gateway, finished.unwrap_or(Finished::Failed));
     }
 
     /// What this gateway says of itself.
@@ -472,7 +477,8 @@ impl Node {
         let is_due = self.kept_at.is_none_or(|(commands, bytes)| {
             applied >= commands + KEEP_EVERY || told >= bytes + KEEP_EVERY_BYTES
         });
-        if is_due && self.keeping.0.is_none() {
+        let is_erasing = self.gateway.must_save() && clock::now() >= self.retry_save_at;
+        if (is_due || is_erasing) && self.keeping.0.is_none() {
             self.write_down();
         }
     }
@@ -561,6 +567,8 @@ const BACKLOG: usize = 16;
 const KEEP_EVERY: u64 = 32_768;
 /// Or after so many bytes of the log, which has to keep them until then.
 const KEEP_EVERY_BYTES: u64 = 128 << 20;
+/// The pause after a failed save.
+const RETRY_SAVE: Duration = Duration::from_secs(10);
 /// How long ago the state may have been the newest, for a gateway that counts as up to date.
 const UP_TO_DATE: Duration = Duration::from_secs(2);
 /// How often the time is looked at meanwhile.

@@ -53,7 +53,7 @@ fn completed(found: &Stored, records: &[Record]) -> Option<Stored> {
                     && (adopt.epoch <= stored.promised || !stored.voter)
             }
             // May be missing anyhow.
-            Record::Compact { .. } => continue,
+            Record::Compact { .. } | Record::Erase => continue,
         };
         if !follows {
             return None;

@@ -284,6 +284,16 @@ impl Plan {
         }
     }
 
+    /// The snapshot triggers, from a separate random stream.
+    pub(super) fn compaction(&self) -> rollcall_replica::Compaction {
+        let mut random = Random::new(self.seed.rotate_left(40));
+        let default = rollcall_replica::Compaction::default();
+        let bytes = if random.one_in(4) { random.between(4_000, 40_000) } else { default.bytes };
+        let soon = Duration::from_millis(random.between(400, 4_000));
+        let erase_within = if random.one_in(2) { soon } else { default.erase_within };
+        rollcall_replica::Compaction { bytes, erase_within }
+    }
+
     fn of_disks(&mut self, random: &mut Random) {
         // About as often small as large.
         let mut size = |doublings| (2_u64 << 10 << random.below(doublings)) + random.below(512);

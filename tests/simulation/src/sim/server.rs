@@ -183,7 +183,9 @@ impl Sim {
         let snapshot_every = self.plan.snapshot_every;
         let (patience, apply_at_once) = (Config::PATIENCE, self.plan.apply_at_once);
         let messages = self.plan.messages;
-        let config = Config { consensus, patience, snapshot_every, apply_at_once, messages };
+        let compaction = self.plan.compaction();
+        let config =
+            Config { consensus, patience, snapshot_every, compaction, apply_at_once, messages };
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         let now = server.clock.local(self.now);
         let replica = Replica::new(now, config, stored.clone());

@@ -381,7 +381,9 @@ impl Server {
         let (patience, snapshot_every) = (Config::PATIENCE, 7);
         let apply_at_once = Config::APPLY_AT_ONCE;
         let messages = crate::directory::MessageBounds::default();
-        let config = Config { consensus, patience, snapshot_every, apply_at_once, messages };
+        let compaction = Default::default();
+        let config =
+            Config { consensus, patience, snapshot_every, compaction, apply_at_once, messages };
         let now = Instant::from_millis(0);
         let replica = Replica::new(now, config, Stored::empty(NodeId(1)));
         let mut server = Self { replica, lsn: 0 };

@@ -30,7 +30,15 @@ fn restarted(world: &World) -> (Replica, Instant) {
     };
     let (patience, snapshot_every) = (Config::PATIENCE, 64);
     let messages = crate::directory::MessageBounds::default();
-    let config = Config { consensus, patience, snapshot_every, apply_at_once: AT_ONCE, messages };
+    let compaction = Default::default();
+    let config = Config {
+        consensus,
+        patience,
+        snapshot_every,
+        compaction,
+        apply_at_once: AT_ONCE,
+        messages,
+    };
     let disk = world.servers[&1].disk.clone();
     let now = world.now + Duration::from_secs(1);
     (Replica::new(now, config, disk), now)

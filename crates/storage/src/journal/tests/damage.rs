@@ -42,13 +42,14 @@ impl Closed {
             run.give(&mut life).unwrap();
             run.give(&mut life).unwrap();
             life.journal.write().unwrap();
+            let end = life.journal.segment.end();
             run.sync(&mut life).unwrap();
             if marked {
                 life.journal.mark().unwrap();
             }
             let segments = life.journal.segments.len();
             let small = run.folder.bytes() < 9000;
-            let last_is_group = life.journal.segment.end().offset > 300;
+            let last_is_group = end.offset > 300 && end == life.journal.segment.end();
             if segments >= 3 && life.journal.snapshots.base.is_some() && small && last_is_group {
                 return (Self::new(&run), before);
             }

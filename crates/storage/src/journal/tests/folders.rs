@@ -6,6 +6,8 @@ use rollcall_replica::consensus::ids::{Boot, Epoch};
 use super::*;
 use crate::fault::Refused;
 use crate::frame::FileKind;
+use crate::frame::Preamble;
+use crate::record::SegmentHead;
 
 const SETTINGS: Settings =
     Settings { segment_bytes: 4096, snapshot_after: 1 << 20, rewrite_bytes: 0 };
@@ -254,7 +256,8 @@ fn records_that_do_not_fit_together_are_damage() {
         let head = SegmentHead { node, number, bytes, previous, state, snapshot };
         let (mut group, preamble) = (Vec::new(), Preamble { format: Format::FIRST, salt: 1 });
         lines.iter().for_each(|line| line.push(Format::FIRST, &mut group));
-        segment::make(&folder, None, 1000, preamble, head, &group, 0).unwrap();
+        let size = segment::Size { bytes: 1000, reserve: 0 };
+        segment::make(&folder, None, size, preamble, head, &group, 0).unwrap();
         let error = found(&folder).unwrap_err();
         assert!(
             matches!(error, OpenError::Damage(_)) && error.to_string().ends_with(why),

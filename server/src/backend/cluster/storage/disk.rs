@@ -97,9 +97,9 @@ impl Read {
     ///
     /// # Errors
     /// The disk fails.
-    pub(crate) fn open(self, seed: u64) -> Result<Opened, OpenError> {
+    pub(crate) fn open(self, journal_bytes: u64, seed: u64) -> Result<Opened, OpenError> {
         let Self { folder, recovered } = self;
-        let settings = Settings::default();
+        let settings = Settings::scaled(journal_bytes);
         let (journal, stored, _) = Journal::go_on(folder.clone(), recovered, settings, seed)?;
         Ok(Opened { stored, journal, folder })
     }
@@ -173,8 +173,8 @@ pub(super) struct Shared {
     pub(super) writing: Asked,
     /// By the keeper's.
     pub(super) keeping: Asked,
-    /// See [`Journal::urgency`].
-    pub(super) urgency: AtomicU64,
+    /// Whether the snapshot thread must work without pauses.
+    pub(super) is_urgent: AtomicBool,
     pub(super) metrics: StorageMetrics,
 }
 
@@ -193,6 +193,7 @@ pub(super) struct Inbox {
 pub(super) enum Kept {
     Spare(Option<DiskFile>),
     Snapshot(Option<rollcall_storage::Written>),
+    Removed,
 }
 
 impl Disk {
@@ -279,7 +280,7 @@ impl Shared {
             waker: AtomicWaker::new(),
             writing: Asked::default(),
             keeping: Asked::default(),
-            urgency: AtomicU64::new(0),
+            is_urgent: AtomicBool::new(false),
             metrics,
         }
     }
@@ -301,11 +302,13 @@ impl Shared {
         if inbox.is_empty() { None } else { Some(inbox.take()) }
     }
 
-    /// Waits until something has come.
-    pub(super) fn wait(&self) -> Inbox {
+    /// Waits until something has come, or until the deadline.
+    pub(super) fn wait(&self, deadline: Option<Instant>) -> Inbox {
         let inbox = self.lock();
-        let inbox = self.come.wait_while(inbox, |inbox| inbox.is_empty());
-        inbox.unwrap_or_else(PoisonError::into_inner).take()
+        let time =
+            deadline.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
+        let inbox = self.come.wait_timeout_while(inbox, time, |inbox| inbox.is_empty());
+        inbox.unwrap_or_else(PoisonError::into_inner).0.take()
     }
 
     /// All records up to this one are durable.

@@ -115,6 +115,7 @@ impl Sim<Gateways> {
             cutoff: settings.cutoff,
             trimmed_after: std::time::Duration::from_secs(1),
             trimmed_after_bytes: 10_000,
+            erase_within: self.plan.compaction().erase_within,
             apply_at_once: self.plan.apply_at_once,
         };
         let found = machine.folder.as_ref().map(|(_, bytes)| read(bytes));
@@ -413,7 +414,7 @@ impl Sim<Gateways> {
         let applied = gateway.state().directory.applied().0;
         if machine.keeping.is_some()
             || !gateway.is_between_entries()
-            || applied < machine.kept_at + every
+            || applied < machine.kept_at + every && !gateway.must_save()
         {
             return;
         }

@@ -153,7 +153,9 @@ impl Sim<Gateways> {
         let last = self.world.log.last();
         self.pass(3_000_000)?;
         let more = self.world.log.after(last).count();
-        if more > MORE {
+        // An erasure takes a marker and a report from each gateway. Expiring messages cause one per second at most.
+        let erasures = if self.plan.compaction().erase_within.as_secs() < 60 { 4 } else { 1 };
+        if more > MORE + erasures * (1 + self.world.machines.len()) {
             return Err(self.failure("all comes to rest", format!("{more} entries for nothing")));
         }
         Ok(())

@@ -23,7 +23,8 @@ impl Sim<Gateways> {
             return Ok(());
         };
         let is_reachable = machine.reaches_log(self.now) && self.now >= log.away_until;
-        let (Some((task, state)), Some(gateway)) = (machine.task.take(), &machine.gateway) else {
+        let (Some((task, state)), Some(gateway)) = (machine.task.take(), &mut machine.gateway)
+        else {
             return Ok(());
         };
         if is_reachable && task == Task::Snapshot && state.position > log.snapshot.position {

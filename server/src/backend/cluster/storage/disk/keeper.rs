@@ -4,7 +4,6 @@
 //! A snapshot takes a quarter of one core at most, so that requests go on as before; where the
 //! journal grows faster than that, it takes what it needs.
 
-use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -17,15 +16,15 @@ use crate::backend::folder::DiskFolder;
 /// What is to be done.
 pub(super) enum Task {
     /// Make the file of a segment to come.
-    Spare,
+    Spare(Settings),
     /// Write a snapshot.
     Snapshot(SnapshotJob),
     /// Remove files.
     Remove(Vec<String>),
 }
 
-/// The most tasks that wait: one of each kind, and some removals.
-pub(super) const TASKS: usize = 16;
+/// The most tasks that wait: one of each kind.
+pub(super) const TASKS: usize = 3;
 
 /// Works until the writer is gone.
 pub(super) fn run(shared: &Shared, folder: &DiskFolder, tasks: &Receiver<Task>) {
@@ -62,11 +61,10 @@ impl Keeper<'_> {
 
     fn take(&mut self, task: Task) -> Result<(), Failed> {
         match task {
-            Task::Spare => {
+            Task::Spare(settings) => {
                 let asked = &self.shared.keeping;
-                let made = asked.busy(|| {
-                    Journal::make_spare(self.folder, Settings::default(), || asked.goes_on())
-                });
+                let made =
+                    asked.busy(|| Journal::make_spare(self.folder, settings, || asked.goes_on()));
                 if made.is_err() {
                     // What it has taken is better used by the journal. It may not be there.
                     let _ = Journal::remove_spare(self.folder);
@@ -90,16 +88,19 @@ impl Keeper<'_> {
     /// Does a bit of what is to be done; how long to pause then, if there is more.
     fn step(&mut self) -> Result<Option<Duration>, Failed> {
         let begun = Instant::now();
-        if !self.removal.is_done()
-            && let Err(why) = self.shared.keeping.busy(|| self.removal.step())
-        {
-            tracing::warn!("{why}; the obsolete file will be removed at the next start");
+        if !self.removal.is_done() {
+            if let Err(why) = self.shared.keeping.busy(|| self.removal.step()) {
+                tracing::warn!("{why}; the obsolete file will be removed at the next start");
+            }
+            if self.removal.is_done() {
+                self.shared.tell(|inbox| inbox.kept.push_back(Kept::Removed));
+            }
         }
         self.write_piece()?;
         if self.writing.is_none() && self.removal.is_done() {
             return Ok(None);
         }
-        let urgent = self.shared.urgency.load(Ordering::Relaxed) >= URGENT;
+        let urgent = self.shared.is_urgent.load(Ordering::Relaxed);
         let pause = (begun.elapsed() * PAUSE).min(PAUSE_MOST);
         Ok(Some(if urgent { Duration::ZERO } else { pause }))
     }
@@ -127,9 +128,7 @@ impl Keeper<'_> {
     fn room_permitting<T>(&self, what: &str, done: Result<T, Failed>) -> Result<Option<T>, Failed> {
         match done {
             Ok(done) => Ok(Some(done)),
-            Err(why)
-                if matches!(why.why.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
-            {
+            Err(why) if why.is_full() => {
                 let folder = self.folder.path().display();
                 tracing::warn!(
                     "{folder}: no space for {what}; free disk space, or this server exits when \
@@ -146,5 +145,3 @@ impl Keeper<'_> {
 const PAUSE: u32 = 3;
 /// The longest pause.
 const PAUSE_MOST: Duration = Duration::from_millis(100);
-/// See [`Journal::urgency`]: from there on it does not pause.
-const URGENT: u64 = 2;

@@ -3,20 +3,19 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{SyncSender, TrySendError};
+use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use rollcall_replica::consensus::journal::Record;
 use rollcall_storage::{Failed, Journal};
 
 use super::keeper::Task;
-use super::{Kept, Shared};
+use super::{Inbox, Kept, Shared};
 use crate::backend::folder::DiskFolder;
 
 /// Writes until the node is gone, or the disk fails.
 pub(super) fn run(shared: &Shared, journal: Journal<DiskFolder>, tasks: SyncSender<Task>) {
-    let mut writer =
-        Writer { shared, journal, tasks, ask_for_spare_at: Some(Instant::now()), warned_at: 0 };
+    let mut writer = Writer::new(shared, journal, tasks);
     if let Err(why) = writer.run() {
         shared.fail(&why, writer.journal.folder().path());
     }
@@ -28,39 +27,79 @@ struct Writer<'a> {
     tasks: SyncSender<Task>,
     /// When a spare is asked for, unless it has been.
     ask_for_spare_at: Option<Instant>,
+    /// When a snapshot or an erasure that found no space is tried again.
+    retry_snapshot_at: Option<Instant>,
+    is_snapshotting: bool,
+    /// [`Journal::discarded_bytes`] when the running removal started.
+    removing: Option<u64>,
+    /// The same for the last finished removal.
+    removed: u64,
     /// The urgency of which was warned last.
     warned_at: u64,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    fn new(shared: &'a Shared, journal: Journal<DiskFolder>, tasks: SyncSender<Task>) -> Self {
+        Self {
+            shared,
+            journal,
+            tasks,
+            ask_for_spare_at: Some(Instant::now()),
+            retry_snapshot_at: None,
+            is_snapshotting: false,
+            removing: None,
+            removed: 0,
+            warned_at: 0,
+        }
+    }
+
     fn run(&mut self) -> Result<(), Failed> {
+        // Bounded by what the replica lets wait for the disk.
+        let mut records = VecDeque::new();
         loop {
-            let inbox = match self.shared.take() {
+            let mut inbox = match self.shared.take() {
                 Some(inbox) => inbox,
+                None if !records.is_empty() && !self.must_wait() => Inbox::default(),
                 None => {
                     self.shared.writing.busy(|| self.journal.mark())?;
-                    self.shared.wait()
+                    self.shared.wait(self.retry_snapshot_at)
                 }
             };
+            records.append(&mut inbox.records);
             for kept in inbox.kept {
                 self.take_kept(kept);
             }
-            let mut records = inbox.records;
-            // That a snapshot counts is written as well, though nobody waits for it.
-            while !records.is_empty() || self.journal.gathered() > 0 {
+            if !records.is_empty() && !self.must_wait() {
                 self.write_group(&mut records)?;
+            } else if self.journal.gathered() > 0 || self.journal.must_erase() {
+                // That a snapshot counts is written as well, though nobody waits for it.
+                self.write_group(&mut VecDeque::new())?;
             }
             self.delegate();
-            if inbox.closed {
+            if inbox.closed && records.is_empty() {
                 return Ok(());
             }
         }
     }
 
+    /// The size of all segments on disk, including obsolete ones.
+    fn bytes_on_disk(&self) -> u64 {
+        self.journal.bytes() + self.journal.discarded_bytes() - self.removed
+    }
+
+    /// Whether records must wait until the snapshot thread has freed space. Otherwise a flood of writes could outrun
+    /// it and fill the disk. Clients get `overloaded` if the wait is long.
+    fn must_wait(&self) -> bool {
+        let is_full = self.bytes_on_disk() >= 2 * self.journal.threshold();
+        let is_freeing = self.is_snapshotting || self.removing.is_some();
+        is_freeing && (is_full || self.journal.is_short_of_space())
+    }
+
     /// Makes a group of the first records durable.
     fn write_group(&mut self, records: &mut VecDeque<Record>) -> Result<(), Failed> {
         let mut count = 0;
-        while self.journal.gathered() < GROUP_BYTES
+        let group_bytes = self.journal.settings().segment_bytes / GROUPS_PER_SEGMENT;
+        while (self.journal.gathered() as u64) < group_bytes
             && let Some(record) = records.pop_front()
         {
             // A snapshot that it adopts is written here, in steps.
@@ -83,19 +122,32 @@ impl Writer<'_> {
                 self.journal.offer_spare(file);
                 self.ask_for_spare_at = Some(Instant::now());
             }
-            Kept::Spare(None) => self.ask_for_spare_at = Some(Instant::now() + ASK_AGAIN),
+            Kept::Spare(None) => {
+                self.journal.spare_refused();
+                self.ask_for_spare_at = Some(Instant::now() + ASK_AGAIN);
+            }
             Kept::Snapshot(Some(written)) => {
+                self.is_snapshotting = false;
                 self.journal.snapshot_written(written);
                 self.shared.metrics.snapshot_written();
             }
-            Kept::Snapshot(None) => self.journal.snapshot_given_up(),
+            Kept::Snapshot(None) => {
+                self.is_snapshotting = false;
+                self.journal.snapshot_given_up();
+                self.retry_snapshot_at = Some(Instant::now() + ASK_AGAIN);
+            }
+            Kept::Removed => self.removed = self.removing.take().unwrap_or(self.removed),
         }
     }
 
     /// Gives the keeper what need not be done here.
     fn delegate(&mut self) {
         let (urgency, bytes) = (self.journal.urgency(), self.journal.bytes());
-        self.shared.urgency.store(urgency, Ordering::Relaxed);
+        // Halfway between the threshold and the size at which records wait.
+        let is_large = self.bytes_on_disk() >= self.journal.threshold() * 3 / 2;
+        self.shared
+            .is_urgent
+            .store(is_large || self.journal.is_short_of_space(), Ordering::Relaxed);
         self.shared.metrics.holds(self.journal.snapshot_bytes(), bytes);
         if urgency >= WARN_FROM && urgency > self.warned_at {
             tracing::warn!(
@@ -107,38 +159,44 @@ impl Writer<'_> {
         } else if urgency < WARN_FROM {
             self.warned_at = 0;
         }
+        if self.retry_snapshot_at.take_if(|at| *at <= Instant::now()).is_some() {
+            self.journal.retry_snapshot();
+        }
+        if self.journal.must_erase() && self.retry_snapshot_at.is_none() {
+            self.retry_snapshot_at = Some(Instant::now() + ASK_AGAIN);
+        }
+        if self.removing.is_none() {
+            let obsolete = self.journal.take_obsolete();
+            if !obsolete.is_empty() && self.give(Task::Remove(obsolete)) {
+                self.removing = Some(self.journal.discarded_bytes());
+            }
+        }
+        // The space of the previous snapshot is free before the next one starts.
+        if self.removing.is_none()
+            && let Some(job) = self.journal.poll_snapshot()
+        {
+            self.is_snapshotting = self.give(Task::Snapshot(job));
+        }
         if self.journal.wants_spare()
-            && self.ask_for_spare_at.is_some_and(|at| at <= Instant::now())
-            && self.give(Task::Spare).is_ok()
+            && !self.journal.is_oversized()
+            && !self.must_wait()
+            && self.ask_for_spare_at.take_if(|at| *at <= Instant::now()).is_some()
         {
-            self.ask_for_spare_at = None;
-        }
-        if let Some(job) = self.journal.poll_snapshot()
-            && self.give(Task::Snapshot(job)).is_err()
-        {
-            self.journal.snapshot_given_up();
-        }
-        let obsolete = self.journal.take_obsolete();
-        if !obsolete.is_empty()
-            && let Err(Task::Remove(obsolete)) = self.give(Task::Remove(obsolete))
-        {
-            self.journal.keep_obsolete(obsolete);
+            self.give(Task::Spare(self.journal.settings()));
         }
     }
 
-    fn give(&self, task: Task) -> Result<(), Task> {
-        match self.tasks.try_send(task) {
-            Ok(()) => Ok(()),
-            Err(TrySendError::Full(task) | TrySendError::Disconnected(task)) => Err(task),
-        }
+    /// The queue has space for one task of each kind, so this fails only if the snapshot thread has failed.
+    fn give(&self, task: Task) -> bool {
+        self.tasks.try_send(task).is_ok()
     }
 }
 
 /// See [`Journal::urgency`]: from there on something is wrong.
 const WARN_FROM: u64 = 4;
-/// A group is closed when it has that many bytes.
-const GROUP_BYTES: usize = 4 << 20;
-/// How long to wait before a spare is asked for again where there was no room.
+/// A group is closed when it has this fraction of a segment.
+const GROUPS_PER_SEGMENT: u64 = 4;
+/// How long to wait before a spare or a snapshot that found no space is tried again.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
@@ -161,12 +219,12 @@ mod tests {
     fn metrics_count_records_and_snapshots() {
         let directory = tempfile::tempdir().unwrap();
         let folder = lock_folder(directory.path()).unwrap();
-        let settings = Settings { segment_bytes: 4096, snapshot_after: 1, rewrite_bytes: 0 };
+        let settings = Settings { segment_bytes: 1 << 16, snapshot_after: 1, rewrite_bytes: 0 };
         let recovered = recover(&folder, NodeId(1)).unwrap();
         let (journal, ..) = Journal::go_on(folder.clone(), recovered, settings, 1).unwrap();
         let metrics = Metrics::new("", "");
         let (shared, tasks) = (&Shared::new(metrics.storage()), mpsc::sync_channel(0).0);
-        let mut writer = Writer { shared, journal, tasks, ask_for_spare_at: None, warned_at: 0 };
+        let mut writer = Writer::new(shared, journal, tasks);
         let epoch = Epoch(1);
         let snapshot = |index| {
             let admissions = Default::default();

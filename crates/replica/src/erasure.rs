@@ -1,0 +1,71 @@
+//! The deadline for erasing messages that the log or an old snapshot contains, but the state does not.
+//!
+//! Such messages were deleted, expired, evicted, refused or transient. The cluster and the gateways share the
+//! schedule; each erases in its own way.
+
+use std::time::Duration;
+
+use rollcall_shared::time::Instant;
+
+use crate::Directory;
+use crate::command::{Call, Command, Write};
+
+/// The default time limit.
+pub const DEFAULT_WITHIN: Duration = Duration::from_secs(3_600);
+
+/// When the next erasure starts. Later messages never bring it forward, so no client can make erasures more frequent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Deadline {
+    delay: Duration,
+    due: Option<Instant>,
+}
+
+impl Deadline {
+    /// An erasure starts after half of `within`, which leaves the other half for writing.
+    pub(crate) fn new(within: Duration) -> Self {
+        Self { delay: within / 2, due: None }
+    }
+
+    pub(crate) const fn due(&self) -> Option<Instant> {
+        self.due
+    }
+
+    pub(crate) const fn clear(&mut self) {
+        self.due = None;
+    }
+
+    pub(crate) fn arm(&mut self, now: Instant) {
+        self.due.get_or_insert(now + self.delay);
+    }
+
+    /// Arms the deadline for messages of unknown age, such as those of an earlier process.
+    pub(crate) fn arm_soon(&mut self, now: Instant) {
+        let soon = now + self.delay.min(SOON);
+        self.due.get_or_insert(soon);
+    }
+
+    /// Arms the deadline if `command`, which is about to be applied, carries or may remove a message.
+    pub(crate) fn observe(&mut self, now: Instant, directory: &Directory, command: &Command) {
+        if self.due.is_none() && concerns_messages(directory, command) {
+            self.arm(now);
+        }
+    }
+}
+
+fn concerns_messages(directory: &Directory, command: &Command) -> bool {
+    let users = directory.users();
+    match command {
+        Command::Write {
+            write: Write::Say { .. } | Write::Publish { .. } | Write::Delete { .. },
+            ..
+        }
+        | Command::ForgetMessages(_) => true,
+        Command::KeepMessages(_) => !users.messages().is_empty(),
+        Command::Call(it) if matches!(it.call, Call::Publish { .. } | Call::Delete { .. }) => true,
+        // An acknowledgement, an expiry or any event can remove a message from a webhook backlog.
+        _ => users.messages().said() > 0 && users.webhooks().iter().any(|it| !it.is_empty()),
+    }
+}
+
+/// The longest delay for messages of unknown age. It keeps the erasure apart from the load of a restart.
+const SOON: Duration = Duration::from_secs(60);

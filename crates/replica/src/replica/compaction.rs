@@ -1,0 +1,91 @@
+//! Decides when the replica takes a snapshot: to bound the log, and to erase discarded messages from the disk.
+
+use std::time::Duration;
+
+use rollcall_shared::time::Instant;
+
+use super::Replica;
+use crate::consensus::entry::Entry;
+use crate::consensus::ids::Index;
+use crate::erasure::{self, Deadline};
+use crate::format::encoded_bytes;
+
+/// The triggers of a snapshot besides the number of entries.
+#[derive(Clone, Copy, Debug)]
+pub struct Compaction {
+    /// A snapshot is taken after this many bytes of entries, whatever their outcome.
+    pub bytes: u64,
+    /// How long a message that is not in the state may stay on disk.
+    pub erase_within: Duration,
+}
+
+impl Default for Compaction {
+    fn default() -> Self {
+        Self { bytes: 16 << 20, erase_within: erasure::DEFAULT_WITHIN }
+    }
+}
+
+/// Progress toward the next snapshot.
+#[derive(Clone, Debug)]
+pub(super) struct Compactor {
+    every_entries: u64,
+    every_bytes: u64,
+    /// The bytes of entries since the last snapshot point.
+    bytes: u64,
+    pub(super) erasure: Deadline,
+}
+
+impl Compactor {
+    pub(super) fn new(every_entries: u64, compaction: Compaction) -> Self {
+        let erasure = Deadline::new(compaction.erase_within);
+        let every_entries = every_entries.max(1);
+        Self { every_entries, every_bytes: compaction.bytes, bytes: 0, erasure }
+    }
+
+    /// Counts the next applied entry, and returns whether it is a snapshot point.
+    ///
+    /// The points depend only on the log, so servers agree on them (R11). A server that starts from an erasure
+    /// snapshot agrees again from the next multiple of `every_entries`.
+    pub(super) fn count(&mut self, index: Index, entry: &Entry) -> bool {
+        // The estimate covers memory, but omits long names.
+        self.bytes += entry.bytes().max(encoded_bytes(entry) as u64);
+        let is_point = self.bytes >= self.every_bytes || index.0.is_multiple_of(self.every_entries);
+        if is_point {
+            self.bytes = 0;
+        }
+        is_point
+    }
+
+    /// Restarts the count after an installed snapshot.
+    pub(super) const fn installed(&mut self) {
+        self.bytes = 0;
+    }
+}
+
+impl Replica {
+    /// When [`Replica::erase`] is due.
+    pub(super) fn next_erasure(&self) -> Option<Instant> {
+        self.compactor.erasure.due().filter(|_| !self.consensus.has_stopped())
+    }
+
+    /// Replaces all applied entries on disk with a snapshot, if that is due. Returns whether it did.
+    pub(super) fn erase(&mut self) -> bool {
+        if self.next_erasure().is_none_or(|due| due > self.now) {
+            return false;
+        }
+        self.compactor.erasure.clear();
+        let log = &self.consensus.stored().log;
+        // The storage copies the unapplied entries, so they must be few. A new cluster still needs INIT (R26).
+        if log.bytes_between(self.applied, log.last()) > self.compactor.every_bytes
+            || self.directory.applied() == Index(0)
+        {
+            self.compactor.erasure.arm_soon(self.now);
+            return false;
+        }
+        if self.applied > log.snapshot_index() {
+            self.consensus.compact(self.now, self.applied, self.directory.clone());
+        }
+        self.consensus.erase();
+        true
+    }
+}

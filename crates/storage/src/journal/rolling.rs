@@ -1,0 +1,86 @@
+//! Starts the next segment: when the current one is full, and to erase old entries.
+
+use rollcall_replica::consensus::ids::Index;
+
+use super::Journal;
+use super::start::began_with_backup;
+use crate::fault::Failed;
+use crate::folder::Folder;
+use crate::frame::Preamble;
+use crate::names;
+use crate::record::{Line, SegmentHead, State};
+use crate::recovery::Kept;
+use crate::segment::{self, Size};
+
+impl<F: Folder> Journal<F> {
+    /// Continues in a new segment that starts with `state` and `group`, and has space for a frame of `next` bytes.
+    /// The segment is a small one if space is short, so that a snapshot can still free some.
+    pub(super) fn roll(&mut self, state: State, group: &[u8], next: u64) -> Result<(), Failed> {
+        let previous = self.segment.end();
+        let (node, number, last) = (self.stored.node, previous.number + 1, state.last);
+        let (previous, snapshot) = (Some(previous), self.snapshots.base);
+        let head = SegmentHead { node, number, bytes: 0, previous, state, snapshot };
+        let preamble = Preamble { format: self.format, salt: self.salts.next() };
+        let (regular, spare) = (self.settings.segment_bytes, self.spare.take());
+        let make = |spare, bytes| {
+            let size = Size::with_reserve(bytes, regular);
+            segment::make(&self.folder, spare, size, preamble, head.clone(), group, next)
+        };
+        let saves_space = spare.is_none() && self.is_oversized();
+        let segment =
+            match make(spare, if saves_space { regular.min(SAVING_BYTES) } else { regular }) {
+                Err(why) if is_unallocated(&why) => {
+                    self.is_short_of_space = true;
+                    make(None, regular / SMALL_PART)?
+                }
+                made => made?,
+            };
+        std::mem::replace(&mut self.segment, segment).seal()?;
+        self.segments.push_back(Kept { number, last, bytes: self.segment.used() });
+        Ok(())
+    }
+
+    /// Executes [`Record::Erase`](rollcall_replica::consensus::journal::Record::Erase), when all records are durable.
+    ///
+    /// The new segment starts at the newest snapshot and repeats the entries after it. Once that snapshot is written,
+    /// no older segment is needed. Until then, recovery replaces these entries with their copies.
+    pub(super) fn erase(&mut self) -> Result<(), Failed> {
+        let log = &self.stored.log;
+        let index = log.snapshot_index();
+        if index > Index(0) {
+            let entries: Vec<_> = log.entries(index.next(), usize::MAX).cloned().collect();
+            let mut group = Vec::new();
+            if !entries.is_empty() {
+                let line = Line::Adopt { epoch: self.stored.established, keep: index, entries };
+                line.push(self.format, &mut group);
+            }
+            match self.roll(State { last: index, ..State::of(&self.stored) }, &group, 0) {
+                // The current segment is still usable, and the next sync tries again.
+                Err(why) if is_unallocated(&why) => {
+                    return self.folder.remove(names::NEXT).or(Ok(()));
+                }
+                rolled => rolled?,
+            }
+            self.snapshots.required = index;
+            self.retry_snapshot();
+            if let Some(base) = self.snapshots.base {
+                self.forget(base);
+            }
+            if began_with_backup(&self.stored) {
+                self.obsolete.push(names::RESTORED.to_owned());
+            }
+        }
+        self.must_erase = false;
+        Ok(())
+    }
+}
+
+/// Whether a segment could not be made for lack of space, before it became part of the journal.
+fn is_unallocated(why: &Failed) -> bool {
+    why.is_full() && why.file == names::NEXT
+}
+
+/// The largest segment of an oversized journal.
+const SAVING_BYTES: u64 = 1 << 20;
+/// A small segment is this fraction of a regular one.
+const SMALL_PART: u64 = 16;

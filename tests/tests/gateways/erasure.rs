@@ -1,0 +1,51 @@
+//! Discarded messages leave the gateways' data directories, the store's log and its snapshot.
+
+use rollcall_tests::{
+    api,
+    disk::{files_with, is_erased},
+    for_both,
+    keeper::Keeper,
+    server::Keeps,
+    wire::{Client, eventually, revision},
+};
+use serde_json::json;
+
+use crate::support::{TRIMS, becomes_positive, call, start};
+
+for_both! {
+    a_quiet_directory_erases_deleted_and_transient_messages
+}
+
+async fn a_quiet_directory_erases_deleted_and_transient_messages(keeper: &impl Keeper) {
+    let (store, flags) = (keeper.address("it"), ["--erase-within-s=1", "--store-retention-ms=100"]);
+    let first = start(&store, Keeps::OnDisk, &flags).await;
+    let second = start(&store, Keeps::OnDisk, &flags).await;
+    let mut client = Client::new(&second).await;
+    let secret = call(&mut client, "Publish", json!({ "room": "room", "data": "secret" })).await;
+    becomes_positive(&first, TRIMS).await;
+    for gateway in [&first, &second] {
+        eventually("the gateway has saved the message", async || {
+            files_with(&gateway.data_dir(), "secret").pop().ok_or_else(|| gateway.log())
+        })
+        .await;
+    }
+
+    let transient = json!({ "room": "room", "data": "secret", "store": false });
+    call(&mut client, "Publish", transient).await;
+    let delete = json!({ "room": "room", "revision": revision(&secret) });
+    call(&mut client, "DeleteMessage", delete).await;
+    call(&mut client, "Publish", json!({ "room": "room", "data": "retained" })).await;
+    for gateway in [&first, &second] {
+        is_erased(&gateway.data_dir(), "secret", "retained").await;
+    }
+    eventually("the store has erased the messages", async || {
+        (!keeper.contains("secret").await).then_some(()).ok_or_else(|| first.log())
+    })
+    .await;
+    assert!(keeper.contains("retained").await);
+
+    drop((first, second));
+    let empty = start(&store, Keeps::Memory, &[]).await;
+    let history = api::send(&empty, "GET /v1/messages?room=room", "", "").await.expect(200);
+    assert_eq!(history["messages"][0]["data"], "retained");
+}
