@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: builds the server as users get it, installs what it is compared with, and has a program measure
 //! all of them.
 //!
-//! What is measured, and how, is that program's: `bench/src/bin/peers`.
+//! What is measured, and how, is that program's: `bench/src/bin/compare`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ use crate::{dev, tools};
 pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
     let mut program =
         Task::words("cargo run --locked --quiet --profile search --package rollcall-bench")
-            .args(["--no-default-features", "--bin", "peers", "--"])
+            .args(["--no-default-features", "--bin", "compare", "--"])
             .env("ROLLCALL_BIN", workspace.binary("release").display().to_string());
     if !args.iter().any(|arg| ["--help", "-h", "--list"].contains(&arg.as_str())) {
         dev::build_release(workspace)?;
@@ -36,7 +36,7 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
 /// Installs the servers for Node.js; the folder of its packages.
 fn packages(workspace: &Workspace) -> Result<PathBuf> {
     tools::node(workspace)?;
-    let folder = workspace.root.join("target/tools/peers");
+    let folder = workspace.root.join("target/tools/socket-io");
     std::fs::create_dir_all(&folder)?;
     Task::words("npm install --no-package-lock --ignore-scripts --no-audit --no-fund --prefix .")
         .args(PACKAGES)

@@ -149,7 +149,7 @@ fn builds(workspace: &Workspace) -> Vec<Step> {
         Task::words(&format!("cargo {command} {PACKAGES}"))
             .env("ROLLCALL_BIN", binary.display().to_string())
     };
-    let bench_units = format!("cargo test --locked {WITH_BENCH} --bin figures --bin peers");
+    let bench_units = format!("cargo test --locked {WITH_BENCH} --bin figures --bin compare");
     vec![
         task(Quick, "fmt", &[], Task::words("cargo fmt --all --check")),
         task(Quick, "build", &["make", "web"], cargo("build --lib --bins --examples --tests")),

@@ -32,7 +32,7 @@ impl Socket {
         })
     }
 
-    /// Reads all available data. A short read ends the loop, which saves a system call, unless the peer has closed.
+    /// Reads all available data. A short read ends the loop, which saves a system call, unless the server has closed.
     pub(crate) fn read(
         &mut self,
         buffer: &mut [u8],

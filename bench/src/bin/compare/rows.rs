@@ -46,7 +46,7 @@ impl Row {
     }
 }
 
-const PEERS: &[System] = &[Rollcall, SocketIo, Nats, Jetstream];
+const IN_MEMORY: &[System] = &[Rollcall, SocketIo, Nats, Jetstream];
 const WITH_DISK: &[System] = &[Rollcall, RollcallDisk, SocketIo, Nats, Jetstream];
 const PUSHER: &[System] = &[RollcallPusher, Rollcall, Sockudo];
 
@@ -110,7 +110,7 @@ const IDLE: Row = Row {
     servers: 3,
     users: 2000,
     seconds: 60,
-    systems: PEERS,
+    systems: IN_MEMORY,
     metric: Metric::IdleCpuAdded,
     aims: &[
         Aim(Metric::IdleCpu, 1.5, Some(SocketIo)),
@@ -139,9 +139,9 @@ const WRITES: Row = Row {
 
 pub(crate) const ROWS: &[Row] = &[
     CHAT,
-    Row { name: "chat-max-1", servers: 1, systems: PEERS, aims: &[], ..CHAT },
+    Row { name: "chat-max-1", servers: 1, systems: IN_MEMORY, aims: &[], ..CHAT },
     PACED,
-    Row { name: "chat-paced-1", servers: 1, systems: PEERS, aims: &[], ..PACED },
+    Row { name: "chat-paced-1", servers: 1, systems: IN_MEMORY, aims: &[], ..PACED },
     CURSORS,
     Row { name: "cursors-1", servers: 1, aims: &[], ..CURSORS },
     JOIN,
@@ -155,7 +155,7 @@ pub(crate) const ROWS: &[Row] = &[
         servers: 3,
         users: 1500,
         seconds: 10,
-        systems: PEERS,
+        systems: IN_MEMORY,
         metric: Metric::PauseMax,
         aims: &[],
     },
