@@ -59,7 +59,7 @@ enum Command {
     /// Measure failover time, storage cost and capacity
     #[command(disable_help_flag = true)]
     Figures(Args),
-    /// Measure Rollcall beside Redis, NATS JetStream, etcd, ws and Socket.IO
+    /// Compare Rollcall with Socket.IO, NATS, Sockudo and Redis
     #[command(disable_help_flag = true)]
     Bench(Args),
     Fuzz(fuzz::Fuzz),
@@ -100,7 +100,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Burst(burst) => burst.run(workspace),
         Command::Herd(herd) => herd.run(workspace),
         Command::Upgrade(upgrade) => upgrade.run(workspace),
-        Command::Figures(Args { args }) => figures::run(workspace, args),
+        Command::Figures(Args { args }) => figures::run(workspace, args, &[]),
         Command::Bench(Args { args }) => bench::run(workspace, args),
         Command::Fuzz(fuzz) => fuzz.run(workspace),
         Command::Web => web::run(workspace).map(|()| ExitCode::SUCCESS),

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
-use crate::{dev, tools, web};
+use crate::{dev, figures, tools, web};
 
 /// Inject faults into a cluster while many clients use it
 ///
@@ -28,6 +28,7 @@ pub(crate) struct Soak {
 ///
 /// Thousands of clients connect to three servers and register at once; then ten busy threads per core compete with the
 /// servers. Prints the time to serve the clients. Fails if a connection is lost or the leader changes.
+/// An alias of `figures burst --runs 1`.
 #[derive(clap::Args)]
 pub(crate) struct Burst {
     /// Number of clients, capped by `ulimit -n` (one socket each)
@@ -44,7 +45,7 @@ pub(crate) struct Burst {
 /// Measure how clients reconnect to a restarted server
 ///
 /// Kills and restarts one of three servers. Fails if its clients return all at once or miss an event. Prints the latency
-/// of the other servers before and during the reconnection, in milliseconds.
+/// of the other servers before and during the reconnection, in milliseconds. An alias of `figures herd --runs 1`.
 #[derive(clap::Args)]
 pub(crate) struct Herd {
     /// Number of clients, capped by `ulimit -n` (three sockets each)
@@ -56,43 +57,37 @@ impl Soak {
     pub(crate) fn run(&self, workspace: &Workspace) -> Result<ExitCode> {
         tools::chromium(workspace)?;
         let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let test = test("end_to_end")
-            .arg("together::")
+        web::run(workspace)?;
+        dev::build_release(workspace)?;
+        // The test is optimized too, because it shares the machine with the servers.
+        let test = Task::words("cargo test --locked --profile search --package rollcall-tests")
+            .args(["--test", "end_to_end", "--", "--nocapture", "together::"])
+            .env("ROLLCALL_BIN", workspace.binary("release").display().to_string())
             .env("ROLLCALL_SOAK_SECONDS", self.seconds.to_string())
             .env("ROLLCALL_SOAK_CLIENTS", self.clients.to_string())
             .env("ROLLCALL_SEED", self.seed.unwrap_or_else(now).to_string());
-        run(workspace, test)
+        eprintln!("$ {test}");
+        test.status(&workspace.root)
     }
 }
 
 impl Burst {
     pub(crate) fn run(&self, workspace: &Workspace) -> Result<ExitCode> {
-        let test = test("burst")
-            .env("ROLLCALL_BURST", self.clients.to_string())
-            .env("ROLLCALL_BURSTS", self.bursts.to_string())
-            .env("ROLLCALL_BUSY_SECONDS", self.seconds.to_string());
-        run(workspace, test)
+        let variables = [
+            ("ROLLCALL_BURST", self.clients),
+            ("ROLLCALL_BURSTS", self.bursts),
+            ("ROLLCALL_BUSY_SECONDS", self.seconds),
+        ];
+        figures::run(workspace, once("burst"), &variables)
     }
 }
 
 impl Herd {
     pub(crate) fn run(&self, workspace: &Workspace) -> Result<ExitCode> {
-        run(workspace, test("herd").env("ROLLCALL_HERD", self.clients.to_string()))
+        figures::run(workspace, once("herd"), &[("ROLLCALL_HERD", self.clients)])
     }
 }
 
-/// The test alone; built with optimizations too, as it shares the machine with the servers.
-fn test(target: &str) -> Task {
-    Task::words(
-        "cargo test --locked --profile search --package rollcall-tests --package rollcall-bench",
-    )
-    .args(["--test", target, "--", "--nocapture"])
-}
-
-fn run(workspace: &Workspace, test: Task) -> Result<ExitCode> {
-    web::run(workspace)?;
-    dev::build_release(workspace)?;
-    let test = test.env("ROLLCALL_BIN", workspace.binary("release").display().to_string());
-    eprintln!("$ {test}");
-    test.status(&workspace.root)
+fn once(figure: &str) -> Vec<String> {
+    [figure, "--runs", "1"].map(str::to_owned).into()
 }

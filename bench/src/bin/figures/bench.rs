@@ -1,6 +1,6 @@
 //! The load generator: `rollcall bench`, as users have it.
 
-use std::{path::Path, process::Stdio};
+use std::process::Stdio;
 
 use rollcall_tests::server::{binary, new_directory, wrapped_command};
 use serde_json::Value;
@@ -16,13 +16,8 @@ pub(crate) struct Found {
 
 /// Runs it with these flags; links go to these servers in turn. It ends when this is dropped.
 pub(crate) async fn bench(servers: &[String], flags: &str) -> Found {
-    bench_by(&binary(), servers, flags).await
-}
-
-/// The same by another build of the program: what an earlier one asks both it and this one answer.
-pub(crate) async fn bench_by(program: &Path, servers: &[String], flags: &str) -> Found {
     let directory = new_directory();
-    let mut command = Command::from(wrapped_command(program, directory.path(), &[]));
+    let mut command = Command::from(wrapped_command(&binary(), directory.path(), &[]));
     command.args(["bench", "--json"]).args(flags.split(' '));
     servers.iter().for_each(|url| _ = command.args(["--server", url]));
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;

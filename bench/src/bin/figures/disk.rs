@@ -22,18 +22,11 @@ use crate::{
     outage::ms,
 };
 
-/// So many servers on disk against as many in memory: many clients that want numbers, many whose users
-/// come and go, and one client against what of its wait is the disk's.
-pub(crate) async fn against_memory(run: usize, size: u64) -> Vec<f64> {
-    let (mut clusters, mut servers) = (Vec::new(), Vec::new());
-    for keeps in [Keeps::Memory, Keeps::OnDisk] {
-        let cluster = Cluster::direct(size, keeps).await;
-        // A single link goes to the first one.
-        let leader = cluster.leader().await;
-        let ids = [vec![leader], cluster.others(leader)].concat();
-        servers.push(ids.into_iter().map(|id| cluster.url(id)).collect());
-        clusters.push(cluster);
-    }
+/// Compares a server on disk with one in memory: sequence numbers, joins and leaves, and the latency of one client.
+pub(crate) async fn against_memory(run: usize) -> Vec<f64> {
+    let clusters =
+        [Cluster::direct(1, Keeps::Memory).await, Cluster::direct(1, Keeps::OnDisk).await];
+    let servers = clusters.each_ref().map(|cluster| vec![cluster.url(1)]);
     let mut values = Vec::new();
     for load in [NUMBERS, USERS] {
         let [memory, disk] = in_turn(run, &servers, load).await.map(|found| found.per_second);

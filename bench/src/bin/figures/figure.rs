@@ -7,8 +7,8 @@ use futures::{FutureExt as _, future::LocalBoxFuture};
 use rustix::process::Signal;
 
 use crate::{
-    attacks, disk, drain, http_api, messages,
-    outage::{self, Outage, Role, Writers},
+    attacks, burst, disk, drain, herd, http_api, messages,
+    outage::{self, Outage, Role},
     revocations, scale, store, webhooks, writes,
 };
 
@@ -74,20 +74,14 @@ pub(crate) const FIGURES: &[Figure] = &[
         name: "leader-killed-reads",
         what: "The leader is killed while nobody writes.",
         rows: &[NEXT_READ.at_most(60.0), LONGEST_READ.at_most(60.0)],
-        measure: |run| {
-            let writers = Writers::Linked(0);
-            outage::measure(run, Outage { writers, ..LEADER_KILLED }).boxed_local()
-        },
+        measure: |run| outage::measure(run, Outage { writers: 0, ..LEADER_KILLED }).boxed_local(),
     },
     Figure {
         name: "leader-killed-crowd",
         what: "The leader is killed while eight clients write at a follower: the new leader inherits writes \
                that it may not commit before all old leases are over.",
         rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ.at_most(60.0), LONGEST_READ.at_most(60.0)],
-        measure: |run| {
-            let writers = Writers::Linked(8);
-            outage::measure(run, Outage { writers, ..LEADER_KILLED }).boxed_local()
-        },
+        measure: |run| outage::measure(run, Outage { writers: 8, ..LEADER_KILLED }).boxed_local(),
     },
     Figure {
         name: "leader-stopped",
@@ -127,33 +121,8 @@ pub(crate) const FIGURES: &[Figure] = &[
             outage::measure(run, Outage { to, at, ..LEADER_KILLED }).boxed_local()
         },
     },
-    Figure {
-        name: "library-leader-killed-relayed",
-        what: "The leader is killed while the client library writes at a follower.",
-        rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ, LONGEST_READ],
-        measure: |run| {
-            let writers = Writers::Library;
-            outage::measure(run, Outage { writers, ..LEADER_KILLED }).boxed_local()
-        },
-    },
-    Figure {
-        name: "library-leader-killed-direct",
-        what: "The leader is killed while the client library writes at it.",
-        rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ, LONGEST_READ],
-        measure: |run| {
-            let (at, writers) = (Role::Leader, Writers::Library);
-            outage::measure(run, Outage { at, writers, ..LEADER_KILLED }).boxed_local()
-        },
-    },
-    Figure {
-        name: "library-shutdown-direct",
-        what: "The leader is asked to end while the client library writes at it.",
-        rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ, LONGEST_READ],
-        measure: |run| {
-            let (at, writers) = (Role::Leader, Writers::Library);
-            outage::measure(run, Outage { at, writers, ..SHUTDOWN }).boxed_local()
-        },
-    },
+    herd::FIGURE,
+    burst::FIGURE,
     webhooks::HEALTHY,
     webhooks::DEAD,
     Figure {
@@ -184,15 +153,19 @@ pub(crate) const FIGURES: &[Figure] = &[
                16 requests under way on each, then as one client that waits for each answer: for 3 s, after \
                1 s that does not count. And what the disk takes by itself: 4 KiB are appended and synced \
                again and again, in a file of zeros that is there before, as the server prepares its own.",
-        rows: &against_memory(Aim::AtLeast(0.5), Aim::AtMost(2.0)),
-        measure: |run| disk::against_memory(run, 1).boxed_local(),
-    },
-    Figure {
-        name: "disk-cluster",
-        what: "The same with three servers in memory and three on this one disk. The 64 links go to the three \
-               in turn, the one client's to the leader.",
-        rows: &against_memory(Aim::None, Aim::None),
-        measure: |run| disk::against_memory(run, 3).boxed_local(),
+        rows: &[
+            row("numbers in memory", "/s"),
+            row("numbers on disk", "/s"),
+            row("numbers: on disk / in memory", "").at_least(0.5),
+            row("users come and go in memory", "/s"),
+            row("users come and go on disk", "/s"),
+            row("users come and go: on disk / in memory", "").at_least(0.5),
+            row("a number for one client in memory, p50", "ms"),
+            row("a number for one client on disk, p50", "ms"),
+            row("4 KiB appended and synced, p50", "ms"),
+            row("one client: on disk / (in memory + appended)", "").at_most(2.0),
+        ],
+        measure: |run| disk::against_memory(run).boxed_local(),
     },
     Figure {
         name: "disk-million-users",
@@ -370,18 +343,6 @@ pub(crate) const FIGURES: &[Figure] = &[
         measure: |_| scale::of_gateways().boxed_local(),
     },
     Figure {
-        name: "scale-beside-first",
-        what: "The same load on three gateways to an etcd of three members, and on three servers in memory of the version that \
-               was released first.",
-        rows: &[
-            row("gateways: users come and go", "/s"),
-            row("gateways / first servers", "").at_least(0.5),
-            row("gateways: numbers", "/s"),
-            row("gateways / first servers", "").at_least(0.5),
-        ],
-        measure: |_| scale::beside_first().boxed_local(),
-    },
-    Figure {
         name: "scale-one-gateway",
         what: "One of three gateways has a processor of its own, and so has one of three servers in memory; all else shares \
                the others. `rollcall bench` asks only that one for 3 s: for lookups, by 64 links with 64 under way on each; then \
@@ -465,12 +426,8 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
 ];
 
-const LEADER_KILLED: Outage = Outage {
-    signal: Signal::KILL,
-    to: Role::Leader,
-    writers: Writers::Linked(1),
-    at: Role::Follower,
-};
+const LEADER_KILLED: Outage =
+    Outage { signal: Signal::KILL, to: Role::Leader, writers: 1, at: Role::Follower };
 const SHUTDOWN: Outage = Outage { signal: Signal::TERM, ..LEADER_KILLED };
 
 /// What [`outage::measure`] gives: two numbers of those who write, if anybody does, and two of readers.
@@ -478,19 +435,3 @@ const NEXT_WRITE: Row = row("from the signal to the answer of the next write", "
 const NO_WRITE: Row = row("longest time without an answered write", "ms");
 const NEXT_READ: Row = row("from the signal to the answer of the next read", "ms");
 const LONGEST_READ: Row = row("longest wait for the answer of a read", "ms");
-
-/// What [`disk::against_memory`] gives.
-const fn against_memory(rate: Aim, one_client: Aim) -> [Row; 10] {
-    [
-        row("numbers in memory", "/s"),
-        row("numbers on disk", "/s"),
-        Row { aim: rate, ..row("numbers: on disk / in memory", "") },
-        row("users come and go in memory", "/s"),
-        row("users come and go on disk", "/s"),
-        Row { aim: rate, ..row("users come and go: on disk / in memory", "") },
-        row("a number for one client in memory, p50", "ms"),
-        row("a number for one client on disk, p50", "ms"),
-        row("4 KiB appended and synced, p50", "ms"),
-        Row { aim: one_client, ..row("one client: on disk / (in memory + appended)", "") },
-    ]
-}

@@ -5,10 +5,12 @@
 
 mod attacks;
 mod bench;
+mod burst;
 mod client;
 mod disk;
 mod drain;
 mod figure;
+mod herd;
 mod http_api;
 mod messages;
 mod others;
@@ -57,7 +59,7 @@ as each figure says, and a client of each other server reads. Times are those of
 request is the first one that was sent when the process was gone, or had stopped; the longest time without an \
 answered write ends 200 ms after that at the latest. Clients that write are linked to all servers: when a server \
 closes its link, goes away, refuses, or has not answered after 50 ms, they send the very same request to the \
-next one, and take whichever answer comes first. Only those named `library-…` measure the client library.
+next one, and take whichever answer comes first. `cargo xtask soak` measures the client library.
 
 Servers are those of the release build, on free ports of 127.0.0.1, and new ones in each run. The aims are \
 those for an idle machine: a median that misses its aim is marked (!) and is no failure. Whatever else uses \

@@ -21,7 +21,8 @@ pub(crate) struct Outage {
     /// What one server gets.
     pub(crate) signal: Signal,
     pub(crate) to: Role,
-    pub(crate) writers: Writers,
+    /// The number of writing clients. Each is connected to all servers.
+    pub(crate) writers: usize,
     /// The server at which they write.
     pub(crate) at: Role,
 }
@@ -31,14 +32,6 @@ pub(crate) enum Role {
     Leader,
     /// One follower or the other in turn, so that it is the next leader in half of the runs.
     Follower,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Writers {
-    /// So many that are linked to all servers and move on at once.
-    Linked(usize),
-    /// One client of the library.
-    Library,
 }
 
 /// When the signal was sent, and when the process was gone or had stopped.
@@ -72,17 +65,8 @@ pub(crate) async fn measure(run: usize, outage: Outage) -> Vec<f64> {
         readers.push(Client::open(&[cluster.place(id)]).await);
     }
     let mut writers = Vec::new();
-    let mut library = None;
-    match outage.writers {
-        Writers::Linked(count) => {
-            for _ in 0..count {
-                writers.push(Client::open(&places).await);
-            }
-        }
-        Writers::Library => {
-            let urls = places.iter().map(|place| cluster.url(place.id));
-            library = Some(rollcall_client::Client::connect(urls).await.expect("it is welcomed"));
-        }
+    for _ in 0..outage.writers {
+        writers.push(Client::open(&places).await);
     }
 
     let hurt = OnceCell::new();
@@ -91,25 +75,14 @@ pub(crate) async fn measure(run: usize, outage: Outage) -> Vec<f64> {
         let ask = async move || client.ask("GetSequenceNumber", number).await;
         served(&hurt, Duration::ZERO, ask)
     });
-    let library = library.iter().map(|client| {
-        // What the library gives up is asked anew, and the wait goes on.
-        let ask = async move || {
-            while let Err(fault) = client.get_sequence_number().await {
-                assert_eq!(fault.code.as_str(), "timeout", "{}", fault.message);
-            }
-        };
-        served(&hurt, Duration::ZERO, ask)
-    });
     let reads = readers.iter_mut().map(|client| {
         served(&hurt, READ_PAUSE, async move || client.ask("GetUserAddress", lookup).await)
     });
-    let (mut written, by_library, read, ()) = tokio::join!(
+    let (written, read, ()) = tokio::join!(
         join_all(writes),
-        join_all(library),
         join_all(reads),
         send(outage.signal, victim, &mut cluster, run, &hurt)
     );
-    written.extend(by_library);
     let slowest =
         |courses: &[Course], time: fn(&Course) -> Duration| courses.iter().map(time).max().map(ms);
     let numbers = [

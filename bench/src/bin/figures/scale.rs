@@ -5,15 +5,14 @@ use std::{process::Stdio, time::Duration};
 use rollcall_tests::{
     cluster::Cluster,
     etcd::Etcd,
-    http::{self, Metrics},
+    http::Metrics,
     process::{resident_kib, worked},
-    server::{Keeps, Server, free_port},
-    wire::eventually,
+    server::{Keeps, Server},
 };
 use tokio::process::Command;
 
 use crate::{
-    bench::{Found, NUMBERS, USERS, bench, bench_by},
+    bench::{Found, bench},
     visitors::{Do, OF_A_SESSION, ask_servers, cost, register},
 };
 
@@ -77,43 +76,6 @@ pub(crate) async fn of_gateways() -> Vec<f64> {
         }
         let [gateways, memory, disk] = per_second[..] else { unreachable!("there are three") };
         found.extend([gateways, gateways / memory, gateways / disk, costs[0] / costs[1]]);
-    }
-    found
-}
-
-/// Three gateways to an etcd of three members, beside three servers in memory as they were when first released.
-pub(crate) async fn beside_first() -> Vec<f64> {
-    let first = std::env::var_os("ROLLCALL_FIRST").expect("`cargo xtask figures` builds it");
-    let etcd = Etcd::start(3).await;
-    let gateways = Cluster::of_gateways(&vec![etcd.address("it"); 3], Keeps::Memory).await;
-    let ports = [1, 2, 3].map(|id| (id, free_port()));
-    let mut servers = ports.map(|(id, port)| {
-        // These take no list that names themselves.
-        let others = ports.iter().filter(|(other, _)| *other != id);
-        let others = others.map(|(id, port)| format!("--member={id}=ws://127.0.0.1:{port}/peer"));
-        let mut server = Server::begin_at(id, port, Keeps::Memory, others.collect());
-        server.become_build(first.as_ref());
-        server.begin_again();
-        server
-    });
-    for server in &mut servers {
-        server.listens().await;
-    }
-    for server in &servers {
-        eventually("it is ready", async || match http::get(server, "/readyz").await.status {
-            200 => Ok(()),
-            status => Err(status.to_string()),
-        })
-        .await;
-    }
-    let mut found = Vec::new();
-    for load in [USERS, NUMBERS] {
-        let mut rates = Vec::new();
-        for urls in [[1, 2, 3].map(|id| gateways.url(id)), servers.each_ref().map(Server::url)] {
-            let flags = format!("{load} --seconds 3");
-            rates.push(bench_by(first.as_ref(), &urls, &flags).await.per_second);
-        }
-        found.extend([rates[0], rates[0] / rates[1]]);
     }
     found
 }

@@ -1,8 +1,6 @@
 //! More to do than the processors can: thousands of clients that link and register in one moment, and
 //! programs of others that want the processors too. No client loses its link, and no burst costs
 //! the cluster its leader.
-//!
-//! `cargo xtask burst` runs this benchmark against a release build.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{SinkExt as _, StreamExt as _};
+use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use rollcall_tests::{
     chance::Chance, cluster::Cluster, http::Metrics, process::sockets_for, random_client_id,
     server::Keeps, setting,
@@ -33,6 +31,21 @@ use tokio_tungstenite::{
     tungstenite::{Message, client::IntoClientRequest as _, protocol::WebSocketConfig},
 };
 
+use crate::figure::{Figure, row};
+
+pub(crate) const FIGURE: Figure = Figure {
+    name: "burst",
+    what: "20,000 clients (or ROLLCALL_BURST) connect to three in-memory servers and register at once, ROLLCALL_BURSTS \
+           times. Then ten busy threads per core compete with the servers for 10 s (or ROLLCALL_BUSY_SECONDS). Fails if \
+           a connection is lost or the leader changes.",
+    rows: &[
+        row("clients, limited by open files", ""),
+        row("slowest burst: half are served", "s"),
+        row("slowest burst: all are served", "s"),
+    ],
+    measure: |_| measure().boxed_local(),
+};
+
 /// How long all of a burst may take to be served.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// How long it is waited after a burst: what it did to the servers may show late.
@@ -42,34 +55,36 @@ const OTHERS: usize = 10;
 /// Clients that are there while others want the processors.
 const THERE: u64 = 300;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_work_than_the_processors_can_do_unseats_nobody() {
-    let size = sockets_for(setting("ROLLCALL_BURST", 1_500), 1);
+async fn measure() -> Vec<f64> {
+    let size = sockets_for(setting("ROLLCALL_BURST", 20_000), 1);
     let cluster = Cluster::direct(3, Keeps::Memory).await;
-    let mut lost = Vec::new();
+    let (mut lost, mut slowest) = (Vec::new(), [0.0; 2]);
     for round in 1..=setting("ROLLCALL_BURSTS", 1) {
         let what = format!("{size} clients at once, {round}");
-        let (epochs, ended, line) = happens(&cluster, size, &what, sleep(AFTER)).await;
-        lost.extend((epochs + ended > 0).then_some(line));
+        let (seconds, failure) = happens(&cluster, size, &what, sleep(AFTER)).await;
+        if seconds[1] > slowest[1] {
+            slowest = seconds;
+        }
+        lost.extend(failure);
     }
     let busy = async {
         let others = Others::begin();
-        sleep(Duration::from_secs(setting("ROLLCALL_BUSY_SECONDS", 3))).await;
+        sleep(Duration::from_secs(setting("ROLLCALL_BUSY_SECONDS", 10))).await;
         drop(others);
     };
-    let (epochs, ended, line) = happens(&cluster, THERE, "busy processors", busy).await;
-    lost.extend((epochs + ended > 0).then_some(line));
+    lost.extend(happens(&cluster, THERE, "busy processors", busy).await.1);
     assert!(lost.is_empty(), "links or leaders were lost: {lost:?}");
+    vec![size as f64, slowest[0], slowest[1]]
 }
 
-/// So many clients link at once, and when all are served something else happens. How many
-/// epochs that took, how many links of clients ended, and both in words.
+/// Connects `size` clients at once, then awaits `then`. Returns the seconds until half and all of the clients were
+/// served, and a description of the failure if the leader changed or a connection was lost.
 async fn happens(
     cluster: &Cluster,
     size: u64,
     what: &str,
     then: impl Future<Output = ()>,
-) -> (u64, u64, String) {
+) -> ([f64; 2], Option<String>) {
     let before = Counts::of(cluster).await;
     let crowd = Crowd::begin(cluster, size);
     let (half, all) = (crowd.served(size / 2).await, crowd.served(size).await);
@@ -80,7 +95,7 @@ async fn happens(
     let line =
         format!("{what}: half served after {half:.1} s, all after {all:.1} s; {changes}; {found}");
     eprintln!("{line}");
-    (changes.epochs, found.lost(), line)
+    ([half, all], (changes.epochs + found.lost() > 0).then_some(line))
 }
 
 /// Threads that compute for nothing until this is dropped.

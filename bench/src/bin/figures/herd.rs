@@ -1,0 +1,126 @@
+//! Many clients of a server that dies: all have another server at once, and come back to it spread over time, while
+//! the servers that stay go on answering.
+
+use std::time::Duration;
+
+use futures::{FutureExt as _, StreamExt as _, future::join_all, stream};
+use rollcall_client::{Client, Filter, Prefix, State, Watch};
+use rollcall_tests::{
+    cluster::Cluster,
+    crowd::{connect, here, urls},
+    http::Metrics,
+    process::sockets_for,
+    setting,
+    wire::{eventually, within},
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    figure::{Figure, row},
+    others::ask_now_and_then,
+};
+
+pub(crate) const FIGURE: Figure = Figure {
+    name: "herd",
+    what: "One of three servers with 5,000 clients (or ROLLCALL_HERD) is killed and restarted, while 12 other clients \
+           send requests to the remaining two. Fails if the clients return all at once or miss an event.",
+    rows: &[
+        row("clients, limited by open files", ""),
+        row("half have reconnected", "s"),
+        row("all have reconnected", "s"),
+        row("p99 of other clients before", "ms"),
+        row("p99 while the server is down", "ms"),
+        row("p99 while its clients reconnect", "ms"),
+    ],
+    measure: |_| measure().boxed_local(),
+};
+
+/// Each client has a link to each of three servers.
+const SOCKETS_EACH: u64 = 3;
+const SURVIVORS: [u64; 2] = [2, 3];
+/// Whom the herd watches.
+const NEWS: &str = "news";
+/// How long the server is gone: a client that hurried would be back at once.
+const DOWN: Duration = Duration::from_millis(300);
+/// What the clients spread their return over, but for the shortest delay: their longest one.
+const SPREAD: Duration = Duration::from_secs(5);
+/// Between two looks at how many are back.
+const LOOK: Duration = Duration::from_millis(50);
+
+async fn measure() -> Vec<f64> {
+    let size = sockets_for(setting("ROLLCALL_HERD", 5000), SOCKETS_EACH);
+    let mut cluster = Cluster::start(3).await;
+    let seeds = urls(&cluster);
+    let connect_one = async |_| {
+        let client = connect(seeds.clone()).await;
+        let prefix = Prefix::new(NEWS).expect("a prefix");
+        let watch = client.subscribe(Filter::Prefix(prefix)).await.expect("it is granted");
+        (client, watch)
+    };
+    let herd = stream::iter(0..size).map(connect_one).buffer_unordered(32);
+    let mut herd: Vec<(Client, Watch)> = herd.collect().await;
+    back(&cluster, size).await;
+    let actor = connect(seeds.clone()).await;
+    let before = ask_now_and_then(&cluster, &SURVIVORS, SPREAD).await;
+
+    cluster.kill9(1);
+    let (down, ()) = tokio::join!(ask_now_and_then(&cluster, &SURVIVORS, DOWN), async {
+        // An event during the outage must reach every client.
+        actor.connect_user(NEWS, here(1)).await.expect("it is served");
+        told(&mut herd).await;
+    });
+    cluster.restart(1).await;
+    let (returning, arrivals) =
+        tokio::join!(ask_now_and_then(&cluster, &SURVIVORS, SPREAD), back(&cluster, size));
+    actor.connect_user(NEWS, here(2)).await.expect("it is served");
+    told(&mut herd).await;
+    assert!(herd.iter().all(|(client, _)| client.state() == State::Connected), "all are served");
+    let [half, all] = judge(&arrivals, size);
+    join_all(herd.iter().map(|(client, _)| client.close())).await;
+    vec![size as f64, half, all, before, down, returning]
+}
+
+/// Waits until each of the herd is told of one change.
+async fn told(herd: &mut [(Client, Watch)]) {
+    let each = herd.iter_mut().map(|(_, watch)| watch.next());
+    let told = within("news for all", join_all(each)).await;
+    assert!(told.iter().all(Option::is_some), "a watch has ended");
+}
+
+/// Waits until server 1 has a link of each of so many; returns how many there were when.
+async fn back(cluster: &Cluster, size: u64) -> Vec<(Instant, u64)> {
+    let mut looks = Vec::new();
+    eventually("all have a link", async || {
+        let found = Metrics::of(cluster.server(1)).await.value("rollcall_connections") as u64;
+        looks.push((Instant::now(), found));
+        if found >= size {
+            return Ok(());
+        }
+        sleep(LOOK).await;
+        Err(format!("{found} of {size}"))
+    })
+    .await;
+    looks
+}
+
+/// Fails if many of them came at once: in any short time there is not much more than its share, though
+/// a busy machine may let some wait and come together.
+///
+/// Returns the seconds until half and all of the clients had reconnected.
+fn judge(arrivals: &[(Instant, u64)], size: u64) -> [f64; 2] {
+    let (begin, _) = arrivals[0];
+    let each: Vec<_> =
+        arrivals.iter().map(|(at, count)| ((*at - begin).as_millis(), count)).collect();
+    let share = |count: u64| count as f64 / size as f64;
+    for (at, (from, before)) in arrivals.iter().enumerate() {
+        for (to, count) in &arrivals[at..] {
+            let took = (*to - *from).as_secs_f64() / SPREAD.as_secs_f64();
+            // Links may also end while they are counted.
+            let came = share(count.saturating_sub(*before));
+            assert!(came <= 0.34 + 2.0 * took, "too many at once; when and how many: {each:?}");
+        }
+    }
+    let half = arrivals.iter().find(|(_, count)| *count >= size / 2).expect("all came");
+    let all = arrivals.last().expect("there is one look");
+    [half, all].map(|(at, _)| (*at - begin).as_secs_f64())
+}
