@@ -1,70 +1,12 @@
-//! A client for the HTTP API: requests with bodies on a kept-alive connection, and event streams.
-
-use std::net::SocketAddr;
+//! Helpers for the HTTP API on top of [`crate::http`]: JSON requests and event streams.
 
 use serde_json::{Value, json};
-use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    net::TcpStream,
-};
 
+pub use crate::http::Connection;
 use crate::{http::Response, schema, server::Server, wire::within};
 
 /// The header line of a JSON body.
 pub const JSON: &str = "Content-Type: application/json\r\n";
-
-/// One HTTP/1.1 connection.
-#[derive(Debug)]
-pub struct Connection {
-    address: SocketAddr,
-    stream: BufReader<TcpStream>,
-}
-
-impl Connection {
-    pub async fn open(server: &Server) -> Self {
-        let stream = TcpStream::connect(server.address()).await.expect("the server accepts");
-        stream.set_nodelay(true).expect("the socket is open");
-        Self { address: server.address(), stream: BufReader::new(stream) }
-    }
-
-    /// Sends a request such as `GET /v1/rooms`. Reads the response body only if its length is known.
-    pub async fn send(&mut self, request: &str, headers: &str, body: &str) -> Response {
-        let (host, length) = (self.address, body.len());
-        let text = format!(
-            "{request} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
-        );
-        self.stream.write_all(text.as_bytes()).await.expect("the server reads the request");
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            head += &self.line().await;
-        }
-        let mut response = Response::parse(format!("{head}0\r\n").as_bytes());
-        let length = response.header("content-length").map_or(Ok(0), str::parse);
-        response.body = self.bytes(length.expect("a length")).await;
-        response
-    }
-
-    /// The next chunk of a response; empty at its end.
-    pub async fn chunk(&mut self) -> String {
-        let length = usize::from_str_radix(self.line().await.trim(), 16).expect("a chunk size");
-        let chunk = self.bytes(length).await;
-        assert_eq!(self.line().await, "\r\n");
-        String::from_utf8(chunk).expect("the chunk is UTF-8")
-    }
-
-    async fn line(&mut self) -> String {
-        let mut line = String::new();
-        within("a line", self.stream.read_line(&mut line)).await.expect("the socket is open");
-        assert!(!line.is_empty(), "the server closed the connection");
-        line
-    }
-
-    async fn bytes(&mut self, length: usize) -> Vec<u8> {
-        let mut bytes = vec![0; length];
-        within("a body", self.stream.read_exact(&mut bytes)).await.expect("the body is complete");
-        bytes
-    }
-}
 
 /// Sends one request on a new connection.
 pub async fn send(server: &Server, request: &str, headers: &str, body: &str) -> Response {

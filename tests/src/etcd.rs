@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::{
     foreign::Process,
-    http::{Response, exchange},
+    http::fetch,
     server::{free_port, new_directory},
     wire::eventually,
 };
@@ -166,11 +166,7 @@ impl Etcd {
     /// Sends a request of etcd's interface to a member: `kv/range` for `/v3/kv/range`.
     pub async fn ask(&self, member: usize, request: &str, body: &Value) -> Value {
         let (address, body) = (self.members[member].address(), body.to_string());
-        let text = format!(
-            "POST /v3/{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        let answer = Response::parse(&exchange(address, text.as_bytes()).await);
+        let answer = fetch(address, &format!("POST /v3/{request}"), "", &body).await;
         serde_json::from_slice(&answer.body).unwrap_or_else(|why| panic!("{answer:?}: {why}"))
     }
 }

@@ -1,4 +1,4 @@
-//! The few lines of HTTP/1.1 that the tests need: one request per connection, the whole response.
+//! The HTTP/1.1 client of the tests. It adds no header except `Host` and `Content-Length`, and can send malformed requests.
 //!
 //! Knows nothing of WebSocket beyond sending an upgrade request and reading the head of its answer.
 
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
 };
 
@@ -59,13 +59,73 @@ impl Response {
     }
 }
 
+/// One kept-alive connection.
+#[derive(Debug)]
+pub struct Connection {
+    address: SocketAddr,
+    stream: BufReader<TcpStream>,
+}
+
+impl Connection {
+    pub async fn open(server: &Server) -> Self {
+        let stream = TcpStream::connect(server.address()).await.expect("the server accepts");
+        stream.set_nodelay(true).expect("the socket is open");
+        Self { address: server.address(), stream: BufReader::new(stream) }
+    }
+
+    /// Sends a request such as `GET /v1/rooms`. Reads the response body only if its length is known.
+    pub async fn send(&mut self, request: &str, headers: &str, body: &str) -> Response {
+        let text = encode(self.address, request, headers, body);
+        self.stream.write_all(text.as_bytes()).await.expect("the server reads the request");
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head += &self.line().await;
+        }
+        let mut response = Response::parse(format!("{head}0\r\n").as_bytes());
+        let length = response.header("content-length").map_or(Ok(0), str::parse);
+        response.body = self.bytes(length.expect("a length")).await;
+        response
+    }
+
+    /// The next chunk of a response; empty at its end.
+    pub async fn chunk(&mut self) -> String {
+        let length = usize::from_str_radix(self.line().await.trim(), 16).expect("a chunk size");
+        let chunk = self.bytes(length).await;
+        assert_eq!(self.line().await, "\r\n");
+        String::from_utf8(chunk).expect("the chunk is UTF-8")
+    }
+
+    async fn line(&mut self) -> String {
+        let mut line = String::new();
+        within("a line", self.stream.read_line(&mut line)).await.expect("the socket is open");
+        assert!(!line.is_empty(), "the server closed the connection");
+        line
+    }
+
+    async fn bytes(&mut self, length: usize) -> Vec<u8> {
+        let mut bytes = vec![0; length];
+        within("a body", self.stream.read_exact(&mut bytes)).await.expect("the body is complete");
+        bytes
+    }
+}
+
+fn encode(host: SocketAddr, request: &str, headers: &str, body: &str) -> String {
+    let length = match body.len() {
+        0 => String::new(),
+        length => format!("Content-Length: {length}\r\n"),
+    };
+    format!("{request} HTTP/1.1\r\nHost: {host}\r\n{length}{headers}\r\n{body}")
+}
+
+/// Sends a request such as `GET /metrics` on a new connection, and reads until the server closes it.
+pub async fn fetch(address: SocketAddr, request: &str, headers: &str, body: &str) -> Response {
+    let text = encode(address, request, &format!("{CLOSE}{headers}"), body);
+    Response::parse(&exchange(address, text.as_bytes()).await)
+}
+
 /// Sends a request without a body and reads the response to its end.
 pub async fn request(server: &Server, method: &str, path: &str, headers: &str) -> Response {
-    let text = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n{headers}\r\n",
-        server.address()
-    );
-    Response::parse(&exchange(server.address(), text.as_bytes()).await)
+    fetch(server.address(), &format!("{method} {path}"), headers, "").await
 }
 
 /// Fetches a path.
@@ -89,10 +149,8 @@ pub async fn get_as_operator(server: &Server, path: &str) -> Response {
 /// What a server says of itself and its cluster to an operator; none where it has ended.
 pub async fn status(address: SocketAddr, key: &str) -> Option<Value> {
     let mut stream = TcpStream::connect(address).await.ok()?;
-    let request = format!(
-        "GET /v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-         Authorization: Bearer {key}\r\n\r\n"
-    );
+    let headers = format!("{CLOSE}Authorization: Bearer {key}\r\n");
+    let request = encode(address, "GET /v1/status", &headers, "");
     stream.write_all(request.as_bytes()).await.ok()?;
     let mut answer = Vec::new();
     within("the status", stream.read_to_end(&mut answer)).await.ok()?;
@@ -154,3 +212,5 @@ fn unchunk(mut bytes: &[u8]) -> Vec<u8> {
         bytes = &bytes[line + 4 + size..];
     }
 }
+
+const CLOSE: &str = "Connection: close\r\n";

@@ -7,12 +7,7 @@ use std::{collections::BTreeSet, fs, net::SocketAddr, path::Path, process::Comma
 use serde_json::{Value, json};
 use url::form_urlencoded::byte_serialize;
 
-use crate::{
-    foreign::Process,
-    http::{Response, exchange},
-    server::free_port,
-    wire::eventually,
-};
+use crate::{foreign::Process, http::fetch, server::free_port, wire::eventually};
 
 /// One that runs.
 #[derive(Debug)]
@@ -107,10 +102,7 @@ impl Prometheus {
     }
 
     async fn ask(&self, what: &str) -> Value {
-        let address = self.0.address();
-        let text =
-            format!("GET /api/v1/{what} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-        let answer = Response::parse(&exchange(address, text.as_bytes()).await);
+        let answer = fetch(self.0.address(), &format!("GET /api/v1/{what}"), "", "").await;
         // While it starts it says in plain words that it is not ready.
         serde_json::from_slice(&answer.body).unwrap_or_else(|_| answer.text().into())
     }

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use futures::{SinkExt as _, StreamExt as _, future::join_all};
 use rollcall_tests::{
-    api::{Connection, Events, JSON},
+    api::{Events, JSON},
     cluster::Cluster,
+    http::Connection,
     server::{Keeps, Server},
     wire::{Client, revision},
 };
