@@ -159,24 +159,70 @@ pub fn refusal(reply: &Value) -> Option<Trouble> {
     again.then(|| Trouble::Refused(code.to_owned()))
 }
 
+/// A client's identity, which outlives its connections.
+#[derive(Debug)]
+pub struct Session {
+    pub client_id: String,
+    /// The id of the latest request.
+    pub last_id: u64,
+    /// The `session` field of the latest `Welcome`.
+    resume: Value,
+}
+
+impl Default for Session {
+    fn default() -> Self {
+        Self { client_id: random_client_id(), last_id: 0, resume: Value::Null }
+    }
+}
+
+impl Session {
+    /// Connects to a server and starts or resumes the session. The inner error means that another server may succeed.
+    ///
+    /// # Errors
+    /// The server has lost the session, or did not respond with `Welcome`.
+    pub async fn connect(&mut self, place: Place) -> Result<Result<Link, Trouble>, String> {
+        let Some(mut link) = Link::open(place, Some(&self.client_id)).await else {
+            return Ok(Err(Trouble::Unreachable));
+        };
+        self.last_id += 1;
+        let payload = match &self.resume {
+            Value::Null => json!({}),
+            session => json!({ "session": session }),
+        };
+        let reply = link.ask(self.last_id, "Hello", &payload).await;
+        let welcome = match reply.and_then(|reply| refusal(&reply).map_or(Ok(reply), Err)) {
+            Ok(welcome) => welcome,
+            Err(trouble) => return Ok(Err(trouble)),
+        };
+        if welcome["type"] != "Welcome" {
+            return Err(format!("Hello was answered {welcome}"));
+        }
+        let welcome = &welcome["payload"];
+        if !self.resume.is_null() && welcome["resumed"] != true {
+            return Err(format!(
+                "server {} lost the session of {}: {welcome}",
+                place.id, self.client_id
+            ));
+        }
+        self.resume = welcome["session"].clone();
+        Ok(Ok(link))
+    }
+}
+
 /// A client with one id and one link at a time, to whichever server serves it.
 #[derive(Debug)]
 pub struct Roaming {
-    id: String,
+    session: Session,
     places: Vec<Place>,
     at: usize,
     link: Option<Link>,
-    last_id: u64,
-    /// Its session, as its last `Welcome` named it.
-    session: Value,
     notes: Notes,
 }
 
 impl Roaming {
     /// A new client that begins with the first place.
     pub fn new(places: Vec<Place>, notes: Notes) -> Self {
-        let id = random_client_id();
-        Self { id, places, at: 0, link: None, last_id: 0, session: Value::Null, notes }
+        Self { session: Session::default(), places, at: 0, link: None, notes }
     }
 
     /// Leaves its server for the next one.
@@ -190,8 +236,8 @@ impl Roaming {
     /// # Errors
     /// Says so if its session was lost, though it was never away for long.
     pub async fn insist(&mut self, kind: &str, payload: &Value) -> Result<Value, String> {
-        self.last_id += 1;
-        self.repeat(self.last_id, kind, payload).await
+        self.session.last_id += 1;
+        self.repeat(self.session.last_id, kind, payload).await
     }
 
     /// Sends a request again, by its id, until it has an outcome.
@@ -219,47 +265,15 @@ impl Roaming {
         kind: &str,
         payload: &Value,
     ) -> Result<Result<Value, Trouble>, String> {
-        if self.link.is_none()
-            && let Err(trouble) = self.come_back().await?
-        {
-            return Ok(Err(trouble));
-        }
-        let link = self.link.as_mut().expect("it was just opened");
-        let reply = match link.ask(id, kind, payload).await {
-            Ok(reply) => refusal(&reply).map_or(Ok(reply), Err),
-            Err(trouble) => Err(trouble),
-        };
-        Ok(reply)
-    }
-
-    /// Opens a link and says which session it goes on with.
-    async fn come_back(&mut self) -> Result<Result<(), Trouble>, String> {
-        let place = self.places[self.at];
-        let Some(mut link) = Link::open(place, Some(&self.id)).await else {
-            return Ok(Err(Trouble::Unreachable));
-        };
-        self.last_id += 1;
-        let payload = match &self.session {
-            Value::Null => json!({}),
-            session => json!({ "session": session }),
-        };
-        let welcome = match link.ask(self.last_id, "Hello", &payload).await {
-            Ok(reply) => match refusal(&reply) {
-                None => reply,
-                Some(trouble) => return Ok(Err(trouble)),
+        let link = match &mut self.link {
+            Some(link) => link,
+            None => match self.session.connect(self.places[self.at]).await? {
+                Ok(link) => self.link.insert(link),
+                Err(trouble) => return Ok(Err(trouble)),
             },
-            Err(trouble) => return Ok(Err(trouble)),
         };
-        if welcome["type"] != "Welcome" {
-            return Err(format!("Hello was answered {welcome}"));
-        }
-        let welcome = &welcome["payload"];
-        if !self.session.is_null() && welcome["resumed"] != true {
-            return Err(format!("server {} lost the session of {}: {welcome}", place.id, self.id));
-        }
-        self.session = welcome["session"].clone();
-        self.link = Some(link);
-        Ok(Ok(()))
+        let reply = link.ask(id, kind, payload).await;
+        Ok(reply.and_then(|reply| refusal(&reply).map_or(Ok(reply), Err)))
     }
 }
 

@@ -13,8 +13,8 @@ use std::{
 };
 
 use rollcall_tests::{
-    PATIENCE, random_client_id,
-    roaming::{Heard, Link, PAUSE, Place, Trouble, refusal},
+    PATIENCE,
+    roaming::{Heard, Link, PAUSE, Place, Session, Trouble, refusal},
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -24,9 +24,7 @@ use tokio::{
 
 /// One client and what it knows.
 pub(crate) struct Load {
-    id: String,
-    session: Value,
-    last_id: u64,
+    session: Session,
     /// Writes without an outcome, by the number of the request: which person, which value.
     open: BTreeMap<u64, (usize, u64)>,
     people: Vec<Person>,
@@ -51,9 +49,7 @@ impl Load {
     /// A client whose writes have at least so many bytes each, at most 900.
     pub(crate) fn new(bytes: usize) -> Self {
         Self {
-            id: random_client_id(),
-            session: Value::Null,
-            last_id: 0,
+            session: Session::default(),
             open: BTreeMap::new(),
             people: vec![Person::default(); PEOPLE],
             about: "x".repeat(bytes),
@@ -94,9 +90,6 @@ impl Load {
         acknowledged: &AtomicU64,
     ) -> Result<(), Trouble> {
         let mut link = self.come_back(place).await?;
-        for (id, write) in self.open.clone() {
-            link.send(id, "ConnectUser", &self.payload(write)).await;
-        }
         while !enough.load(Ordering::Relaxed) {
             while self.may_begin() {
                 let (id, write) = self.begin();
@@ -122,9 +115,6 @@ impl Load {
 
     async fn settle_at(&mut self, place: Place) -> Result<(), Trouble> {
         let mut link = self.come_back(place).await?;
-        for (id, write) in self.open.clone() {
-            link.send(id, "ConnectUser", &self.payload(write)).await;
-        }
         while !self.open.is_empty() {
             self.take_outcome(&mut link).await?;
         }
@@ -187,42 +177,29 @@ impl Load {
         self.people.iter().map(|person| person.acknowledged).sum()
     }
 
+    /// Resumes the session and resends the writes that have no outcome yet.
     async fn come_back(&mut self, place: Place) -> Result<Link, Trouble> {
-        let mut link = Link::open(place, Some(&self.id)).await.ok_or(Trouble::Unreachable)?;
-        self.last_id += 1;
-        let payload = match &self.session {
-            Value::Null => json!({}),
-            session => json!({ "session": session }),
-        };
-        let reply = link.ask(self.last_id, "Hello", &payload).await?;
-        if let Some(trouble) = refusal(&reply) {
-            return Err(trouble);
+        let mut link = self.session.connect(place).await.expect("the session survives")?;
+        for (&id, &write) in &self.open {
+            link.send(id, "ConnectUser", &self.payload(write)).await;
         }
-        assert_eq!(reply["type"], "Welcome", "{reply}");
-        let welcome = &reply["payload"];
-        assert!(
-            self.session.is_null() || welcome["resumed"] == true,
-            "server {} has lost the session: {welcome}",
-            place.id
-        );
-        self.session = welcome["session"].clone();
         Ok(link)
     }
 
     /// Whether one more may be under way.
     fn may_begin(&self) -> bool {
         let oldest = self.open.keys().next();
-        oldest.is_none_or(|oldest| self.last_id - oldest < WINDOW)
+        oldest.is_none_or(|oldest| self.session.last_id - oldest < WINDOW)
     }
 
     fn begin(&mut self) -> (u64, (usize, u64)) {
-        self.last_id += 1;
-        let number = self.last_id as usize % PEOPLE;
+        self.session.last_id += 1;
+        let number = self.session.last_id as usize % PEOPLE;
         let person = &mut self.people[number];
         person.sent += 1;
         let write = (number, person.sent);
-        self.open.insert(self.last_id, write);
-        (self.last_id, write)
+        self.open.insert(self.session.last_id, write);
+        (self.session.last_id, write)
     }
 
     async fn take_outcome(&mut self, link: &mut Link) -> Result<(), Trouble> {
@@ -254,7 +231,7 @@ impl Load {
     }
 
     fn name(&self, number: usize) -> String {
-        format!("load-{}-{number}", &self.id[..8])
+        format!("load-{}-{number}", &self.session.client_id[..8])
     }
 }
 
