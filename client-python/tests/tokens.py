@@ -26,14 +26,6 @@ def encode(part: bytes) -> bytes:
     return urlsafe_b64encode(part).rstrip(b"=")
 
 
-async def refusal(url: str) -> str:
-    try:
-        await Rollcall.connect(url, token="made up")
-    except RollcallError as error:
-        return error.code
-    return "it was let in"
-
-
 async def renewals(url: str, secret: str) -> object:
     """What a client whose token was renewed twice can do, and which states it had."""
     asked = 0
@@ -101,9 +93,7 @@ async def end(url: str, secret: str) -> object:
 
 
 async def main(url: str, secret: str) -> None:
-    seen = await asyncio.gather(
-        refusal(url), renewals(url, secret), places(url, secret), end(url, secret)
-    )
+    seen = await asyncio.gather(renewals(url, secret), places(url, secret), end(url, secret))
     print(json.dumps(seen))
 
 

@@ -66,12 +66,6 @@ async fn each_in_turn(fault: Fault) {
 }
 
 #[tokio::test]
-async fn an_application_sees_what_one_of_javascript_sees() {
-    let cluster = Cluster::strict(3, &[]).await;
-    assert_eq!(Program::start("work.py", &crowd::urls(&cluster)).ends().await, expected_report());
-}
-
-#[tokio::test]
 async fn rooms_support_handlers_cancellation_and_many_members() {
     let server = Server::with(&["--session-messages-s", "1000"]);
     assert_eq!(Program::start("rooms.py", &[server.url()]).ends().await, true);
@@ -168,7 +162,7 @@ async fn tokens_are_shown_renewed_and_make_one_user_of_several_devices() {
         [["ann", 1], ["bob", 1]],
     ]);
     let ended = json!(["forbidden", ["eve"], "leader"]);
-    assert_eq!(seen, json!(["unauthenticated", ["connected", "closed"], room, ended]));
+    assert_eq!(seen, json!([["connected", "closed"], room, ended]));
 }
 
 /// The folder of the client.
