@@ -97,6 +97,8 @@ fn forbidden_writes(path: &str, code: &str) -> Vec<&'static str> {
 fn the_server_names_nothing_of_the_protocol() {
     for file in server_files() {
         let code = without_tests(&file.text);
+        // `server/clippy.toml` does the same for the fields of a frame.
+        assert!(!code.contains("Record::"), "{} inspects a journal record", file.path.display());
         for named in code.split("consensus::").skip(1) {
             let path = file.path.display();
             let known = MAY_NAME.iter().any(|name| named.starts_with(name));
@@ -121,17 +123,6 @@ fn only_the_node_drives_the_replica() {
         }
     }
     assert_eq!(found, ["server/src/backend/cluster/node.rs", "server/src/backend/gateway/node.rs"]);
-}
-
-#[test]
-fn nobody_looks_into_a_frame_or_a_record() {
-    for file in server_files() {
-        let code = without_tests(&file.text);
-        for look in ["frame.message", "frame.number", " Frame {", "Record::"] {
-            let path = file.path.display();
-            assert!(!code.contains(look), "{path} looks into what it carries: {look}");
-        }
-    }
 }
 
 /// A lease that the machine slept through is over (R20 of docs/internals/replication.md).
