@@ -64,7 +64,7 @@ struct Options {
     /// Keep this many messages in flight per room in the `chat-max` rows [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..=64))]
     in_flight: Option<u16>,
-    /// Update the measured rows in docs/benchmarks.md, and keep the others
+    /// Update the measured rows in docs/benchmarks.md, and keep the others with the date and version of their own run
     #[arg(long, conflicts_with_all = ["only", "baseline", "users", "in_flight"])]
     write: bool,
     /// Store the servers' data in this directory, which needs 2 GB of space [default: the build directory]

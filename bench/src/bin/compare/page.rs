@@ -21,7 +21,7 @@ impl Page {
 
     pub(crate) fn update(&mut self, row: &Row, measured: &Measured) -> Result {
         self.0.insert(row.name.to_owned(), measured.clone());
-        let mut rows: Vec<_> =
+        let rows: Vec<_> =
             ROWS.iter().filter_map(|row| Some((row, self.0.get(row.name)?.clone()))).collect();
         let lines: Vec<_> = rows
             .iter()
@@ -29,23 +29,39 @@ impl Page {
             .collect();
         fs::write(SAMPLES, format!("{{\n{}\n}}\n", lines.join(",\n")))?;
 
-        let mut text = format!(
-            "![{CHART_TITLE}: chart of the tables below]({CHART})\n\n{}",
-            table::aims(&rows)
-        );
-        let mut about = "";
-        for (row, measured) in &rows {
-            if measured.about != about {
-                about = &measured.about;
-                text += &format!("\n*The following rows were measured with {about}*\n");
-            }
-            text += &format!("\n### {}\n\n{}.\n\n{}", row.name, row.title(), measured.text(row));
-        }
+        let (text, chart) = render(rows);
         let page = replaced(&fs::read_to_string(PAGE)?, &text);
         fs::write(PAGE, page.ok_or_else(|| format!("{PAGE} must contain {BEGIN} and {END}"))?)?;
-        rows.retain(|(row, _)| row.servers > 1 && row.systems.contains(&System::SocketIo));
-        Ok(fs::write(format!("docs/{CHART}"), picture::draw(CHART_TITLE, &rows))?)
+        Ok(fs::write(format!("docs/{CHART}"), chart)?)
     }
+}
+
+/// Returns the generated section and its chart. If the rows come from several runs, each table and chart block names its
+/// run, so that a partial update cannot pass off old results as new.
+fn render(mut rows: Vec<(&Row, Measured)>) -> (String, String) {
+    let mut runs = Vec::new();
+    for (_, measured) in &rows {
+        if !runs.contains(&measured.about) {
+            runs.push(measured.about.clone());
+        }
+    }
+    let label = |about: &str| match runs.iter().position(|run| run == about) {
+        Some(index) if runs.len() > 1 => format!(" (run {})", index + 1),
+        _ => String::new(),
+    };
+    let mut text = String::new();
+    for run in &runs {
+        text += &format!("*Measured{} with {run}*\n\n", label(run));
+    }
+    text += &format!("![{CHART_TITLE}: chart of the tables below]({CHART})\n");
+    for group in rows.chunk_by(|a, b| a.0.description == b.0.description && a.1.about == b.1.about)
+    {
+        let (row, measured) = &group[0];
+        let (label, table) = (label(&measured.about), table::published(group));
+        text += &format!("\n### {}{label}\n\n{table}", row.description);
+    }
+    rows.retain(|(row, _)| row.servers > 1 && row.systems.contains(&System::SocketIo));
+    (text, picture::draw(CHART_TITLE, &rows, |measured| label(&measured.about)))
 }
 
 fn replaced(page: &str, text: &str) -> Option<String> {
@@ -64,6 +80,33 @@ const END: &str = "<!-- End of generated section. -->";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn render_runs(abouts: [&str; 3]) -> (String, String) {
+        let measured =
+            abouts.map(|it| Measured { about: it.to_owned(), cells: vec![], others: 0.0 });
+        render(ROWS.iter().zip(measured).collect())
+    }
+
+    #[test]
+    fn results_of_an_earlier_run_keep_their_label() {
+        let (text, chart) = render_runs(["new", "old", "old"]);
+        assert!(
+            text.starts_with("*Measured (run 1) with new*\n\n*Measured (run 2) with old*"),
+            "{text}"
+        );
+        let headings = text.lines().filter_map(|line| line.strip_prefix("### "));
+        let expected = [(0, 1), (1, 2), (2, 2)]
+            .map(|(row, run)| format!("{} (run {run})", ROWS[row].description));
+        assert_eq!(headings.collect::<Vec<_>>(), expected);
+        assert!(chart.contains(&expected[0]) && chart.contains(&expected[2]), "{chart}");
+    }
+
+    #[test]
+    fn rows_of_one_run_share_a_table_and_need_no_label() {
+        let (text, chart) = render_runs(["new"; 3]);
+        assert_eq!(text.matches("### ").count(), 2, "{text}");
+        assert!(!text.contains("(run") && !chart.contains("(run"));
+    }
 
     #[test]
     fn only_the_generated_section_is_replaced() {

@@ -7,13 +7,17 @@ use crate::{
     table::{Measured, shown},
 };
 
-/// One block of bars below the other.
-pub(crate) fn draw(title: &str, rows: &[(&Row, Measured)]) -> String {
+/// One block of bars below the other. `label` returns a suffix for a block's heading.
+pub(crate) fn draw(
+    title: &str,
+    rows: &[(&Row, Measured)],
+    label: impl Fn(&Measured) -> String,
+) -> String {
     let (mut body, mut y) = (String::new(), 0);
     for (row, measured) in rows {
         y += ROW;
         let better = if row.metric.higher_is_better() { "higher" } else { "lower" };
-        let (what, unit) = (escaped(row.description), row.metric.label());
+        let (what, unit) = (escaped(row.description) + &label(measured), row.metric.label());
         line(
             &mut body,
             &format!(r#"<text y="{y}" class="what">{what}: {unit} ({better} is better)</text>"#),

@@ -37,6 +37,21 @@ impl Row {
         )
     }
 
+    /// The columns of the row's table in the manual. The terminal shows every metric.
+    pub(crate) const fn published_metrics(&self) -> &'static [Metric] {
+        match self.workload {
+            Workload::Saturated { .. } => &[Metric::Deliveries, Metric::P99, Metric::Memory],
+            Workload::Paced | Workload::Cursors => &[Metric::DeliveryCpu, Metric::P50, Metric::P99],
+            Workload::Join => &[Metric::JoinTime, Metric::Memory],
+            Workload::Memory => &[Metric::ConnectionMemory, Metric::UserMemory],
+            Workload::Resume => &[Metric::ResumeTimeFew, Metric::ResumeTimeMany],
+            Workload::Failover => &[Metric::PauseMedian, Metric::PauseMax, Metric::Lost],
+            Workload::Idle { .. } => &[Metric::UserMemory, Metric::IdleCpuAdded],
+            Workload::Requests { in_flight: 1, .. } => &[Metric::P50],
+            Workload::Requests { .. } => &[Metric::Operations, Metric::OperationCpu],
+        }
+    }
+
     /// Rows that mostly wait are measured concurrently with others of their kind, and so are their systems.
     pub(crate) const fn runs_with(&self, other: &Self) -> bool {
         matches!(

@@ -82,13 +82,22 @@ impl Measured {
         let header = ["System", row.metric.label(), "Ratio"]
             .into_iter()
             .chain(metrics.iter().map(|it| it.label()));
-        let (mut lines, mut notes) = (vec![header.map(str::to_owned).collect()], String::new());
+        let mut lines = vec![header.map(str::to_owned).collect()];
         for cell in &self.cells {
             let label = cell.system.label(row.servers);
             let ratio = self.compare(row, row.metric, Some(cell.system)).map(shown);
             let line = [Some(label.to_owned()), cell.text(row.metric, true), ratio];
             let line = line.into_iter().chain(metrics.iter().map(|it| cell.text(*it, false)));
             lines.push(line.map(|text| text.unwrap_or_else(|| "–".to_owned())).collect());
+        }
+        aligned(&lines, 1) + &self.notes(row)
+    }
+
+    /// Skipped systems, failures and disturbances, one paragraph each.
+    fn notes(&self, row: &Row) -> String {
+        let mut notes = String::new();
+        for cell in &self.cells {
+            let label = cell.system.label(row.servers);
             notes.extend(
                 cell.skipped.iter().map(|reason| format!("\n{label} was skipped: {reason}.\n")),
             );
@@ -99,8 +108,37 @@ impl Measured {
             notes +=
                 &format!("\nOther processes used up to {:.0}% of the CPUs.\n", self.others * 100.0);
         }
-        aligned(&lines, 1) + &notes
+        notes
     }
+}
+
+/// One table for rows that differ only in their number of servers. Errors that occurred always get a column.
+pub(crate) fn published(rows: &[(&Row, Measured)]) -> String {
+    let mut metrics = rows[0].0.published_metrics().to_vec();
+    let samples = rows.iter().flat_map(|(_, it)| &it.cells).flat_map(|cell| &cell.samples);
+    for (metric, value) in samples.flatten() {
+        if metric.counts_errors() && *value > 0.0 && !metrics.contains(metric) {
+            metrics.push(*metric);
+        }
+    }
+    let header = ["System", "Servers"].into_iter().chain(metrics.iter().map(|it| it.label()));
+    let (mut lines, mut notes) = (vec![header.map(str::to_owned).collect()], String::new());
+    for (row, measured) in rows {
+        for cell in &measured.cells {
+            let names = [cell.system.label(row.servers).to_owned(), row.servers.to_string()];
+            let values = metrics.iter().map(|it| cell.text(*it, false));
+            let values = values.map(|text| text.unwrap_or_else(|| "–".to_owned()));
+            lines.push(names.into_iter().chain(values).collect());
+        }
+        notes.extend(
+            measured
+                .notes(row)
+                .lines()
+                .filter(|note| !note.is_empty())
+                .map(|note| format!("\n`{}`: {note}\n", row.name)),
+        );
+    }
+    aligned(&lines, 1) + &notes
 }
 
 /// The table of these rows' aims, or nothing if they have none.
@@ -236,6 +274,18 @@ mod tests {
         assert_contains(&table, "| Rollcall | 200 (100–300) | 1.00 | 7 |");
         assert_contains(&table, "| Socket.IO with Redis | 400 | 0.50 | 0 |");
         assert_contains(&table, "Core NATS failed: timed out.");
+    }
+
+    #[test]
+    fn a_published_table_has_few_columns_but_hides_no_error() {
+        let table = published(&[&ROWS[0], &ROWS[1]].map(|row| (row, measured(row.metric))));
+        assert_contains(
+            &table,
+            "| Servers | Deliveries/s | p99, ms | Memory, MiB | Lost deliveries | |---",
+        );
+        assert_contains(&table, "| Rollcall | 3 | 200 | – | – | 7 |");
+        assert_contains(&table, "| Socket.IO | 1 | 400 | – | – | 0 |");
+        assert_contains(&table, "`chat-max-1`: Core NATS failed: timed out.");
     }
 
     #[test]
