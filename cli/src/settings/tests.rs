@@ -1,6 +1,7 @@
 //! Precedence and messages, seen from the command line.
 
 use std::collections::BTreeSet;
+use std::os::unix::ffi::OsStringExt as _;
 
 use super::flags::LogFormat;
 use super::*;
@@ -354,6 +355,30 @@ fn every_setting_has_a_variable_and_a_key_of_its_own() {
     }
     for key in ["id", "listen", "members", "advertise", "auth", "link_queue_bytes", "log"] {
         assert!(places.contains(&(String::new(), key.to_owned())), "{key}");
+    }
+}
+
+#[test]
+fn every_released_variable_is_read() {
+    let released = [
+        include_str!("../../../tests/releases/4d150c8/variables.txt"),
+        include_str!("../../../tests/releases/6aee268/variables.txt"),
+    ];
+    let command = command();
+    let settings = settings(&command);
+    // `ROLLCALL_CONFIG` is a path, so its error names the file instead of the variable.
+    check_fault("serve", &[(CONFIG, "missing.toml")], None, &["missing.toml"]);
+    let names: BTreeSet<_> = released.into_iter().flat_map(str::lines).collect();
+    for name in names.into_iter().filter(|name| *name != CONFIG) {
+        let setting = settings.iter().find(|setting| setting.variables().any(|it| it == name));
+        let sub = command.find_subcommand(&setting.expect(name).command).expect(name);
+        // The room of `publish` is required only without a recipient.
+        let is_required = |arg: &&Arg| arg.is_required_set() || arg.get_id() == "room";
+        let required = sub.get_positionals().filter(is_required).map(|_| "1");
+        let line = ["rollcall", sub.get_name()].into_iter().chain(required).map(OsString::from);
+        let environment = [(name.to_owned(), OsString::from_vec(vec![0xff]))].into();
+        let faults = parse(&line.collect::<Vec<_>>(), &environment).expect(name).faults;
+        assert_eq!(faults, [format!("environment variable {name} must be UTF-8")]);
     }
 }
 

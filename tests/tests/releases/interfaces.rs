@@ -1,4 +1,6 @@
-//! Released commands, flags, variables, configuration keys, routes and metrics still exist.
+//! Released commands, flags, configuration keys, routes and metrics still exist.
+//!
+//! `cli/src/settings/tests.rs` checks the environment variables.
 
 use std::fs;
 
@@ -63,17 +65,6 @@ async fn every_configuration_key_is_known() {
             run_with(&["check-config", "rollcall.toml"], &[], directory.path()).await.stderr;
         let unknown: Vec<_> = errors.lines().filter(|line| line.contains("unknown key")).collect();
         assert!(matches!(unknown[..], [line] if line.contains("made_up")), "{errors}");
-    }
-}
-
-#[test]
-fn every_variable_is_known() {
-    // These pages are generated from the settings, and another test keeps them current.
-    let pages =
-        ["configuration", "cli"].map(|page| read(&format!("../docs/reference/{page}.md"))).concat();
-    let words: Vec<_> = pages.split(|c: char| !c.is_ascii_uppercase() && c != '_').collect();
-    for name in frozen("variables.txt").concat().lines() {
-        assert!(words.contains(&name), "{name} is missing");
     }
 }
 
