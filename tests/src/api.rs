@@ -2,8 +2,12 @@
 
 use serde_json::{Value, json};
 
-pub use crate::http::Connection;
-use crate::{http::Response, schema, server::Server, wire::within};
+use crate::{
+    http::{Connection, Response},
+    schema,
+    server::Server,
+    wire::within,
+};
 
 /// The header line of a JSON body.
 pub const JSON: &str = "Content-Type: application/json\r\n";

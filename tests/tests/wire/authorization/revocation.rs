@@ -2,10 +2,10 @@
 
 use futures::future::join_all;
 use rollcall_tests::{
-    api::{Connection, Events, JSON},
+    api::{Events, JSON},
     cluster::Cluster,
     command::run,
-    http::{get, operator_key},
+    http::{Connection, get, operator_key},
     raw::RawLink,
     server::{Server, new_directory},
     tokens::now,
