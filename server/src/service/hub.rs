@@ -61,6 +61,15 @@ pub(super) struct Wanted {
     pub(super) subscribe: Subscribe,
 }
 
+impl Wanted {
+    /// Removes it from the counts that pause its link's reading and delay a graceful close.
+    fn stop_waiting(&self) {
+        let mut state = self.link.state();
+        state.waiting -= 1;
+        state.waiting_names -= names_of(&self.subscribe.filter);
+    }
+}
+
 /// A subscription that must not begin before this shard has applied `read_point`.
 struct Waiting {
     read_point: Revision,
@@ -111,8 +120,7 @@ impl Hub {
         *waiting = rest;
         drop(waiting);
         for Waiting { wanted, .. } in ready {
-            wanted.link.state().waiting -= 1;
-            wanted.link.state().waiting_names -= names_of(&wanted.subscribe.filter);
+            wanted.stop_waiting();
             self.begin(wanted);
         }
         self.follow_less();
@@ -270,7 +278,10 @@ impl Hub {
     pub(crate) fn drop_subscriptions(&self, link: &Link) {
         let subscriptions = std::mem::take(&mut link.state().subscriptions);
         link.state().subscribed_bytes = 0;
-        self.waiting.borrow_mut().retain(|waiting| waiting.wanted.link.id() != link.id());
+        let is_own = |waiting: &mut Waiting| waiting.wanted.link.id() == link.id();
+        for Waiting { wanted, .. } in self.waiting.borrow_mut().extract_if(.., is_own) {
+            wanted.stop_waiting();
+        }
         self.count_subscriptions(0, subscriptions.len());
         self.follow_less();
         let mut index = self.subscriptions.borrow_mut();

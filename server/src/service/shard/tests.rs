@@ -187,6 +187,29 @@ async fn a_link_that_ended_meanwhile_is_answered_nothing() {
 }
 
 #[tokio::test]
+async fn a_dropped_subscribe_request_does_not_delay_the_close() {
+    let (backend, shard, link) = shard(true);
+    let other = shard.links.open(link.peer, link.way, Rc::new(Native::new(shard.context())));
+    shard.handle_text(&other, SUBSCRIBE, 1);
+    // Both requests wait until the shard has announced this change.
+    let delivery = backend.connect("ann");
+    let by_name = r#"{"type":"Subscribe","id":4,"payload":{"usernames":["ann"]}}"#;
+    let counts = |link: &Link| {
+        let state = link.state();
+        (state.waiting, state.waiting_names)
+    };
+    for link in [&link, &other] {
+        shard.handle_text(link, by_name, 1);
+        assert_eq!(counts(link), (1, 1));
+    }
+    shard.hub.drop_subscriptions(&link);
+    assert_eq!((counts(&link), counts(&other)), ((0, 0), (1, 1)));
+    assert!(link.state().is_answered());
+    shard.handle_delivery(delivery);
+    assert_eq!((sent(&shard, &link), counts(&other)), (vec![], (0, 0)));
+}
+
+#[tokio::test]
 async fn clients_of_a_server_that_is_cut_off_are_told_to_move() {
     let (backend, shard, idle) = shard(false);
     let of_session = shard.links.open(idle.peer, idle.way, Rc::new(Native::new(shard.context())));
