@@ -115,8 +115,10 @@ async fn chains_are_judged_as_psql_judges_them() {
     let [short, client] =
         [",pathlen:0", "\nextendedKeyUsage=clientAuth"].map(|it| format!("{CA}{it}"));
     let [signing, unknown] = ["keyUsage=digitalSignature", UNKNOWN].map(|it| format!("{CA}\n{it}"));
+    let (policies, listed) = (format!("{CA}\n{POLICIES}"), format!("{LEAF}\n{CRL_LOCATION}"));
     for (of_root, of_intermediate, of_server, expected) in [
         (CA, CA, LEAF, Ok(())),
+        (&policies, CA, &listed, Ok(())),
         ("", &short, "", Ok(())),
         ("keyUsage=keyCertSign", CA, "keyUsage=digitalSignature", Ok(())),
         (LEAF, CA, LEAF, UNTRUSTED),
@@ -279,6 +281,9 @@ fn openssl(database: &Database, arguments: &str) {
 const CA: &str = "basicConstraints=critical,CA:TRUE";
 const LEAF: &str = "basicConstraints=CA:FALSE\nsubjectAltName=DNS:localhost,IP:127.0.0.1";
 const UNKNOWN: &str = "1.2.3.4=critical,ASN1:NULL";
+const POLICIES: &str = "inhibitAnyPolicy=critical,0\npolicyMappings=critical,1.2.3:1.2.4\n\
+    policyConstraints=critical,requireExplicitPolicy:0";
+const CRL_LOCATION: &str = "crlDistributionPoints=critical,URI:http://ca.invalid/list";
 const CA_CONFIG: &str = "[ca]\ndatabase = index\n[version_2]\nauthorityKeyIdentifier = keyid\n";
 const HOST: &str = "localhost";
 const EC: &str = "ec -pkeyopt ec_paramgen_curve:P-256";

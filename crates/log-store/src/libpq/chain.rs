@@ -11,8 +11,9 @@ use x509_cert::{
         oid::{AssociatedOid as _, db::rfc5280::ID_KP_SERVER_AUTH},
     },
     ext::pkix::{
-        AuthorityKeyIdentifier, BasicConstraints, CertificatePolicies, ExtendedKeyUsage, KeyUsage,
-        NameConstraints, SubjectAltName, SubjectKeyIdentifier,
+        AuthorityKeyIdentifier, BasicConstraints, CertificatePolicies, CrlDistributionPoints,
+        ExtendedKeyUsage, InhibitAnyPolicy, KeyUsage, NameConstraints, PolicyConstraints,
+        PolicyMappings, SubjectAltName, SubjectKeyIdentifier,
     },
 };
 
@@ -106,13 +107,17 @@ fn is_self_signed(certificate: &Certificate) -> bool {
         })
 }
 
-/// The extensions that may be critical. As in libpq, any certificate policy is acceptable.
-const KNOWN_EXTENSIONS: [ObjectIdentifier; 6] = [
+/// The extensions that may be critical. As in libpq, policies are not evaluated and no list is downloaded.
+const KNOWN_EXTENSIONS: [ObjectIdentifier; 10] = [
     BasicConstraints::OID,
     CertificatePolicies::OID,
+    CrlDistributionPoints::OID,
     ExtendedKeyUsage::OID,
+    InhibitAnyPolicy::OID,
     KeyUsage::OID,
     NameConstraints::OID,
+    PolicyConstraints::OID,
+    PolicyMappings::OID,
     SubjectAltName::OID,
 ];
 const NETSCAPE_TYPE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113730.1.1");
