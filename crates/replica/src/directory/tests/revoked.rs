@@ -1,7 +1,7 @@
 //! Writes and calls that follow the revocation of their token in the log (R47).
 
 use rollcall_shared::id::Revision;
-use rollcall_shared::message::Presence;
+use rollcall_shared::wire::Presence;
 
 use super::app::{App, message};
 use crate::command::{Call, Called, Command, Idempotency, Publication, Token, Write, Written};
