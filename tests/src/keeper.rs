@@ -34,25 +34,26 @@ impl Keeper for Etcd {
     }
 
     async fn contains(&self, text: &str) -> bool {
-        // All keys, at each revision from the newest back to the compacted one.
+        // All keys, at each revision from the newest back to the compacted one. The first request names no
+        // revision, so a concurrent compaction cannot hide a key that is still there.
         let mut request = json!({ "key": "AA==", "range_end": "AA==" });
-        let mut found = self.ask(0, "kv/range", &request).await;
-        let newest: Option<u64> =
-            found["header"]["revision"].as_str().and_then(|it| it.parse().ok());
-        for revision in (1..=newest.unwrap_or_else(|| panic!("{found}"))).rev() {
-            request["revision"] = json!(revision);
-            found = self.ask(0, "kv/range", &request).await;
+        loop {
+            let found = self.ask(0, "kv/range", &request).await;
             if found.to_string().contains("has been compacted") {
-                break;
+                return false;
             }
-            assert!(found.get("header").is_some(), "{found}");
+            let newest = found["header"]["revision"].as_str().and_then(|it| it.parse().ok());
+            let newest = newest.unwrap_or_else(|| panic!("{found}"));
             let values = found["kvs"].as_array().into_iter().flatten();
             let mut values = values.filter_map(|it| STANDARD.decode(it["value"].as_str()?).ok());
             if values.any(|value| String::from_utf8_lossy(&value).contains(text)) {
                 return true;
             }
+            match request["revision"].as_u64().unwrap_or(newest) {
+                ..=1 => return false,
+                revision => request["revision"] = json!(revision - 1),
+            }
         }
-        false
     }
 }
 
