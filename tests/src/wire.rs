@@ -167,11 +167,20 @@ impl Client {
     /// Sends a request with this number that must succeed, and returns the payload of its reply. As clients
     /// do, it asks again where the answer allows it: a cluster on a busy machine may be without a leader.
     pub async fn call_as(&mut self, id: u64, kind: &str, payload: Value) -> Value {
+        succeeded(kind, &self.retry_as(id, kind, payload).await)
+    }
+
+    /// Like [`Self::refused`], but first retries the errors that allow it, such as those of an election.
+    pub async fn refused_after_retries(&mut self, kind: &str, payload: Value, code: &str) -> Value {
+        failed(code, &self.retry_as(self.last_id + 1, kind, payload).await)
+    }
+
+    async fn retry_as(&mut self, id: u64, kind: &str, payload: Value) -> Value {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let reply = self.request_as(id, kind, payload.clone()).await;
             if reply["payload"]["retry"] != true || Instant::now() >= deadline {
-                return succeeded(kind, &reply);
+                return reply;
             }
             let wait = reply["payload"]["retry_after_ms"].as_u64().unwrap_or(0);
             tokio::time::sleep(Duration::from_millis(wait.max(10))).await;

@@ -56,7 +56,7 @@ async fn leader_and_followers_erase_every_kind_of_discarded_message() {
     let mut client = Client::new(server).await;
     client.register("room/ann", 1).await;
     let direct = json!({ "username": "room/ann", "to": "room/bob", "data": "secret, refused" });
-    client.refused("SendMessage", direct, "not_found").await;
+    client.refused_after_retries("SendMessage", direct, "not_found").await;
     publish(server, "full", "secret, evicted").await;
     publish(server, "full", &"x".repeat(3_400)).await;
     publish(server, "room", "retained 2").await;

@@ -26,7 +26,7 @@ async fn send_refused(server: &Server, count: usize) {
     client.register("room/ann", 1).await;
     let direct = json!({ "username": "room/ann", "to": "room/offline", "data": data() });
     for _ in 0..count {
-        client.refused("SendMessage", direct.clone(), "not_found").await;
+        client.refused_after_retries("SendMessage", direct.clone(), "not_found").await;
     }
 }
 
