@@ -1,4 +1,4 @@
-//! Arguments: from JavaScript values to valid requests, or the error the contract has for them.
+//! Converts JavaScript arguments into validated requests, or into errors that name the invalid argument.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use wasm_bindgen::prelude::*;
 
 use crate::{host, types};
 
-/// An object whose properties are arguments.
+/// A JavaScript options object.
 pub(crate) struct Args(JsValue);
 
 /// Options of `Rollcall.connect`.
@@ -27,9 +27,9 @@ impl Args {
         Self(object)
     }
 
-    /// A property that was given.
+    /// Returns the property `name`, unless it is missing or `undefined`.
     fn find(&self, name: &str) -> Option<JsValue> {
-        // Reading a property of `undefined` would throw; there is none then.
+        // Reading a property of `undefined` would throw.
         if !self.0.is_object() {
             return None;
         }
@@ -51,7 +51,7 @@ pub(crate) fn options(args: &Args) -> Result<Options, Error> {
     if servers.is_empty() {
         return Err(fault("servers", "must be a non-empty array of WebSocket URLs"));
     }
-    // A browser tells nothing of why it refuses a URL, so the likely mistake is looked for here.
+    // Browsers do not report why they reject a URL, so check for the most likely mistake here.
     if !servers.iter().all(|url| url.starts_with("ws://") || url.starts_with("wss://")) {
         let message = "each URL in servers must start with ws:// or wss://, for example ws://127.0.0.1:7101/ws";
         return Err(Error::invalid("servers", message.to_owned()));
@@ -83,8 +83,8 @@ pub(crate) fn options(args: &Args) -> Result<Options, Error> {
     })
 }
 
-/// The request that says what these values say: `named` ones and the properties of an object. They are read as
-/// a server would read them.
+/// Builds a request from the `named` arguments and the properties of `options`, with the same validation as a
+/// server.
 pub(crate) fn request(
     kind: RequestKind,
     named: &[(&str, &JsValue)],
@@ -99,7 +99,7 @@ pub(crate) fn request(
     Ok(Request::read(kind, &text)?)
 }
 
-/// The arguments of `subscribe`. `since` is a cursor or a bare revision.
+/// Parses the arguments of `subscribe`. `since` is a cursor or a bare revision.
 pub(crate) fn subscription(filter: &JsValue) -> Result<(Subscribe, Option<Cursor>), Error> {
     let since = Args::new(filter.clone()).find("since").map(|value| {
         let number = || value.as_f64().and_then(|_| JSON::stringify(&value).ok()?.as_string());
@@ -112,14 +112,14 @@ pub(crate) fn subscription(filter: &JsValue) -> Result<(Subscribe, Option<Cursor
     }
 }
 
-/// An empty string, as an unset variable or form field gives, is no token.
+/// Parses the `token` option. An empty string, such as an unset variable or form field, means no token.
 fn fixed_token(value: &JsValue) -> Result<Option<String>, Error> {
     let problem = "must be a string; pass a function as getToken";
     let token = value.as_string().ok_or_else(|| fault("token", problem))?;
     Ok(Some(token).filter(|token| !token.is_empty()))
 }
 
-/// The error for a payload that `JSON.stringify` rejects, with the argument at fault.
+/// The error for a payload that `JSON.stringify` rejects. It names the offending argument.
 fn unserializable(payload: &Object) -> Error {
     let mut names = Object::keys(payload).into_iter().filter_map(|name| name.as_string());
     let name = names.find(|name| JSON::stringify(&host::property(payload, name)).is_err());
@@ -132,7 +132,7 @@ fn client_id(value: &JsValue) -> Result<ClientId, Error> {
     ClientId::new(&text).map_err(|why| fault("clientId", why))
 }
 
-/// A listener that will be called: one for an event that there is.
+/// Checks that `event` is a known event name and that `listener` is a function.
 pub(crate) fn listener(event: &str, listener: &JsValue) -> Result<(), Error> {
     if !types::EVENTS.contains(&event) {
         let known = types::EVENTS.join(", ");
@@ -149,12 +149,12 @@ fn strings(value: &JsValue) -> Option<Vec<String>> {
     Array::from(value).iter().map(|value| value.as_string()).collect()
 }
 
-/// A fault in an argument: what it is or is not.
+/// An error for the invalid argument `field`. `what` completes the message, as in "must be a string".
 fn fault(field: &str, what: impl Display) -> Error {
     Error::invalid(field, format!("{field} {what}"))
 }
 
-/// A whole number.
+/// Converts a JavaScript number to `u32`, if that loses nothing.
 fn integer(value: &JsValue) -> Option<u32> {
     let number = value.as_f64()?;
     let integer = number as u32;

@@ -1,8 +1,7 @@
-//! Drives a session in the browser: feed, send, arm the timer, forward events.
+//! Drives a session in the browser: feeds it input, sends its output, arms the timer and forwards events.
 //!
-//! Owns the sockets, the timer and who waits for what; it does not think about the protocol. What
-//! calls the application waits in a queue until nothing is borrowed, so that a listener may call
-//! the client again.
+//! Owns the sockets, the timer and the pending promises, and makes no protocol decisions. Callbacks into the
+//! application are queued until no `RefCell` is borrowed, so a listener may call the client again.
 
 mod page;
 
@@ -33,7 +32,7 @@ pub(crate) struct Driver(Rc<Inner>);
 
 struct Inner {
     core: RefCell<Core>,
-    /// What came in while something else was being carried out.
+    /// Inputs that arrived while another input was being processed.
     posted: RefCell<VecDeque<Input>>,
     telling: Cell<bool>,
     tick: RefCell<Option<Listener>>,
@@ -41,7 +40,7 @@ struct Inner {
 
 type Input = Box<dyn FnOnce(&mut Core, Instant)>;
 
-/// All that a driver owns.
+/// The driver's mutable state.
 pub(crate) struct Core {
     pub(crate) session: Session,
     sockets: Table<LinkId, Socket>,
@@ -56,20 +55,20 @@ pub(crate) struct Core {
     identity: Option<Identity>,
 }
 
-/// The promise of `connect`.
+/// The pending promise of `connect`.
 struct Connecting {
     deadline: Instant,
     settle: Settle,
 }
 
-/// What a call resolves to.
+/// The value that a call's promise resolves to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Answer {
     /// The payload of the reply.
     Payload,
-    /// The first of the numbers taken.
+    /// The first of the reserved sequence numbers.
     First,
-    /// What this makes of the watch that was granted.
+    /// The value that the function builds for the accepted subscription.
     Watch(WatchId, Granted),
     Nothing,
 }
@@ -77,7 +76,7 @@ pub(crate) enum Answer {
 /// Creates the inbox of a subscription and the value that the application gets.
 pub(crate) type Granted = fn(Driver, WatchId, Baseline) -> (Rc<Inbox>, JsValue);
 
-/// Starts a client. The promise is that of `Rollcall.connect`.
+/// Starts a client and returns the promise for `Rollcall.connect`.
 pub(crate) fn connect(options: Options) -> Promise {
     let (promise, settle) = host::promise();
     if host::global("WebSocket").is_undefined() {
@@ -135,19 +134,19 @@ impl Driver {
         driver
     }
 
-    /// Feeds the session, then does what it says. What comes in meanwhile waits its turn.
+    /// Feeds an input to the session and processes its outputs. Inputs posted meanwhile are queued.
     pub(crate) fn post(&self, input: impl FnOnce(&mut Core, Instant) + 'static) {
         self.0.posted.borrow_mut().push_back(Box::new(input));
         self.run();
     }
 
-    /// Carries out what was posted. Apart from [`Driver::post`], so that it is there once and not
-    /// once for every kind of input.
+    /// Processes the queued inputs. Separate from [`Driver::post`] so that it is not monomorphized for every
+    /// closure.
     #[inline(never)]
     fn run(&self) {
         loop {
             let Ok(mut core) = self.0.core.try_borrow_mut() else {
-                return; // further up the stack this loop goes on
+                return; // reentrant call: the outer loop processes the input
             };
             let Some(input) = self.0.posted.borrow_mut().pop_front() else {
                 break;
@@ -159,22 +158,22 @@ impl Driver {
         self.call_out();
     }
 
-    /// Calls the application, with nothing borrowed.
+    /// Runs the queued application callbacks while no `RefCell` is borrowed.
     fn call_out(&self) {
         if self.0.telling.replace(true) {
-            return; // further up the stack they are called in order
+            return; // reentrant call: the outer loop runs the callbacks in order
         }
         loop {
             let next = self.0.core.borrow_mut().calls_out.pop_front();
             let none = JsValue::UNDEFINED;
             match next {
                 Some(CallOut::Settle(settle, value)) => {
-                    // The functions of a promise do not throw.
+                    // A promise's `resolve` and `reject` functions do not throw.
                     let _ = settle.call1(&none, &value);
                 }
                 Some(CallOut::Listener(listener, event)) => {
                     if let Err(thrown) = listener.call1(&none, &event) {
-                        // Nobody handles this promise: the host reports it as an error.
+                        // Report the listener's exception as an unhandled promise rejection.
                         let _ = Promise::reject(&thrown);
                     }
                 }
@@ -230,7 +229,7 @@ impl Driver {
         promise
     }
 
-    /// Ends a watch; `settle` is for who waits for the cluster to say so.
+    /// Ends a subscription, and then settles `settle` if it is given.
     pub(crate) fn unsubscribe(&self, watch: WatchId, settle: Option<Settle>) {
         self.post(move |core, now| {
             let inbox = core.watches.remove(&watch);
@@ -241,7 +240,7 @@ impl Driver {
                     core.waiting.insert(call, (Answer::Nothing, settle));
                 }
             } else if let Some(settle) = settle {
-                core.settle(settle.resolve, JsValue::UNDEFINED); // it has ended before
+                core.settle(settle.resolve, JsValue::UNDEFINED); // the subscription has already ended
             }
         });
     }
@@ -262,7 +261,7 @@ impl Driver {
         self.post(|core, now| core.session.close(now));
     }
 
-    /// Looks at the core, unless it is at work, which no reader can see.
+    /// Reads the driver's state. Returns `None` while an input is being processed, when no application code runs.
     pub(crate) fn read<T>(&self, look: impl FnOnce(&Core) -> T) -> Option<T> {
         self.0.core.try_borrow().ok().map(|core| look(&core))
     }
@@ -281,7 +280,7 @@ impl Driver {
 }
 
 impl Core {
-    /// What a link's socket says. Nothing is heard of a socket that was closed here.
+    /// Passes a socket event to the session. Events of sockets that the client has closed are ignored.
     pub(crate) fn handle_heard(&mut self, now: Instant, link: LinkId, heard: Heard) {
         if self.sockets.get(&link).is_none() {
             return;
@@ -312,7 +311,7 @@ impl Core {
         }
     }
 
-    /// Does what the session says, until it says no more.
+    /// Processes all pending outputs of the session.
     #[warn(clippy::wildcard_enum_match_arm)]
     fn carry_out(&mut self, driver: &Driver) {
         while let Some(output) = self.session.poll() {
@@ -361,7 +360,7 @@ impl Core {
         };
         inbox.push(event, &mut self.calls_out);
         if Rc::strong_count(inbox) == 1 && !inbox.is_awaited() {
-            // The application has let go of the watch.
+            // The application has dropped its last handle to the subscription.
             self.watches.remove(&watch);
             self.session.unsubscribe(host::now(), watch);
         }
@@ -442,7 +441,7 @@ impl Core {
         self.calls_out.push_back(CallOut::Settle(settle, value));
     }
 
-    /// Settles the promise of `connect`, if it waits still.
+    /// Settles the promise of `connect`, if it is still pending.
     fn connected(&mut self, result: Result<(), &Error>, driver: Option<&Driver>) {
         let Some(Connecting { settle, .. }) = self.connecting.take() else {
             return;
@@ -457,21 +456,21 @@ impl Core {
         }
     }
 
-    /// The session has ended: nothing of it must keep the page or its tab's id busy.
+    /// Releases the page listeners and the tab's client id after the session has closed.
     fn closed(&mut self, error: &Error) {
         self.connected(Err(error), None);
         self.identity = None;
         self.page = None;
     }
 
-    /// Queues an event for who listens to it; it is made only if somebody does.
+    /// Queues an event for its listeners. The event object is built only if there is a listener.
     fn emit(&mut self, name: &str, make: impl FnOnce() -> JsValue) {
         if self.listeners.iter().any(|(known, _)| known == name) {
             self.queue(name, &make());
         }
     }
 
-    /// Apart from [`Core::emit`], so that it is there once and not once for every kind of event.
+    /// Separate from [`Core::emit`] so that it is not monomorphized for every kind of event.
     #[inline(never)]
     fn queue(&mut self, name: &str, event: &JsValue) {
         for (known, listener) in &self.listeners {
@@ -485,7 +484,7 @@ impl Core {
         self.emit("message", || types::traced(direction, text));
     }
 
-    /// Sets the timer for the next deadline, unless one fires before anyway.
+    /// Arms the timer for the next deadline, unless it is already set to fire earlier.
     fn arm(&mut self, tick: &Option<Listener>) {
         let connecting = self.connecting.as_ref().map(|connecting| connecting.deadline);
         let deadline = [self.session.poll_timeout(), connecting].into_iter().flatten().min();

@@ -1,7 +1,6 @@
-//! What JavaScript offers, as the rest of this crate wants it: clock, timers, random bytes,
-//! promises, objects, errors.
+//! Wrappers for the JavaScript host: clock, timers, random bytes, promises, objects and errors.
 //!
-//! Every access is guarded: workers, Node.js and old browsers each lack something.
+//! Accesses are guarded, because workers, Node.js and old browsers each lack some APIs.
 
 use js_sys::{Function, JSON, Object, Promise, Reflect};
 use rollcall_shared::client_session::{Error, LinkId};
@@ -18,20 +17,20 @@ extern "C" {
     fn clear_timeout_raw(timer: &JsValue);
     #[wasm_bindgen(js_namespace = crypto, js_name = getRandomValues)]
     fn random_values(bytes: &mut [u8]);
-    /// Says something on the console, such as why it panics: a page itself hears `unreachable` only.
+    /// Logs to `console.error`. Used for panic messages, which the page would otherwise see only as `unreachable`.
     #[wasm_bindgen(js_namespace = console, js_name = error)]
     pub(crate) fn report(text: &str);
-    // What every object has; of the global one it is a way to get hold of it.
+    // `globalThis.valueOf()` returns the global object itself.
     #[wasm_bindgen(js_namespace = globalThis, js_name = valueOf)]
     pub(crate) fn global_object() -> JsValue;
 }
 
-/// The present time of the page's monotonic clock.
+/// The current time on the page's monotonic clock.
 pub(crate) fn now() -> Instant {
     Instant::from_micros((performance_now() * 1000.0) as u64)
 }
 
-/// The wall clock's time.
+/// The wall-clock time in Unix milliseconds.
 pub(crate) fn unix_ms() -> u64 {
     js_sys::Date::now() as u64
 }
@@ -41,9 +40,9 @@ pub(crate) fn unix_ms() -> u64 {
 pub(crate) struct Timer(JsValue);
 
 impl Timer {
-    /// Calls `work` at `at`, as far as the host keeps its promises.
+    /// Schedules `work` for `at`. The host may run it later.
     pub(crate) fn start(work: &Function, at: Instant) -> Self {
-        // Rounded up: a timer that fires early would only have to be set again.
+        // Round up: a timer that fires early would have to be set again.
         let delay_us = at.as_micros().saturating_sub(now().as_micros());
         let delay_ms = delay_us.div_ceil(1000);
         Self(set_timeout_raw(work, i32::try_from(delay_ms).unwrap_or(i32::MAX)))
@@ -54,30 +53,28 @@ impl Timer {
     }
 }
 
-/// A function for the host to call with an event, or with nothing. One type for all of them: each
-/// further one costs half a kilobyte.
+/// A callback for events and timers. All of them share this type, because each further closure type adds half a
+/// kilobyte of WebAssembly.
 pub(crate) type Listener = Closure<dyn FnMut(JsValue)>;
 
 pub(crate) fn listener(listen: impl FnMut(JsValue) + 'static) -> Listener {
     Closure::new(listen)
 }
 
-/// A function for the host to call once, at most; nothing is left of it then. One type for all of them,
-/// too.
+/// Creates a callback that runs at most once and is then freed. Boxing lets all of them share one closure type.
 pub(crate) fn once(work: impl FnOnce(JsValue) -> JsValue + 'static) -> JsValue {
     let work: Box<dyn FnOnce(JsValue) -> JsValue> = Box::new(work);
     Closure::once_into_js(work)
 }
 
-/// Random bytes fit for secrets.
+/// Cryptographically secure random bytes.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     random_values(&mut bytes);
     bytes
 }
 
-/// A property of the global object, or of another; `undefined` where there is none or it may not
-/// be read.
+/// Reads a property, or returns `undefined` if it is missing or reading it throws.
 pub(crate) fn property(object: &JsValue, name: &str) -> JsValue {
     Reflect::get(object, &name.into()).unwrap_or(JsValue::UNDEFINED)
 }
@@ -86,7 +83,7 @@ pub(crate) fn global(name: &str) -> JsValue {
     property(&global_object(), name)
 }
 
-/// Calls a method, if the object has it and it does not throw.
+/// Calls a method. Returns `None` if the object lacks the method or the call throws.
 pub(crate) fn call_method(object: &JsValue, name: &str, args: &[JsValue]) -> Option<JsValue> {
     let method: Function = property(object, name).dyn_into().ok()?;
     let args: js_sys::Array = args.iter().collect();
@@ -120,7 +117,7 @@ impl Storage {
     }
 }
 
-/// Something of the application's to be called, with one argument.
+/// A queued call into application code.
 pub(crate) enum CallOut {
     /// Settles a promise.
     Settle(Function, JsValue),
@@ -128,21 +125,21 @@ pub(crate) enum CallOut {
     Token(LinkId, Function),
 }
 
-/// How a promise is settled.
+/// The `resolve` and `reject` functions of a promise.
 #[derive(Clone, Debug)]
 pub(crate) struct Settle {
     pub(crate) resolve: Function,
     pub(crate) reject: Function,
 }
 
-/// A promise and how to settle it.
+/// Creates a promise, and returns it with its `resolve` and `reject` functions.
 pub(crate) fn promise() -> (Promise, Settle) {
     let mut settle = None;
     let promise = Promise::new(&mut |resolve, reject| settle = Some(Settle { resolve, reject }));
     (promise, settle.expect("a promise calls its executor before its constructor returns"))
 }
 
-/// An object with these properties.
+/// Creates an object with the given properties.
 pub(crate) fn object(properties: &[(&str, JsValue)]) -> JsValue {
     let object = Object::new();
     for (name, value) in properties {
@@ -151,18 +148,18 @@ pub(crate) fn object(properties: &[(&str, JsValue)]) -> JsValue {
     object.into()
 }
 
-/// Sets a property of an object that was just made.
+/// Sets a property of an object that this crate created.
 pub(crate) fn set(object: &JsValue, name: &str, value: &JsValue) {
-    // It fails on frozen objects and proxies only, and ours are neither.
+    // `Reflect::set` fails only on frozen objects and proxies, which this crate does not create.
     let _ = Reflect::set(object, &name.into(), value);
 }
 
-/// The value of a JSON text; `undefined` for a text that is none.
+/// Parses JSON text, or returns `undefined` if it is invalid.
 pub(crate) fn json(text: &str) -> JsValue {
     JSON::parse(text).unwrap_or(JsValue::UNDEFINED)
 }
 
-/// An `Error` with a string `code`, and the `field` at fault where there is one.
+/// Creates a JavaScript `Error` with a string `code` and, if an argument is invalid, its name as `field`.
 pub(crate) fn error(error: &Error) -> JsValue {
     let thrown: JsValue = js_sys::Error::new(&error.message).into();
     set(&thrown, "code", &error.code.as_str().into());

@@ -1,8 +1,8 @@
-//! The client id: random, and kept in the tab's session storage so that a reload resumes.
+//! Chooses the client id. It is random, and kept in the tab's session storage so that a reload resumes the session.
 //!
-//! A duplicated tab gets a copy of the storage, and one page may hold several clients: an id that
-//! is in use is not taken a second time. Within a page a list says so, between tabs a Web Lock,
-//! or a ticket where locks are unavailable.
+//! A duplicated tab inherits the storage, and one page may have several clients, so an id that is in use must not
+//! be taken again. A list tracks the ids in use within a page. Between tabs a Web Lock does, or a ticket where
+//! locks are unavailable.
 
 mod ticket;
 
@@ -16,14 +16,14 @@ use wasm_bindgen::prelude::*;
 use crate::host::{self, Storage};
 use ticket::{Mark, Previous};
 
-/// An id that this client alone uses, until it is dropped.
+/// A client id that is reserved for one client until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) client: ClientId,
     guard: Guard,
 }
 
-/// What keeps other tabs from using an id.
+/// The mechanism that keeps other tabs from using a client id.
 #[derive(Debug)]
 enum Guard {
     /// No other tab can inherit the id.
@@ -34,13 +34,13 @@ enum Guard {
 }
 
 thread_local! {
-    /// The ids that clients of this page use.
+    /// The client ids in use on this page.
     static USED: RefCell<Vec<ClientId>> = const { RefCell::new(Vec::new()) };
 }
 
 type Taker = Rc<RefCell<Option<Box<dyn FnOnce(Identity)>>>>;
 
-/// Finds an id and hands it to `then`, at once or a little later.
+/// Chooses a client id and passes it to `then`, either immediately or asynchronously.
 pub(crate) fn choose(given: Option<ClientId>, then: impl FnOnce(Identity) + 'static) {
     if let Some(client) = given {
         then(Identity { client, guard: Guard::None });
@@ -48,7 +48,8 @@ pub(crate) fn choose(given: Option<ClientId>, then: impl FnOnce(Identity) + 'sta
     }
     match stored() {
         Some(client) if is_used(&client) => {
-            // It belongs to another client of this page, which shall find it after a reload.
+            // The stored id belongs to another client of this page, which needs it after a reload, so it is not
+            // overwritten.
             then(Identity::new(random(), Guard::None));
         }
         Some(client) => lock(client, Rc::new(RefCell::new(Some(Box::new(then))))),
@@ -56,8 +57,8 @@ pub(crate) fn choose(given: Option<ClientId>, then: impl FnOnce(Identity) + 'sta
     }
 }
 
-/// A new id, in place of one that belongs to somebody else who was here before. It is not kept: the page finds one
-/// for good when it is loaded again.
+/// Generates a replacement for a client id that belongs to another user or tab. The replacement is not stored: the
+/// next page load chooses a lasting id.
 pub(crate) fn another() -> ClientId {
     Storage::SESSION.remove(KEY);
     random()
@@ -92,7 +93,8 @@ impl Identity {
     /// The page is back from the cache. Returns whether the id is still its own.
     pub(crate) fn resume(&self) -> bool {
         match &self.guard {
-            // A mark is that of the page being left: Chromium restores this one before it hides that one.
+            // An existing mark belongs to the page being left: Chromium restores this page before it hides that
+            // one.
             Guard::Ticket(mark) if stored().as_ref() == Some(&self.client) => {
                 mark.set() != Previous::Redeemed
             }
@@ -106,7 +108,7 @@ impl Drop for Identity {
         USED.with_borrow_mut(|used| used.retain(|used| *used != self.client));
         self.suspend();
         if let Guard::Lock(release) = &self.guard {
-            // It resolves a promise, which does not throw.
+            // `release` resolves a promise, which does not throw.
             let _ = release.call0(&JsValue::UNDEFINED);
         }
     }
@@ -118,7 +120,7 @@ fn take_new(then: Taker) {
     lock(client, then);
 }
 
-/// Takes `client` if no other tab has it, a new one otherwise.
+/// Takes the Web Lock for `client`, or chooses a new id if another tab holds it.
 fn lock(client: ClientId, then: Taker) {
     let hand_over = |then: &Taker, client: &ClientId, release| {
         let taker = then.borrow_mut().take();
@@ -148,7 +150,7 @@ fn lock(client: ClientId, then: Taker) {
     let asked = host::call_method(&locks, "request", &[name, if_available, granted]);
     match asked {
         Some(asked) => {
-            // Some pages have locks and may not use them.
+            // Some pages have the Web Locks API but are denied its use.
             let refused = host::once(move |_| {
                 hand_over(&then, &client, None);
                 JsValue::UNDEFINED

@@ -1,7 +1,6 @@
-//! What waits for the readers of a subscription.
+//! Buffers a subscription's events for its readers.
 //!
-//! A slow reader does not hold up anyone: beyond 1024 changes only the net change of each device
-//! is kept.
+//! A slow reader never blocks the session: beyond 1024 unread changes, only the net change of each device is kept.
 
 use std::cell::{Ref, RefCell};
 use std::collections::VecDeque;
@@ -14,7 +13,7 @@ use wasm_bindgen::prelude::*;
 use crate::host::{self, CallOut, Settle};
 use crate::types;
 
-/// What waits for the readers of a watch, or the readers that wait for it.
+/// The unread events of a subscription, or the readers that wait for its next event.
 #[derive(Debug)]
 pub(crate) struct Inbox(RefCell<Mail>);
 
@@ -30,11 +29,11 @@ struct Mail {
 #[derive(Debug)]
 enum End {
     NotYet,
-    /// The application ended it. Unread changes are not delivered, and the cursor stays before them.
+    /// The application unsubscribed. Unread changes are not delivered, and the cursor stays before them.
     Unsubscribed,
-    /// It ends after the unread changes.
+    /// The subscription ends after the unread changes.
     Closed,
-    /// The cluster ended it; told to one reader.
+    /// The server ended the subscription. One reader receives the error.
     Refused(Error),
 }
 
@@ -67,7 +66,7 @@ impl Inbox {
         if let Some(twin) = &mail.twin {
             twin.push(change.clone(), calls);
         }
-        // Through the queue even if a reader waits, so that the cursor advances.
+        // Use the queue even if a reader is waiting, so that the cursor advances.
         mail.changes.push(change);
         if !mail.readers.is_empty()
             && let Some(change) = mail.changes.pop()
@@ -77,12 +76,12 @@ impl Inbox {
         }
     }
 
-    /// Whether somebody waits for a change that has not come.
+    /// Whether a reader is waiting for the next change.
     pub(crate) fn is_awaited(&self) -> bool {
         !self.0.borrow().readers.is_empty()
     }
 
-    /// Ends the watch; `refusal` is none where the application asked for it.
+    /// Ends the subscription. `refusal` is `None` if the application unsubscribed.
     pub(crate) fn end(&self, refusal: Option<Error>, calls: &mut VecDeque<CallOut>) {
         let mut mail = self.0.borrow_mut();
         if let Some(twin) = &mail.twin {
@@ -131,7 +130,7 @@ impl Mail {
     }
 }
 
-/// What an iterator gives for a change.
+/// The iterator result `{ value, done: false }` for a change.
 fn value(change: &WatchEvent) -> JsValue {
     host::object(&[("value", types::change(change)), ("done", JsValue::FALSE)])
 }

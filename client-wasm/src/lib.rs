@@ -1,7 +1,7 @@
-//! The browser client: the class `Rollcall` that JavaScript sees.
+//! The JavaScript client: exports the `Rollcall` class through WebAssembly.
 //!
-//! Owns the surface: arguments in, promises out. The driver behind it is `driver`'s, and what to
-//! send when is the session's in `rollcall-shared`.
+//! This module converts arguments and returns promises. `driver` does the I/O, and the session in `rollcall-shared`
+//! makes all protocol decisions.
 
 mod args;
 mod driver;
@@ -22,7 +22,8 @@ use driver::{Answer, Driver, Granted};
 use host::promise;
 pub use watch::Watch;
 
-/// The standard library's is four kilobytes larger (docs/internals/decisions/0018-size-of-the-browser-client.md).
+/// The standard library's allocator is four kilobytes larger
+/// (docs/internals/decisions/0018-size-of-the-browser-client.md).
 #[cfg(target_family = "wasm")]
 #[global_allocator]
 static ALLOCATOR: talc::wasm::WasmDynamicTalc = talc::wasm::new_wasm_dynamic_allocator();
@@ -106,12 +107,12 @@ impl Rollcall {
         self.ask(RequestKind::SendMessage, &named, &options, Answer::Payload)
     }
 
-    /// Sends a request of this type, and resolves to the response's payload. Internal: `rollcall.js` defines the
-    /// methods that take only a payload.
+    /// Sends a request of the given type, and resolves to the response's payload. Internal: `rollcall.js` uses it
+    /// to define the methods that take only a payload.
     #[wasm_bindgen(js_name = sendRequest, skip_typescript)]
     pub fn send_request(&self, kind: &str, payload: &JsValue) -> Promise {
         match RequestKind::from_word(kind) {
-            // The session sends these itself.
+            // The session sends `Hello`, `Subscribe` and `Unsubscribe` itself.
             Some(RequestKind::Hello | RequestKind::Subscribe | RequestKind::Unsubscribe) | None => {
                 rejected(&Error::invalid("type", "unknown request type".to_owned()))
             }
@@ -171,7 +172,7 @@ impl Rollcall {
         self.driver.welcome()
     }
 
-    /// What rooms are joined as.
+    /// The default device name for joining rooms.
     #[wasm_bindgen(getter, skip_typescript)]
     pub fn device(&self) -> String {
         self.driver.device()
@@ -186,7 +187,7 @@ impl Rollcall {
     /// Calls `listener` for every event of this name, until `off`.
     ///
     /// # Errors
-    /// Where there is no such event.
+    /// Throws if the event name is unknown or `listener` is not a function.
     #[wasm_bindgen(skip_typescript)]
     pub fn on(&self, event: &str, listener: Function) -> Result<(), JsValue> {
         args::listener(event, &listener).map_err(|error| host::error(&error))?;
@@ -194,7 +195,7 @@ impl Rollcall {
         Ok(())
     }
 
-    /// Calls `listener` no more.
+    /// Removes a listener that was added with `on`.
     #[wasm_bindgen(skip_typescript)]
     pub fn off(&self, event: &str, listener: &Function) {
         self.driver.unlisten(event, listener);

@@ -1,7 +1,7 @@
-//! One browser WebSocket: gloo-net's sink for what is sent, its stream for what comes.
+//! A browser WebSocket, wrapped in gloo-net's sink and stream.
 //!
-//! Owns no protocol. docs/internals/decisions/0004-browser-socket.md says what is to be minded with gloo-net,
-//! docs/internals/decisions/0018-size-of-the-browser-client.md why no task reads the stream.
+//! See docs/internals/decisions/0004-browser-socket.md for gloo-net's pitfalls, and
+//! docs/internals/decisions/0018-size-of-the-browser-client.md for why no task polls the stream.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -15,28 +15,28 @@ use rollcall_shared::wire::SUBPROTOCOL;
 
 use crate::host::{self, Listener};
 
-/// A WebSocket that tells what happens to it.
+/// A WebSocket that reports its events through a callback.
 pub(crate) struct Socket(Rc<Line>);
 
 struct Line {
-    /// The browser's own object: gloo-net's `close` would let go of the listeners at once.
+    /// The browser's socket object, used for closing: gloo-net's `close` would drop the event listeners
+    /// immediately.
     raw: web_sys::WebSocket,
     stream: RefCell<WebSocket>,
-    /// Holds this line, and is let go of at its end: only then the last reference goes. A stream
-    /// that is dropped before leaves a listener attached which calls what is gone.
+    /// Holds a reference cycle that keeps the socket alive until the stream ends. Dropping the stream earlier would
+    /// leave a listener attached that calls a freed closure.
     listener: RefCell<Option<Listener>>,
 }
 
 impl Socket {
-    /// Opens a socket. None where the host has none to open, or refuses the URL.
+    /// Opens a socket. Returns `None` if the host has no WebSocket or rejects the URL.
     pub(crate) fn open(url: &str, tell: impl Fn(Heard) + 'static) -> Option<Self> {
         let raw = web_sys::WebSocket::new_with_str(url, SUBPROTOCOL).ok()?;
         let guard = LOSS_GUARD.with(|guard| guard.as_ref().clone());
         host::call_method(&raw, "addEventListener", &["message".into(), guard])?;
         let stream = RefCell::new(WebSocket::try_from(raw.clone()).ok()?);
         let line = Rc::new(Line { raw, stream, listener: RefCell::new(None) });
-        // gloo-net's own listeners were there first, so that the stream has what an event brought
-        // when this one is called.
+        // gloo-net's listeners were attached first, so an event is already in the stream when this listener runs.
         let listener = host::listener({
             let line = Rc::clone(&line);
             let mut opening = true;
@@ -47,7 +47,7 @@ impl Socket {
         Some(Self(line))
     }
 
-    /// Sends at once, so that what a page says while it goes away is still on its way.
+    /// Sends synchronously, so that messages sent while the page unloads still go out.
     pub(crate) fn send(&self, text: String) {
         // A closing socket drops the message, and Chromium also logs an error. The close event follows.
         if self.0.raw.ready_state() != web_sys::WebSocket::OPEN {
@@ -57,9 +57,9 @@ impl Socket {
         let _ = Pin::new(&mut *stream).start_send(Message::Text(text));
     }
 
-    /// Closes the socket, of which no more is wanted to be heard.
+    /// Starts closing the socket. The driver ignores its later events.
     pub(crate) fn close(&self, code: u16) {
-        // It throws only for codes that a session never gives.
+        // `close` throws only for invalid close codes, which the session never uses.
         let _ = self.0.raw.close_with_code(code);
     }
 }
@@ -75,22 +75,23 @@ thread_local! {
     });
 }
 
-/// What comes from a socket.
+/// An event from a WebSocket.
 pub(crate) enum Heard {
     Opened,
     Text(String),
     Closed(u16),
-    /// Something that a session has no use for: binary messages, which no server sends, and errors
-    /// of a socket that was open, after each of which it closes.
+    /// An event that the session ignores: a binary message, which no server sends, or an error on an open socket,
+    /// which is always followed by a close event.
     Other,
 }
 
 impl Line {
-    /// Tells what has come.
+    /// Passes all pending socket events to the callback.
     fn read(&self, opening: &mut bool, tell: &impl Fn(Heard)) {
         while let Poll::Ready(heard) = self.hear(opening) {
             let Some(heard) = heard else {
-                // Not only let go of: the end of gloo-net's socket tells of a close once more.
+                // Detach the listener before dropping it: dropping gloo-net's socket dispatches another close
+                // event.
                 if let Some(listener) = self.listener.take() {
                     self.attach("removeEventListener", &listener);
                 }
@@ -100,7 +101,7 @@ impl Line {
         }
     }
 
-    /// Attaches the listener to all events, or the other way round.
+    /// Adds the listener to all socket events or removes it from them, depending on `method`.
     fn attach(&self, method: &str, listener: &Listener) {
         for event in EVENTS {
             let args = [event.into(), listener.as_ref().clone()];
@@ -108,9 +109,9 @@ impl Line {
         }
     }
 
-    /// The next thing that has come, if any; none at the end.
+    /// Polls for the next socket event. Yields `None` at the end of the stream.
     fn hear(&self, opening: &mut bool) -> Poll<Option<Heard>> {
-        // Nobody is to be woken: the next event asks again.
+        // No waker is needed: the next DOM event polls the stream again.
         let cx = &mut Context::from_waker(Waker::noop());
         let mut stream = self.stream.borrow_mut();
         if *opening && self.raw.ready_state() == web_sys::WebSocket::OPEN {
@@ -121,8 +122,8 @@ impl Line {
             Some(match item? {
                 Ok(Message::Text(text)) => Heard::Text(text),
                 Err(WebSocketError::ConnectionClose(event)) => Heard::Closed(event.code),
-                // Chromium says no more of a socket that the page's Content-Security-Policy forbids; what is
-                // held for its end then stays, a kilobyte for each try.
+                // Chromium fires no close event for a socket that the page's Content-Security-Policy forbids. The
+                // state that waits for that event leaks, a kilobyte per attempt.
                 Err(WebSocketError::ConnectionError) if *opening => Heard::Closed(NO_CLOSE_FRAME),
                 _ => Heard::Other,
             })
@@ -133,5 +134,5 @@ impl Line {
 /// The close code of a socket that could not be opened.
 pub(crate) const NO_CLOSE_FRAME: u16 = 1006;
 
-/// What a socket tells. An error of one that was open is always followed by the close.
+/// The DOM events of a WebSocket. An error on an open socket is always followed by `close`.
 const EVENTS: [&str; 4] = ["open", "message", "error", "close"];

@@ -1,4 +1,4 @@
-//! The TypeScript types of results and events, and the making of event objects.
+//! The TypeScript declarations of results and events, and functions that build event objects.
 
 use rollcall_shared::client_session::{Code, State, WatchEvent};
 use rollcall_shared::id::{Device, Username};
@@ -48,7 +48,7 @@ pub(crate) fn traced(direction: &str, text: &str) -> JsValue {
     ])
 }
 
-/// A change as it is pushed: its payload, with the message's type and origin beside it.
+/// Converts a subscription event to a JavaScript object: its payload plus `type` and `origin`.
 #[warn(clippy::wildcard_enum_match_arm)]
 pub(crate) fn change(event: &WatchEvent) -> JsValue {
     let change = match event {
@@ -72,7 +72,7 @@ pub(crate) fn change(event: &WatchEvent) -> JsValue {
     value
 }
 
-/// The events there are.
+/// The event names that `on` accepts.
 pub(crate) const EVENTS: [&str; 8] = [
     "state",
     "failover",
@@ -84,9 +84,8 @@ pub(crate) const EVENTS: [&str; 8] = [
     "error",
 ];
 
-// An option that may be left out may also be `undefined`, whatever `exactOptionalPropertyTypes` says:
-// that is how it is read. What comes back has no property where there is nothing to say. The
-// references are for what wasm-bindgen and `for await` take for granted.
+// Optional inputs also allow `undefined`, so that passing it compiles under `exactOptionalPropertyTypes`. Results
+// omit absent properties. The `reference` directives load the libraries that wasm-bindgen and `for await` need.
 #[expect(dead_code, reason = "wasm-bindgen's use of it is not seen as one")]
 const TYPES: &str = r#"
 /// <reference lib="es2018.asynciterable" />

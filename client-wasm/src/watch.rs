@@ -1,4 +1,4 @@
-//! A subscription as JavaScript sees it: who is there, and an async iterator of what changes.
+//! The JavaScript `Watch` class: a subscription's current users, and an async iterator of its changes.
 
 use std::rc::Rc;
 
@@ -59,7 +59,7 @@ impl Watch {
         self.inbox.queue().gaps()
     }
 
-    /// The next change.
+    /// Resolves to the next change.
     #[wasm_bindgen(skip_typescript)]
     pub fn next(&self) -> Promise {
         self.inbox.next()
@@ -92,13 +92,13 @@ impl Watch {
         Self { driver, id, inbox }
     }
 
-    /// What the application gets for a subscription that was granted.
+    /// Creates the inbox and the JavaScript `Watch` for an accepted subscription.
     pub(crate) fn granted(driver: Driver, id: WatchId, baseline: Baseline) -> (Rc<Inbox>, JsValue) {
         let inbox = Rc::new(Inbox::new(baseline, None));
         (Rc::clone(&inbox), Self::new(driver, id, inbox).into())
     }
 
-    /// The same with two independent readers, as an array.
+    /// Creates an array of two `Watch` objects that read one subscription independently.
     pub(crate) fn granted_pair(
         driver: Driver,
         id: WatchId,

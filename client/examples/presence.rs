@@ -1,4 +1,4 @@
-//! Joins as a user, says who else is there and what changes, until Ctrl-C.
+//! Registers a user, then prints the number of online users and every presence event until Ctrl-C.
 //!
 //!     cargo run -p rollcall-client --example presence -- ann ws://127.0.0.1:7101/ws
 
@@ -26,7 +26,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                     ChangeKind::Connected => "joined",
                     ChangeKind::Updated => "moved",
                     ChangeKind::Disconnected => "left",
-                    ChangeKind::Message => continue, // nobody asked for what they say
+                    ChangeKind::Message => continue, // this subscription does not request messages
                 };
                 write_line(&mut out, &format!("{} {what}", change.change.username))?;
             }

@@ -1,4 +1,4 @@
-//! How a client is set up.
+//! Client configuration: servers, authentication, timeouts and TLS.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio_tungstenite::tungstenite::http::Uri;
 
 use crate::{Client, Error, Roots};
 
-/// Sets up a [`Client`].
+/// Configures and connects a [`Client`].
 ///
 /// ```no_run
 /// # async fn run() -> Result<(), rollcall_client::Error> {
@@ -37,7 +37,7 @@ pub struct Builder {
     lazy: bool,
 }
 
-/// What a client needs of its surroundings.
+/// The options that the driver needs and the session does not: CA certificates and the token callback.
 #[derive(Clone, Default)]
 pub(crate) struct Means {
     pub(crate) roots: Roots,
@@ -54,27 +54,27 @@ impl fmt::Debug for Means {
 }
 
 impl Builder {
-    /// WebSocket URLs of servers, tried in turn. One is enough: the client learns of the others.
+    /// Adds server WebSocket URLs, which are tried in turn. One is enough: the client discovers the others.
     pub fn servers(mut self, servers: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.config.servers.extend(servers.into_iter().map(Into::into));
         self
     }
 
-    /// The token that says who the client is, where the servers ask for one.
+    /// Sets a fixed authentication token. Use `get_token` for tokens that expire.
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.config.token = Token::Fixed(token.into());
         self
     }
 
-    /// Instead of a token: the key of the one server that [`Builder::servers`] names, for who runs it. No other
-    /// server is shown it.
+    /// Authenticates with the operator key of the one server in [`Builder::servers`], instead of a token. The key
+    /// is sent to no other server.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.config.token = Token::Key(key.into());
         self
     }
 
-    /// Where the token comes from, if it does not last: asked for one before each link is opened, and again in time
-    /// before it runs out.
+    /// Sets a callback that fetches the authentication token. It is called before each connection opens, and again
+    /// before the token expires.
     pub fn get_token<F, T, E>(mut self, get: F) -> Self
     where
         F: Fn() -> T + Send + Sync + 'static,
@@ -87,51 +87,50 @@ impl Builder {
         self
     }
 
-    /// What vouches for servers that speak TLS (`wss://`). Default: what this machine trusts.
+    /// Sets the CA certificates that verify `wss://` servers. The default is the system's trust store.
     pub fn roots(mut self, roots: Roots) -> Self {
         self.means.roots = roots;
         self
     }
 
-    /// How long a call may take, with all its retries, and so may [`Builder::connect`]. Default
-    /// 5 s.
+    /// Sets the timeout of each call, including its retries, and of [`Builder::connect`]. The default is 5 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.config.timeout = timeout;
         self
     }
 
-    /// The client's identity. Who starts again with the same one within the grace period finds
-    /// its session alive. It is a secret; by default a random one is made.
+    /// Sets the client id, the secret that identifies the session. A client that restarts with the same id within
+    /// the grace period resumes its session. The default is a random id.
     pub fn client_id(mut self, client_id: ClientId) -> Self {
         self.client_id = Some(client_id);
         self
     }
 
-    /// The shortest wait before a lost link is opened again. Default 100 ms.
+    /// Sets the minimum delay before reconnecting to a server. The default is 100 ms.
     pub fn min_reconnect_delay(mut self, delay: Duration) -> Self {
         self.config.min_reconnect_delay = delay;
         self
     }
 
-    /// The longest wait before a lost link is opened again. Default 5 s.
+    /// Sets the maximum delay before reconnecting to a server. The default is 5 s.
     pub fn max_reconnect_delay(mut self, delay: Duration) -> Self {
         self.config.max_reconnect_delay = delay;
         self
     }
 
-    /// Whether [`Builder::connect`] returns at once instead of waiting for a server. Calls wait
-    /// for one then, up to their timeout.
+    /// With `true`, [`Builder::connect`] returns immediately. Calls then wait for a connection, up to their
+    /// timeout.
     pub fn lazy(mut self, lazy: bool) -> Self {
         self.lazy = lazy;
         self
     }
 
-    /// Starts the client and waits until a server has welcomed it. It must be called within a
-    /// tokio runtime.
+    /// Starts the client and, unless `lazy` is set, waits until a server accepts it. Must be called within a Tokio
+    /// runtime.
     ///
     /// # Errors
-    /// `unreachable` if no server answered in time, `unauthenticated` if one refused the token,
-    /// `invalid_argument` for URLs that cannot be used.
+    /// `unreachable` if no server responds within the timeout, `unauthenticated` if the token is rejected, and
+    /// `invalid_argument` for a missing or invalid URL or an oversized token.
     pub async fn connect(self) -> Result<Client, Error> {
         self.check()?;
         let client_id = self.client_id.unwrap_or_else(random_client_id);
@@ -180,10 +179,10 @@ fn random_client_id() -> ClientId {
     ClientId::random(bytes)
 }
 
-/// Random bytes of the system.
+/// Fills `bytes` from the operating system's secure random source.
 ///
 /// # Panics
-/// Without any there is no secret client id, and nothing to go on with.
+/// If that source fails, because the client cannot work without a secret client id.
 pub(crate) fn fill(bytes: &mut [u8]) {
     getrandom::fill(bytes).expect("the system has a source of random bytes");
 }

@@ -1,6 +1,6 @@
-//! The task that drives a session on tokio: feed, send, arm the timer, forward events.
+//! The Tokio task that drives a session: feeds it input, sends its output, arms the timer and forwards events.
 //!
-//! Owns the sockets and who waits for what; it does not think about the protocol.
+//! Owns the sockets and the pending calls, and makes no protocol decisions.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::memberships::{Membership, Memberships};
 use crate::socket::{Happened, Socket};
 use crate::{Cursor, Event};
 
-/// What a handle asks of the driver.
+/// A command from a `Client` handle to the driver task.
 #[derive(Debug)]
 pub(crate) enum Command {
     Call { request: Request, done: Done<String> },
@@ -43,20 +43,20 @@ pub(crate) type Done<T> = oneshot::Sender<Result<T, Error>>;
 /// An event, or an error that the session retries.
 pub(crate) type Notice = Result<Event, crate::Error>;
 
-/// How the session stands, for every handle to see.
+/// The session's status, which the driver publishes to all `Client` handles.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionInfo {
     pub(crate) state: State,
     pub(crate) welcome: Option<Arc<str>>,
-    /// Why it has ended for good.
+    /// Why the session closed permanently, if it has.
     pub(crate) ended: Option<crate::Error>,
-    /// Why the last link came to nothing.
+    /// Why the most recent connection failed or closed.
     pub(crate) last_failure: String,
-    /// Why the server that was reached last did not welcome the client, unless one has since.
+    /// The error with which a server last rejected the client. Cleared when a server accepts it.
     pub(crate) refusal: Option<crate::Error>,
 }
 
-/// Starts a driver and gives what a handle needs to talk to it.
+/// Spawns the driver task and returns its channels for commands, events and session status.
 pub(crate) fn spawn(
     config: Config,
     client_id: ClientId,
@@ -102,10 +102,10 @@ struct Driver {
     session: Session,
     start: tokio::time::Instant,
     means: Means,
-    /// Tokens that are on their way, each for a link.
+    /// Pending calls of the token callback, each for one connection.
     tokens: FuturesUnordered<BoxFuture<'static, (LinkId, Result<String, String>)>>,
     sockets: BTreeMap<LinkId, Socket>,
-    /// The link whose `Welcome` handles see.
+    /// The primary connection, whose `Welcome` is published to the handles.
     primary: Option<LinkId>,
     commands: mpsc::Receiver<Command>,
     waiting: HashMap<CallId, Waiting>,
@@ -117,7 +117,7 @@ struct Driver {
     info: watch::Sender<SessionInfo>,
 }
 
-/// Who waits for the end of a call.
+/// The channel that receives the result of a pending call.
 enum Waiting {
     Payload(Done<String>),
     Watch(WatchId, Done<Feed>),
@@ -136,7 +136,7 @@ impl Driver {
             tokio::select! {
                 command = self.commands.recv() => match command {
                     Some(command) => self.handle_commands(command),
-                    None => break, // nobody holds a handle: go without a goodbye
+                    None => break, // all handles were dropped: exit without ending the session
                 },
                 (link, happened) = next(&mut self.sockets) => self.handle(link, happened),
                 Some((link, token)) = self.tokens.next() => {
@@ -153,7 +153,7 @@ impl Driver {
         Instant::from_micros(u64::try_from(elapsed).unwrap_or(u64::MAX))
     }
 
-    /// Takes the commands that have gathered as one batch: what comes of them is sent together.
+    /// Handles the queued commands as one batch, so that their requests are written together.
     fn handle_commands(&mut self, first: Command) {
         self.handle_command(first);
         for _ in 1..COMMANDS {
@@ -227,7 +227,7 @@ impl Driver {
         }
     }
 
-    /// Does what the session says, until it says no more.
+    /// Processes all pending outputs of the session.
     #[warn(clippy::wildcard_enum_match_arm)]
     fn carry_out(&mut self) {
         while let Some(output) = self.session.poll() {
@@ -238,7 +238,7 @@ impl Driver {
                         self.tokens.push(async move { (link, token.await) }.boxed());
                     }
                 }
-                // It keeps the id that it was given.
+                // The native client never changes its client id.
                 Output::Rename => {}
                 Output::Open { link, url } => {
                     self.sockets.insert(link, Socket::open(url, self.means.roots.clone()));
@@ -261,7 +261,7 @@ impl Driver {
             tracing::warn!(%error, "authentication failed; retrying");
             let _ = self.events.send(Err(error.into()));
         }
-        // A primary link that is left for a better one is no event.
+        // Switching to a better primary connection emits no event, so check for it here.
         if self.primary.is_none() || self.primary != self.session.primary_link() {
             self.primary = self.session.primary_link();
             self.publish(self.session.state());
@@ -274,13 +274,14 @@ impl Driver {
         };
         inbox.push(event);
         if Arc::strong_count(inbox) == 1 {
-            // The reader was dropped while the queue of commands was full.
+            // The reader was dropped while the command queue was full.
             self.watches.remove(&watch);
             self.session.unsubscribe(self.now(), watch);
         }
     }
 
-    /// A room whose permission was withdrawn is also left.
+    /// Ends a subscription with an error. If it belongs to a room whose permission was withdrawn, also leaves the
+    /// room.
     fn end_watch(&mut self, watch: WatchId, error: Error) {
         let Some(inbox) = self.watches.remove(&watch) else {
             return;
@@ -314,7 +315,7 @@ impl Driver {
                 Event::Resync
             }
             Told::Failover { from, to, reason } => {
-                // Who hears of it may look at once.
+                // Publish first: a listener may read the new `Welcome` as soon as it receives the event.
                 self.publish(self.session.state());
                 Event::Failover { from: from.to_string(), to: to.to_string(), reason }
             }
@@ -334,7 +335,7 @@ impl Driver {
             }
             _ => return,
         };
-        // An error says that nobody listens.
+        // `send` fails only if there are no listeners.
         let _ = self.events.send(Ok(told));
     }
 
@@ -351,7 +352,7 @@ impl Driver {
     }
 
     fn done(&mut self, call: CallId, result: Result<String, Error>) {
-        // An error of `send` says that the caller has gone, which is its right.
+        // `send` fails if the caller has dropped its future, which is allowed.
         match self.waiting.remove(&call) {
             Some(Waiting::Payload(done)) => {
                 let _ = done.send(result);
@@ -376,7 +377,7 @@ impl Driver {
         }
     }
 
-    /// A subscription was granted.
+    /// Creates the inbox and initial user list of a subscription that the server accepted.
     fn begin(&mut self, id: WatchId) -> Feed {
         let inbox = Arc::new(Inbox::new(self.session.baseline(id).unwrap_or_default()));
         self.watches.insert(id, Arc::clone(&inbox));
@@ -387,10 +388,10 @@ impl Driver {
         Feed { id, inbox, users, revision }
     }
 
-    /// Says goodbye on the links, if it was asked for, and tells who waits for it.
+    /// Waits for the WebSocket close handshakes, then notifies the callers of `Client::close`.
     async fn finish(mut self) {
         for goodbye in self.goodbyes.drain(..) {
-            // An error says that the task has panicked or was cancelled with its runtime.
+            // Ignore a task that panicked or was cancelled with its runtime.
             let _ = goodbye.await;
         }
         for closing in self.closing.drain(..) {
@@ -399,7 +400,7 @@ impl Driver {
     }
 }
 
-/// Waits for a deadline of the session; for ever, without one.
+/// Sleeps until the session's next deadline, or forever if it has none.
 async fn timer(start: tokio::time::Instant, deadline: Option<Instant>) {
     match deadline {
         Some(at) => {
@@ -409,7 +410,7 @@ async fn timer(start: tokio::time::Instant, deadline: Option<Instant>) {
     }
 }
 
-/// What happens next on any socket. Dropping the future loses nothing.
+/// Waits for the next event on any socket. Cancel safe.
 async fn next(sockets: &mut BTreeMap<LinkId, Socket>) -> (LinkId, Happened) {
     std::future::poll_fn(|cx| {
         for (link, socket) in &mut *sockets {
@@ -422,9 +423,9 @@ async fn next(sockets: &mut BTreeMap<LinkId, Socket>) -> (LinkId, Happened) {
     .await
 }
 
-/// Commands that may wait for the driver; further callers wait, in no particular order.
+/// Capacity of the command queue. When it is full, callers wait in no particular order.
 const QUEUED_COMMANDS: usize = 65_536;
-/// Commands handled in one batch.
+/// Maximum number of commands handled in one batch.
 const COMMANDS: usize = 256;
-/// Events that may wait for a slow listener before it misses some.
+/// Number of events buffered for a slow listener before it misses some.
 const EVENTS: usize = 256;

@@ -1,4 +1,4 @@
-//! What a client tells without being asked.
+//! Session events: state changes, failovers and lost registrations.
 
 use std::time::Duration;
 
@@ -6,52 +6,51 @@ use rollcall_shared::id::{Device, Username};
 
 use crate::{Error, State};
 
-/// Something about the client's session that an application may want to show or to log.
+/// An event about the client's session, for an application to display or log. `Client::events` yields these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The session entered another state.
+    /// The connection state changed.
     State {
-        /// The present one.
+        /// The new state.
         state: State,
-        /// The one before.
+        /// The previous state.
         previous: State,
-        /// How long until it tries again, while disconnected.
+        /// The time until the next connection attempt, if the client is disconnected.
         retry_in: Option<Duration>,
     },
-    /// Another server serves this client now.
+    /// The client switched to another server.
     Failover {
-        /// The URL of the one before.
+        /// The URL of the previous server.
         from: String,
-        /// The URL of the present one.
+        /// The URL of the new server.
         to: String,
-        /// What happened to the link before.
+        /// Why the client left the previous server.
         reason: String,
     },
-    /// A watch missed changes; the differences follow on its stream.
+    /// A subscription missed events. The differences to the current state follow on its stream as changes.
     Resync,
-    /// Another session of the same principal took over a registration: this client holds it no
-    /// more.
+    /// Another session of the same principal took over a registration, so this client no longer holds it.
     SessionReplaced {
-        /// Whose.
+        /// The username of the registration.
         username: Username,
-        /// Of which device.
+        /// The device of the registration.
         device: Device,
     },
-    /// A registration had ended with its session, and was made again: others saw it go and come.
+    /// A registration expired with its session and was restored. Subscribers saw a leave and a join.
     RegistrationRenewed {
-        /// Whose.
+        /// The username of the registration.
         username: Username,
-        /// Of which device.
+        /// The device of the registration.
         device: Device,
     },
-    /// A registration ended with its session and the cluster refused it afterwards: this client
-    /// holds it no more.
+    /// A registration expired with its session, and the server refused to restore it. This client no longer holds
+    /// it.
     RegistrationLost {
-        /// Whose.
+        /// The username of the registration.
         username: Username,
-        /// Of which device.
+        /// The device of the registration.
         device: Device,
-        /// The refusal.
+        /// The error with which the server refused the registration.
         error: Error,
     },
 }

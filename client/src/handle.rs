@@ -1,4 +1,4 @@
-//! The handle an application holds: calls as futures, events as a stream.
+//! The `Client` handle, which exposes requests as futures and events as streams.
 
 use futures::StreamExt as _;
 use futures::future::ready;
@@ -23,7 +23,19 @@ use crate::refresh::LastRefresh;
 use crate::registration::{device, json, name_in, username};
 use crate::{Builder, Code, Cursor, Error, ErrorCode, Event, Join, Registration, State, Watch};
 
-/// A client of a cluster: a cheap handle to a task that keeps the link.
+/// A client of a Rollcall cluster.
+///
+/// This is a cheap, cloneable handle to a background task, which keeps the connections, retries requests and fails
+/// over between servers.
+///
+/// # Common errors
+/// Besides the errors that its method lists, any request can fail with these codes:
+///
+/// - `invalid_argument` or `too_large`: an argument is not valid.
+/// - `timeout`: the request was sent, but no result arrived in time. A write may have been applied.
+/// - `unreachable`: the request was not sent, because no server could be reached in time.
+/// - `closed`: the client is closed.
+/// - Any other error that the server returns, such as `unauthenticated` or `forbidden`.
 #[derive(Clone, Debug)]
 pub struct Client {
     commands: mpsc::Sender<Command>,
@@ -37,7 +49,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the first of these servers that answers, with everything else at its default.
+    /// Connects with default settings to the first of these servers that responds.
     ///
     /// # Errors
     /// See [`Builder::connect`].
@@ -47,7 +59,7 @@ impl Client {
         Self::builder().servers(servers).connect().await
     }
 
-    /// Sets up a client.
+    /// Returns a builder for a client with a token, timeouts or other settings.
     pub fn builder() -> Builder {
         Builder::default()
     }
@@ -92,14 +104,14 @@ impl Client {
         }
     }
 
-    /// Registers where a user is reached, and holds the registration: whatever happens to links
-    /// and servers, it is registered again, until [`Client::disconnect_user`] or [`Client::close`]
-    /// or until another session takes it over.
+    /// Registers a device of a user as online.
+    ///
+    /// The client keeps the registration through reconnects and failovers, and restores it if the session expires.
+    /// It lasts until [`Client::disconnect_user`] or [`Client::close`], or until another session takes it over.
     ///
     /// # Errors
-    /// `username_taken` if another principal holds it; otherwise as every call: the cluster's
-    /// refusals, `timeout` (it may have been applied; the client takes it back then),
-    /// `unreachable` (it was not sent) and `closed`.
+    /// `username_taken` if another principal holds the name, or one of the common errors listed under `Client`.
+    /// After a `timeout` the registration may have been applied, so the client removes it again.
     pub async fn connect_user(
         &self,
         name: &str,
@@ -108,11 +120,12 @@ impl Client {
         self.call(Request::ConnectUser(registration.of(name)?)).await
     }
 
-    /// Ends the sessions that hold a device of this user, or only the one that holds this device. It takes the
-    /// right `admin`.
+    /// Ends the sessions that hold any device of this user, or only the session that holds `device`. Requires the
+    /// `admin` permission.
     ///
     /// # Errors
-    /// `forbidden` without that right, `not_found` where nobody holds it; otherwise as every call.
+    /// `forbidden` without that permission, `not_found` if no such registration exists, or one of the common errors
+    /// listed under `Client`.
     pub async fn end_session(
         &self,
         username: &Username,
@@ -122,10 +135,11 @@ impl Client {
         self.call(Request::EndSession(EndSession::new(username).device(device))).await
     }
 
-    /// Ends a registration; without a device, the one of device `"default"`.
+    /// Removes a registration of this client. `device` defaults to `"default"`.
     ///
     /// # Errors
-    /// `not_found` if nothing is registered, `not_owner` if another session holds it.
+    /// `not_found` if the device is not registered, `not_owner` if another session holds it, or one of the common
+    /// errors listed under `Client`.
     pub async fn disconnect_user(
         &self,
         name: &str,
@@ -136,20 +150,20 @@ impl Client {
         self.call(Request::DisconnectUser(DisconnectUser::new(username, device))).await
     }
 
-    /// Looks up 1 … 1000 names, all at one revision.
+    /// Looks up the registrations of 1 to 1000 usernames, all at one revision.
     ///
     /// ```no_run
     /// # async fn run(client: rollcall_client::Client) -> Result<(), rollcall_client::Error> {
-    /// let answer = client.get_user_address(["ann", "bob"]).await?;
-    /// for name in &answer.unknown {
-    ///     println!("{name} is not here");
+    /// let result = client.get_user_address(["ann", "bob"]).await?;
+    /// for name in &result.unknown {
+    ///     println!("{name} is offline");
     /// }
     /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
-    /// As every call; an unknown name is none.
+    /// The common errors listed under `Client`. An offline user is not an error.
     pub async fn get_user_address(
         &self,
         names: impl IntoIterator<Item = impl AsRef<str>>,
@@ -159,23 +173,26 @@ impl Client {
         self.call(Request::GetUserAddress(GetUserAddress::new(usernames))).await
     }
 
-    /// Takes the next number of the cluster's one order.
+    /// Reserves the next cluster-wide sequence number. Sequence numbers are unique and increasing.
     ///
     /// # Errors
-    /// As every call; after a `timeout` a number may be lost, never given twice.
+    /// The common errors listed under `Client`. After a `timeout` a number may be skipped, but none is issued
+    /// twice.
     pub async fn get_sequence_number(&self) -> Result<u64, Error> {
         self.get_sequence_numbers(1).await.map(|taken| taken.first)
     }
 
-    /// Takes `count` numbers in a row, 1 … 10,000.
+    /// Reserves `count` (1 to 10,000) consecutive sequence numbers.
     ///
     /// # Errors
-    /// As [`Client::get_sequence_number`].
+    /// See [`Client::get_sequence_number`].
     pub async fn get_sequence_numbers(&self, count: u32) -> Result<SequenceNumber, Error> {
         self.call(Request::GetSequenceNumber(GetSequenceNumber::new().count(count))).await
     }
 
-    /// Joins a room: registers as `room/name`, and tells who else is there, comes, goes and speaks.
+    /// Joins a room: registers the username `room/name` and subscribes to the room's members and messages.
+    ///
+    /// Set options on the returned `Join`, then await it to get the `Room`.
     ///
     /// ```no_run
     /// # async fn run(client: rollcall_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -194,17 +211,20 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `username_taken` where somebody else has the name; otherwise as every call.
+    /// `username_taken` if another principal has this name in the room, or one of the common errors listed under
+    /// `Client`.
     pub fn join(&self, room: &str, name: &str) -> Join {
         Join::new(self, room, name)
     }
 
-    /// Says something as a device of a name that this client holds, to all who watch the name or `to` one: anything
-    /// that serializes to at most 16 KiB of JSON. Without a device it is the one called `"default"`.
+    /// Sends a message from a username that this client registered, to the subscribers of that name or `to` one
+    /// user.
+    ///
+    /// `data` must serialize to at most 16 KiB of JSON. `device` defaults to `"default"`.
     ///
     /// # Errors
-    /// `not_owner` if this client does not hold the name, `not_found` if nobody holds the other one; otherwise as
-    /// every call. After a `timeout` it may have been said.
+    /// `not_owner` if this client does not hold the registration, `not_found` if the recipient is offline, or one
+    /// of the common errors listed under `Client`. After a `timeout` the message may have been sent.
     pub async fn send_message(
         &self,
         name: &str,
@@ -218,8 +238,12 @@ impl Client {
         self.call(Request::SendMessage(SendMessage::new(username, device, data).to(to))).await
     }
 
-    /// Watches who matches: who is there now, then every change. What is said there comes too, in the same order,
-    /// where it is asked for: `Subscribe { messages: Some(50), ..Filter::All.into() }`.
+    /// Subscribes to the users that match a filter. The returned `Watch` starts with a snapshot and then streams
+    /// every change.
+    ///
+    /// To also receive these users' messages, in order with the presence events, pass
+    /// `Subscribe { messages: Some(50), ..Filter::All.into() }`. The number is how many messages to load from the
+    /// history.
     ///
     /// ```no_run
     /// # async fn run(client: rollcall_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -237,16 +261,16 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As every call.
+    /// The common errors listed under `Client`.
     pub async fn subscribe(&self, wanted: impl Into<Subscribe>) -> Result<Watch, Error> {
         self.subscribe_with(wanted.into().into(), None).await
     }
 
-    /// Like [`Client::subscribe`], and first yields the events after `since`, a stored [`Watch::cursor`].
-    /// [`Watch::recovered`] reports whether the cluster still has all of them.
+    /// Like [`Client::subscribe`], but first yields the events after `since`, a stored [`Watch::cursor`].
+    /// [`Watch::recovered`] reports whether the cluster still retained all of them.
     ///
     /// # Errors
-    /// As every call. A gap is not an error.
+    /// The common errors listed under `Client`. Missing events are not an error.
     pub async fn subscribe_since(
         &self,
         wanted: impl Into<Subscribe>,
@@ -258,7 +282,7 @@ impl Client {
     /// Subscribes with every option of the protocol. [`Watch::next_event`] yields event names and deletions.
     ///
     /// # Errors
-    /// As every call, and `unknown_type` if the cluster does not support an option.
+    /// `unknown_type` if the cluster does not support an option, or one of the common errors listed under `Client`.
     pub async fn subscribe_with(
         &self,
         wanted: api::Subscribe,
@@ -282,23 +306,23 @@ impl Client {
         Ok(Watch::new(self.retry_forbidden(subscribe).await?, self.clone()))
     }
 
-    /// How the server that serves this client sees itself and the cluster.
+    /// Returns the status of the primary server and its view of the cluster.
     ///
     /// # Errors
-    /// As every call.
+    /// The common errors listed under `Client`.
     pub async fn get_status(&self) -> Result<Status, Error> {
         self.call(Request::GetStatus).await
     }
 
-    /// Asks the server for a sign of life.
+    /// Checks that the primary server responds.
     ///
     /// # Errors
-    /// As every call.
+    /// The common errors listed under `Client`.
     pub async fn ping(&self) -> Result<(), Error> {
         self.ask(|done| Command::Call { request: Request::Ping, done }).await.map(drop)
     }
 
-    /// What the server said when it last welcomed this client; nothing before the first time.
+    /// The latest `Welcome` message of the primary server, or `None` before the first connection.
     #[must_use]
     pub fn welcome(&self) -> Option<Welcome> {
         let text = self.info.borrow().welcome.clone()?;
@@ -311,32 +335,34 @@ impl Client {
         Json::read(self.info.borrow().welcome.as_ref()?).ok()
     }
 
-    /// How the session stands.
+    /// The current connection state.
     #[must_use]
     pub fn state(&self) -> State {
         self.info.borrow().state
     }
 
-    /// The client's identity: a secret, of use to resume the session after a restart.
+    /// The secret client id. Pass it to `Builder::client_id` to resume the session after a restart.
     #[must_use]
     pub fn client_id(&self) -> &ClientId {
         &self.client_id
     }
 
-    /// What this client joins rooms as: with a token a device of its own, so that a user may be there from several
-    /// places; without one `"default"`.
+    /// The default device name for joining rooms. With a token it is specific to this client, so that one user can
+    /// join from several clients. Without a token it is `"default"`.
     #[must_use]
     pub const fn device(&self) -> &Device {
         &self.device
     }
 
-    /// What happens to the session from now on. Who reads too slowly misses the oldest.
+    /// Returns a stream of the session events from this point on. A reader that falls behind misses the oldest
+    /// events.
     #[must_use]
     pub fn events(&self) -> BoxStream<'static, Event> {
         self.notices().filter_map(|notice| ready(notice.ok())).boxed()
     }
 
-    /// Errors from now on that the client retries by itself: a token callback that fails, or a refused token.
+    /// Returns a stream of the later errors that the client retries by itself: a failed token callback or a
+    /// rejected token.
     #[must_use]
     pub fn errors(&self) -> BoxStream<'static, Error> {
         self.notices().filter_map(|notice| ready(notice.err())).boxed()
@@ -358,12 +384,12 @@ impl Client {
         .boxed()
     }
 
-    /// Disconnects what this client holds and closes the link, for all clones. Calls that still
-    /// wait fail as `closed`.
+    /// Removes this client's registrations and closes its connections. This affects all clones, and pending calls
+    /// fail with `closed`.
     pub async fn close(&self) {
         let (done, answer) = oneshot::channel();
         if self.commands.send(Command::Close { done }).await.is_ok() {
-            // An error says that the driver has ended, which is what is waited for.
+            // An error means that the driver has exited, which is the goal.
             let _ = answer.await;
         }
     }

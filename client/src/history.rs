@@ -21,7 +21,7 @@ impl Client {
     /// Returns the newest `limit` (1 to 1000) messages of exactly this room below the revision `before`.
     ///
     /// # Errors
-    /// `forbidden` without permission to read the room; otherwise as every call.
+    /// `forbidden` without permission to read the room, or one of the common errors listed under `Client`.
     pub async fn get_messages(
         &self,
         room: &str,
@@ -36,10 +36,12 @@ impl Client {
         Ok(History { messages, more })
     }
 
-    /// Lists up to `limit` (1 to 1000) rooms that have members, by name. `after` is the last room of the previous page.
+    /// Lists up to `limit` (1 to 1000) rooms that have members, by name. `after` is the last room of the previous
+    /// page.
     ///
     /// # Errors
-    /// `forbidden` without permission to subscribe to the prefix; otherwise as every call.
+    /// `forbidden` without permission to subscribe to the prefix, or one of the common errors listed under
+    /// `Client`.
     pub async fn get_rooms(
         &self,
         prefix: Option<&str>,

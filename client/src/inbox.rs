@@ -1,8 +1,8 @@
-//! What waits for the reader of a subscription.
+//! The bounded event buffer between the driver and the reader of a subscription.
 //!
-//! Between the driver and a slow application stands a bounded buffer. Up to 1024 changes are kept
-//! whole; beyond that only the net change of each device is kept, so that memory stays bounded by
-//! the size of the directory and who applies what comes is right in the end. Nobody else waits.
+//! Up to 1024 changes are kept as they are. Beyond that, only the net change of each device is kept, so memory is
+//! bounded by the size of the directory and the reader still reaches the correct state. A slow reader never blocks
+//! the driver.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
@@ -14,7 +14,7 @@ use rollcall_shared::wire::User;
 
 use crate::Error;
 
-/// What the driver hands over when a subscription begins.
+/// The inbox and initial snapshot that the driver returns for a new subscription.
 #[derive(Debug)]
 pub(crate) struct Feed {
     pub(crate) id: WatchId,
@@ -23,7 +23,7 @@ pub(crate) struct Feed {
     pub(crate) revision: Revision,
 }
 
-/// What the driver has put down for the reader of a watch.
+/// The events of a subscription that its reader has not consumed yet.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     mail: Mutex<Mail>,
@@ -87,7 +87,8 @@ impl Inbox {
         read(&self.lock().changes)
     }
 
-    /// The next change, and whether the initial users already reflect it; none once the watch has ended and all were taken.
+    /// Polls for the next event, and whether the initial user list already reflects it. Yields `None` once the
+    /// subscription has ended and the inbox is empty.
     pub(crate) fn poll_next(&self, cx: &Context<'_>) -> Poll<Option<(WatchEvent, bool)>> {
         self.reader.register(cx.waker());
         let mut mail = self.lock();
@@ -98,13 +99,13 @@ impl Inbox {
         }
     }
 
-    /// Why the watch has ended, once it has.
+    /// The error that ended the subscription, if it has ended.
     pub(crate) fn ended(&self) -> Option<Error> {
         self.lock().ended.clone()
     }
 
-    /// Held for a few instructions and never across an `await`; a reader that panicked in between
-    /// has left whole values behind.
+    /// The lock is held briefly and never across an `await`. Poisoning is ignored, because a reader that panics
+    /// leaves the state consistent.
     fn lock(&self) -> MutexGuard<'_, Mail> {
         self.mail.lock().unwrap_or_else(PoisonError::into_inner)
     }

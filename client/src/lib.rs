@@ -1,7 +1,7 @@
-//! The native client of Rollcall: who is online, where to reach them, what they say, and in which order.
+//! The Rust client for Rollcall: presence, address lookups, pub/sub messaging and sequence numbers.
 //!
-//! Owns the driver of [`rollcall_shared::client_session::Session`] on tokio and the types an application
-//! sees. What to send when, retries and subscriptions over several links are the session's.
+//! This crate runs [`rollcall_shared::client_session::Session`] on tokio and defines the types that applications
+//! use. The session makes all protocol decisions, including retries, failover and resuming subscriptions.
 //!
 //! ```no_run
 //! use futures::StreamExt as _;
@@ -10,7 +10,7 @@
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::connect(["ws://127.0.0.1:7101/ws"]).await?;
 //!
-//! // Held until it is disconnected or the client is closed, over lost links and servers.
+//! // The registration survives reconnects and failovers, until it is removed or the client is closed.
 //! let phone = Registration::new(Ip::Observed, 4711).device("phone");
 //! client.connect_user("ann", phone).await?;
 //!
@@ -39,9 +39,9 @@
 //! # }
 //! ```
 //!
-//! A [`Client`] is a cheap handle: clone it as you like. When the last clone and the last
-//! [`Watch`] are dropped, the link is closed without a goodbye and the cluster keeps the
-//! registrations for its grace period; [`Client::close`] ends them at once.
+//! A [`Client`] is a handle that is cheap to clone. When the last clone and the last [`Watch`] are dropped, the
+//! connections close without unregistering, and the cluster keeps the registrations for its grace period.
+//! [`Client::close`] removes them immediately.
 
 mod builder;
 mod driver;

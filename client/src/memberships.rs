@@ -11,7 +11,7 @@ use rollcall_shared::wire::{ConnectUser, DisconnectUser, Request};
 use crate::inbox::Inbox;
 use crate::{Code, Error, ErrorCode};
 
-/// The claim of one room handle on a registration.
+/// One room handle's share of a registration.
 #[derive(Debug)]
 pub(crate) struct Membership {
     pub(crate) username: Username,
@@ -60,7 +60,8 @@ struct Shared {
 }
 
 impl Memberships {
-    /// Adds a handle and returns the request to send. Unless it `replaces` the details, a further join repeats them.
+    /// Adds a handle and returns the `ConnectUser` request to send. Unless `replaces` is set, a further join keeps
+    /// the current address and `meta`.
     pub(crate) fn join(
         &mut self,
         handle: Arc<Membership>,

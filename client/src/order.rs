@@ -1,7 +1,7 @@
-//! Messages in one order, as a stream: [`Order`] with a clock.
+//! A stream that reorders messages by sequence number: [`Order`] with a Tokio timer.
 //!
-//! Owns the timer; what comes when is decided, and explained, in [`rollcall_shared::order`]. How
-//! messages travel is the application's business.
+//! [`rollcall_shared::order`] implements and explains the ordering rules. The application transports the messages
+//! itself.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
@@ -13,10 +13,10 @@ use tokio::time::Sleep;
 
 pub use rollcall_shared::order::{Config, Event, Gap, Order, Refused, Tag};
 
-/// A receiver that puts messages in order: push what arrives, read what is next.
+/// A reordering buffer: push messages as they arrive, and read them in sequence-number order.
 ///
-/// As a [`Stream`] it gives each message in the order of numbers, and what is missing; it ends
-/// after [`InOrder::end`].
+/// As a [`Stream`] it yields the messages and reports those that are missing. The stream ends after
+/// [`InOrder::end`].
 ///
 /// ```no_run
 /// use futures::StreamExt as _;
@@ -26,19 +26,19 @@ pub use rollcall_shared::order::{Config, Event, Gap, Order, Refused, Tag};
 /// #     client: rollcall_client::Client,
 /// #     mut network: tokio::sync::mpsc::Receiver<(String, u64, u64, String)>,
 /// # ) -> Result<(), Box<dyn std::error::Error>> {
-/// // Whoever takes a number after this one has us among its listeners.
+/// // Every message with a later sequence number is also sent to this receiver.
 /// let begin = Some(client.get_sequence_number().await?);
 /// let mut order = InOrder::new(Config { begin, ..Config::default() });
 /// loop {
 ///     tokio::select! {
 ///         Some((from, previous, number, text)) = network.recv() => {
-///             if let Err(why) = order.push(Tag { from: &from, previous, number }, text) {
-///                 println!("{from} sent nonsense, or too much: {why:?}");
+///             if let Err(error) = order.push(Tag { from: &from, previous, number }, text) {
+///                 println!("refused a message from {from}: {error:?}");
 ///             }
 ///         }
 ///         Some(event) = order.next() => match event {
 ///             Event::Message { from, message, .. } => println!("{from}: {message}"),
-///             Event::Missing(gap) => println!("{} is missing of {}", gap.last, gap.from),
+///             Event::Missing(gap) => println!("message {} from {} is missing", gap.last, gap.from),
 ///             Event::Late { number, message, .. } => println!("late, {number}: {message}"),
 ///         },
 ///         else => return Ok(()),
@@ -50,7 +50,7 @@ pub use rollcall_shared::order::{Config, Event, Gap, Order, Refused, Tag};
 pub struct InOrder<T> {
     order: Order<T>,
     start: tokio::time::Instant,
-    /// Made when it is first needed: only then there has to be a runtime.
+    /// Created on first use, so that `new` does not need a Tokio runtime.
     timer: Option<Pin<Box<Sleep>>>,
     ended: bool,
     reader: Option<Waker>,
@@ -60,50 +60,51 @@ pub struct InOrder<T> {
 impl<T> Unpin for InOrder<T> {}
 
 impl<T> InOrder<T> {
-    /// A receiver of which nothing is known but how it is to be.
+    /// Creates an empty buffer with no known senders.
     #[must_use]
     pub fn new(config: Config) -> Self {
         let start = tokio::time::Instant::now();
         Self { order: Order::new(config), start, timer: None, ended: false, reader: None }
     }
 
-    /// A message came; see [`Order::push`].
+    /// Adds a received message; see [`Order::push`].
     ///
     /// # Errors
-    /// [`Refused`] says why it was not taken.
+    /// [`Refused`] if the tag is invalid or a limit is exceeded.
     pub fn push(&mut self, tag: Tag<'_>, message: T) -> Result<(), Refused> {
         self.wake();
         self.order.push(self.now(), tag, message)
     }
 
-    /// A sender has nothing to say; see [`Order::note`].
+    /// Records a note, by which a sender announces that it has no message to send; see [`Order::note`].
     ///
     /// # Errors
-    /// [`Refused`] says why it was not taken.
+    /// [`Refused`] if the tag is invalid or a limit is exceeded.
     pub fn note(&mut self, tag: Tag<'_>) -> Result<(), Refused> {
         self.wake();
         self.order.note(self.now(), tag)
     }
 
-    /// Somebody may send from now on; see [`Order::join`].
+    /// Adds a sender; see [`Order::join`].
     pub fn join(&mut self, from: &str) {
         self.order.join(from);
     }
 
-    /// Somebody will send no more; see [`Order::leave`].
+    /// Removes a sender that will send no more messages; see [`Order::leave`].
     pub fn leave(&mut self, from: &str) {
         self.wake();
         self.order.leave(from);
     }
 
-    /// No message will come any more: what waits is given at once, and then the stream ends.
+    /// Declares that no more messages will arrive. The stream yields all buffered messages immediately and then
+    /// ends.
     pub fn end(&mut self) {
         self.wake();
         self.ended = true;
         self.order.end();
     }
 
-    /// What is known to have been sent, has not come, and is waited for.
+    /// The messages that are known to have been sent and are still awaited.
     #[must_use]
     pub fn missing(&self) -> Vec<Gap> {
         self.order.missing()
@@ -114,7 +115,7 @@ impl<T> InOrder<T> {
         Instant::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
     }
 
-    /// Something changed: whoever waits, maybe within another future of the same task, looks again.
+    /// Wakes the reader after a state change. It may be another future of the same task.
     fn wake(&mut self) {
         if let Some(reader) = self.reader.take() {
             reader.wake();
@@ -138,7 +139,7 @@ impl<T> Stream for InOrder<T> {
             let Some(due) = self.order.poll_timeout() else {
                 return Poll::Pending;
             };
-            // Not `start + due`: patience may be as good as endless, which an instant cannot be.
+            // Not `start + due`: a very long `patience` would overflow `Instant`.
             let wait = due.since(now).min(LONGEST_WAIT);
             let at = tokio::time::Instant::now() + wait;
             let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));
@@ -148,5 +149,5 @@ impl<T> Stream for InOrder<T> {
     }
 }
 
-/// Then it looks whether something is due.
+/// The longest single sleep. After it, the stream checks its deadline again.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);

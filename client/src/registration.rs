@@ -1,4 +1,4 @@
-//! What an application says when it registers an address.
+//! The `Registration` builder, and validation of the names and JSON values that an application passes.
 
 use std::str::FromStr;
 
@@ -9,13 +9,13 @@ use serde::Serialize;
 
 use crate::{Code, Error, ErrorCode};
 
-/// Where a user is reached, on which device, and what the application keeps with it.
+/// The details of a registration: an optional network address, the device name and optional metadata.
 ///
 /// ```
 /// use rollcall_client::{Ip, Registration};
 ///
-/// let here = Registration::new(Ip::Observed, 4711);
-/// let there = Registration::new(Ip::Literal([203, 0, 113, 7].into()), 4711)
+/// let observed = Registration::new(Ip::Observed, 4711);
+/// let explicit = Registration::new(Ip::Literal([203, 0, 113, 7].into()), 4711)
 ///     .device("phone")
 ///     .meta(serde_json::json!({ "room": 7 }));
 /// let only_online = Registration::without_address();
@@ -28,39 +28,41 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// An address: [`Ip::Observed`] is the one the server sees this client at.
+    /// Creates a registration with a network address. [`Ip::Observed`] stands for the client's IP address as the
+    /// server sees it.
     #[must_use]
     pub fn new(ip: Ip, port: u16) -> Self {
         Self { address: Some((ip, port)), ..Self::without_address() }
     }
 
-    /// Of who is online and listens nowhere.
+    /// Creates a registration that only marks the user as online, without a network address.
     #[must_use]
     pub const fn without_address() -> Self {
         Self { address: None, device: None, meta: None }
     }
 
-    /// Which of the user's devices it is, 1–64 bytes without white space; `"default"` if left out.
+    /// Sets the device name: 1 to 64 bytes without whitespace. The default is `"default"`, or `Client::device` when
+    /// joining a room.
     #[must_use]
     pub fn device(mut self, device: impl AsRef<str>) -> Self {
         self.device = Some(device.as_ref().to_owned());
         self
     }
 
-    /// What to keep with the registration: anything that serializes to a JSON object of at most
-    /// 1024 bytes. What does not is refused by [`crate::Client::connect_user`].
+    /// Sets the application's metadata, which must serialize to a JSON object of at most 1024 bytes. Otherwise
+    /// [`crate::Client::connect_user`] returns an error.
     #[must_use]
     pub fn meta(mut self, meta: impl Serialize) -> Self {
         self.meta = Some(json("meta", meta, Meta::new));
         self
     }
 
-    /// Whether it sets an address or `meta`.
+    /// Whether the registration sets an address or `meta`.
     pub(crate) const fn has_details(&self) -> bool {
         self.address.is_some() || self.meta.is_some()
     }
 
-    /// The request that makes it.
+    /// Validates the registration and converts it to a `ConnectUser` request for `name`.
     pub(crate) fn of(self, name: &str) -> Result<ConnectUser, Error> {
         let (ip, port) = self.address.unzip();
         if port == Some(0) {
@@ -76,7 +78,7 @@ pub(crate) fn username(name: &str) -> Result<Username, Error> {
         .map_err(|why| Error::invalid("username", format!("the username {name:?} {why}")))
 }
 
-/// A name, with errors attributed to the caller's `argument`.
+/// Parses a name, and attributes any error to the caller's `argument`.
 pub(crate) fn name_in<T: FromStr<Err = InvalidName>>(
     argument: &str,
     name: &str,
@@ -94,7 +96,7 @@ pub(crate) fn device(device: Option<&str>) -> Result<Device, Error> {
     )
 }
 
-/// What the application gave for `field`, as JSON that may be sent.
+/// Serializes the argument `field` to JSON and validates it with `check`.
 pub(crate) fn json<T>(
     field: &str,
     value: impl Serialize,

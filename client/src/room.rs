@@ -1,6 +1,7 @@
-//! A room: whoever is registered below one prefix, and what they say, as one stream of events.
+//! Room handles. A room is the users registered under one prefix, with their presence events and messages as one
+//! stream.
 //!
-//! It stands on the plain calls of a client: retries, other servers and what was missed meanwhile are theirs.
+//! Rooms are built on ordinary registrations and subscriptions, which provide retries, failover and resumption.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -29,7 +30,7 @@ use crate::{
     RoomChange, RoomEvent, RoomEventKind, RoomEvents,
 };
 
-/// What [`Client::join`] gives: await it to be in the room.
+/// The options of [`Client::join`]. Await it to join the room.
 #[derive(Clone, Debug)]
 #[must_use = "a join does nothing unless it is awaited"]
 pub struct Join {
@@ -53,7 +54,7 @@ impl Join {
         }
     }
 
-    /// Begins with so many messages that were said before: 0 … 1000.
+    /// Starts with up to this many messages from the history, 0 to 1000. The default is 0.
     pub const fn history(mut self, messages: u32) -> Self {
         self.history = messages;
         self
@@ -65,7 +66,7 @@ impl Join {
         self
     }
 
-    /// Says more of oneself than the name: an address, `meta`, the device.
+    /// Sets this member's address, `meta` and device.
     pub fn registration(mut self, registration: Registration) -> Self {
         self.registration = registration;
         self
@@ -159,10 +160,12 @@ impl IntoFuture for Join {
     }
 }
 
-/// A room that this client is in. It is a [`Stream`] of all that happens there, in one order.
+/// A joined room. It is a [`Stream`] of the room's presence events and messages, in order, and dereferences to a
+/// `Speaker` for sending.
 ///
-/// The stream ends when the client is closed, or when somebody else takes the name ([`Room::ended`] says which).
-/// Dropping a room leaves it. If a client joins twice under one name, the user stays until both handles have left.
+/// The stream ends when the client is closed, another session takes over the name, or the permission is withdrawn;
+/// [`Room::ended`] returns the cause. Dropping a `Room` leaves the room. If a client joins twice under one name,
+/// the user stays until both handles have left.
 #[derive(Debug)]
 pub struct Room {
     guard: LeaveOnDrop,
@@ -170,30 +173,31 @@ pub struct Room {
     events: RoomEvents,
 }
 
-/// Speaks in a room that this client is in, also while somebody else reads the [`Room`]. Cheap to clone.
-/// After that room is left, every call fails with `not_owner`.
+/// A cheap, cloneable handle for sending to a joined room, for example while another task reads the [`Room`]. After
+/// the room is left, sending and updating fail with `not_owner`.
 #[derive(Clone, Debug)]
 pub struct Speaker {
     client: Client,
     prefix: String,
     device: Device,
-    /// What this client holds there.
+    /// This handle's share of the client's registration in the room.
     me: Arc<Membership>,
 }
 
 impl Speaker {
-    /// Says something to all: anything that serializes to at most 16 KiB of JSON.
+    /// Sends a message to the whole room. `data` must serialize to at most 16 KiB of JSON.
     ///
     /// # Errors
-    /// As every call; `rate_limited` only where the server's patience outlasts the timeout.
+    /// The common errors listed under `Client`. A rate-limited message is retried, and fails with `rate_limited`
+    /// only if the limit outlasts the timeout.
     pub async fn send(&self, data: impl Serialize) -> Result<Sent, Error> {
         parse(&self.message(data).send().await?)
     }
 
-    /// Says something to one member.
+    /// Sends a direct message to one member.
     ///
     /// # Errors
-    /// `not_found` where nobody has that name; otherwise as [`Speaker::send`].
+    /// `not_found` if no member has that name, or an error of [`Speaker::send`].
     pub async fn send_to(&self, name: &str, data: impl Serialize) -> Result<Sent, Error> {
         parse(&self.message(data).to(name).send().await?)
     }
@@ -219,16 +223,16 @@ impl Speaker {
         Ok(page)
     }
 
-    /// Says something else of oneself; others are told [`RoomEvent::Updated`].
+    /// Replaces this member's address and `meta`. Members receive [`RoomEvent::Updated`].
     ///
     /// # Errors
-    /// As [`Client::connect_user`].
+    /// See [`Client::connect_user`].
     pub async fn update(&self, registration: Registration) -> Result<Registered, Error> {
         let registration = registration.device(self.me.device.as_str());
         parse(&self.call(Request::ConnectUser(registration.of(self.me.username.as_str())?)).await?)
     }
 
-    /// With which device this client is there.
+    /// The device name under which this client joined the room.
     #[must_use]
     pub const fn device(&self) -> &Device {
         &self.device
@@ -245,7 +249,7 @@ impl Speaker {
     }
 }
 
-/// A room speaks as its [`Speaker`] does: `room.send(…)`.
+/// Makes the methods of [`Speaker`] available on a room, as in `room.send(…)`.
 impl Deref for Room {
     type Target = Speaker;
 
@@ -255,12 +259,13 @@ impl Deref for Room {
 }
 
 impl Room {
-    /// Who is here, this client too, each with where the devices are: right after every event of the stream.
+    /// The members, including this client, by name and with their devices. The list reflects the last event that
+    /// the stream yielded.
     pub fn members(&self) -> impl Iterator<Item = (&str, &User)> {
         self.events.members()
     }
 
-    /// One of [`Room::members`].
+    /// Finds one of [`Room::members`] by name.
     #[must_use]
     pub fn member(&self, name: &str) -> Option<&User> {
         self.events.member(name)
@@ -301,13 +306,13 @@ impl Room {
         Listener(task.abort_handle())
     }
 
-    /// To speak while the room is read elsewhere.
+    /// Returns a handle for sending to the room while another task reads its events.
     #[must_use]
     pub fn speaker(&self) -> Speaker {
         self.guard.0.clone()
     }
 
-    /// Why the stream has ended, once it has.
+    /// The error that ended the stream, or `None` while it is open.
     #[must_use]
     pub fn ended(&self) -> Option<Error> {
         self.events.ended()

@@ -32,7 +32,7 @@ pub struct RoomChange {
     pub revision: Revision,
     /// The member or the sender.
     pub name: String,
-    /// The device.
+    /// The device that caused the event.
     pub device: Device,
     /// Whether this client's own name caused the event. A published message is never `own`.
     pub own: bool,
@@ -137,7 +137,7 @@ impl RoomChange {
     }
 }
 
-/// The sender of a direct message may be outside the room, and then keeps its full name.
+/// Strips the room prefix from a username. A sender of a direct message from outside the room keeps its full name.
 pub(crate) fn member_name(prefix: &str, username: &Username) -> String {
     let name = username.as_str();
     name.strip_prefix(prefix).unwrap_or(name).to_owned()

@@ -16,46 +16,46 @@ use crate::room_change::member_name;
 use crate::watch::apply_to_user;
 use crate::{ChangeKind, Device, Error, RoomChange, RoomEventKind, User, Watch};
 
-/// Something that happened in a room. As JSON it is what the browser client tells.
+/// An event in a room. It serializes to JSON with the same field names as the JavaScript client's events.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum RoomEvent {
-    /// Somebody came.
+    /// A member joined with its first device.
     Joined {
-        /// Who.
+        /// The member's name in the room.
         name: String,
     },
-    /// A member is reached differently, says something else of itself, or came or went with one of several devices.
+    /// A member changed its address or `meta`, or one of its several devices joined or left.
     Updated {
-        /// Who.
+        /// The member's name in the room.
         name: String,
     },
-    /// Somebody went, with the last device.
+    /// A member's last device left.
     Left {
-        /// Who.
+        /// The member's name in the room.
         name: String,
     },
-    /// Somebody said something.
+    /// A message was sent or published to the room.
     Message {
-        /// Who.
+        /// The sender's name.
         name: String,
-        /// With which device.
+        /// The sender's device.
         device: Device,
-        /// What.
+        /// The content of the message.
         data: Value,
-        /// The member it is for, if not for all.
+        /// The recipient, if this is a direct message.
         #[serde(skip_serializing_if = "Option::is_none")]
         to: Option<String>,
-        /// This client's own name said it.
+        /// Whether the message was sent under this client's own name.
         #[serde(skip_serializing_if = "is_false")]
         own: bool,
-        /// It was said before this client joined.
+        /// Whether the message comes from the history, before this client joined.
         #[serde(skip_serializing_if = "is_false")]
         history: bool,
-        /// Something that was said between the last message and this one is missing.
+        /// Whether messages are missing between the previous message and this one.
         #[serde(skip_serializing_if = "is_false")]
         lost: bool,
-        /// When, in Unix milliseconds.
+        /// When the message was sent, in Unix milliseconds.
         sent_at_ms: u64,
     },
 }
@@ -139,7 +139,7 @@ impl RoomEvents {
         members.map(|(name, user)| (name.as_str(), user))
     }
 
-    /// One of [`RoomEvents::members`].
+    /// Finds one of [`RoomEvents::members`] by name.
     #[must_use]
     pub fn member(&self, name: &str) -> Option<&User> {
         self.members.get(name).filter(|_| self.left_because().is_none())
@@ -156,7 +156,8 @@ impl RoomEvents {
         self.membership.as_ref()?.ended()
     }
 
-    /// `None` for an event that rooms do not report.
+    /// Applies a subscription event to the member list and converts it to a room event. Returns `None` for an event
+    /// that rooms do not report.
     #[warn(clippy::wildcard_enum_match_arm)]
     fn apply(&mut self, event: WatchEvent) -> Option<RoomChange> {
         let it = match event {

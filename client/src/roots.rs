@@ -1,4 +1,4 @@
-//! How a connection is made, and what vouches for servers that speak TLS.
+//! Opens TCP and TLS connections, and loads the CA certificates that verify servers.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ struct Inner {
     config: OnceLock<Arc<ClientConfig>>,
 }
 
-/// The port that a URL leads to, which it need not name.
+/// The port of a URL, or its scheme's default: 443 for `wss` and `https`, otherwise 80.
 #[must_use]
 pub fn port_of(url: &Uri) -> u16 {
     let usual = if speaks_tls(url) { 443 } else { 80 };
@@ -41,7 +41,7 @@ impl Roots {
         Self(Arc::new(Inner { file: Some(file.to_owned()), config: OnceLock::new() }))
     }
 
-    /// Connects to the host and port of a URL; within TLS, if its scheme says so.
+    /// Connects to the host and port of a URL, with TLS if the scheme is `wss` or `https`.
     ///
     /// # Errors
     /// The connection or the TLS handshake failed. Certificate errors include the fix.
@@ -49,7 +49,7 @@ impl Roots {
         let tls = speaks_tls(url);
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let stream = TcpStream::connect((host.as_str(), port_of(url))).await?;
-        // Messages must not wait for more of them.
+        // Disable Nagle's algorithm, which would delay small messages.
         stream.set_nodelay(true)?;
         if !tls {
             return Ok(MaybeTlsStream::Plain(stream));
@@ -87,7 +87,7 @@ impl Roots {
     }
 }
 
-/// Adds what helps.
+/// Appends a suggested fix to common TLS errors.
 fn explain(why: &io::Error) -> io::Error {
     let fault = why.get_ref().and_then(|why| why.downcast_ref::<rustls::Error>());
     let help = match fault {

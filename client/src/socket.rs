@@ -1,6 +1,6 @@
-//! One WebSocket on tokio: opening, reading and writing at once, closing.
+//! A WebSocket on Tokio: connecting, concurrent reading and writing, and closing.
 //!
-//! Owns the socket's limits and nothing of the protocol above it.
+//! Sets the socket's size limits, and knows nothing of the Rollcall protocol.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -25,7 +25,7 @@ use crate::Roots;
 /// A WebSocket, open or being opened.
 pub(crate) struct Socket {
     stage: Stage,
-    /// What is still to be written.
+    /// Messages that have not been written yet.
     outbox: VecDeque<Message>,
     unflushed: bool,
 }
@@ -38,17 +38,16 @@ enum Stage {
 
 type Stream = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
-/// What came of a socket.
+/// An event from a WebSocket.
 #[derive(Debug)]
 pub(crate) enum Happened {
-    /// It is open.
+    /// The WebSocket handshake completed.
     Opened,
-    /// A text message came.
+    /// A text message arrived.
     Text(Utf8Bytes),
-    /// Something else came.
+    /// Another frame, such as a ping, arrived and shows that the connection is alive.
     Alive,
-    /// It is closed, or could not be opened, with a close code and a reason to log. It will say no
-    /// more.
+    /// The socket closed or failed to open, with a close code and a reason to log. No further events follow.
     Closed(u16, String),
 }
 
@@ -65,7 +64,7 @@ impl Socket {
         self.outbox.push_back(Message::text(text));
     }
 
-    /// Writes what there is to write and tells what happened.
+    /// Writes the queued messages and polls for the next socket event.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Happened> {
         match &mut self.stage {
             Stage::Over => Poll::Pending,
@@ -79,7 +78,7 @@ impl Socket {
             Stage::Open(_) => {
                 let written = self.poll_write(cx);
                 match (self.poll_read(cx), written) {
-                    // What was read before the fault comes first: a close frame may say why.
+                    // Report a write error only when nothing is left to read: a close frame may give the cause.
                     (Poll::Pending, Poll::Ready(Err(why))) => {
                         Poll::Ready(self.closed(NO_CLOSE_FRAME, why))
                     }
@@ -132,7 +131,7 @@ impl Socket {
         Happened::Closed(code, reason)
     }
 
-    /// Writes what there is and the close frame, in the background and for a bounded time.
+    /// Spawns a task that writes the queued messages and a close frame, with a timeout.
     pub(crate) fn close(mut self, code: u16) -> Option<tokio::task::JoinHandle<()>> {
         self.finish(Some(code))
     }
@@ -151,11 +150,11 @@ impl Socket {
                     let frame = CloseFrame { code: CloseCode::from(code), reason: "".into() };
                     stream.send(Message::Close(Some(frame))).await?;
                 }
-                // Until the other side has answered the close frame, or ours has been written.
+                // Read until the close handshake is complete, whichever side started it.
                 while stream.next().await.transpose()?.is_some() {}
                 Ok::<_, Error>(())
             };
-            // Neither an error nor a silent server changes that the link is over.
+            // The connection is closed either way, so ignore errors and timeouts.
             let _ = tokio::time::timeout(GOODBYE, goodbye).await;
         }))
     }
@@ -183,7 +182,7 @@ async fn connect(url: &str, roots: &Roots) -> Result<Stream, String> {
         .map_err(|error| format!("{url}: {error}{}", advice(&error)))
 }
 
-/// What a server says beside a status that refuses the link, as far as it came: a line.
+/// The first line of the response body of a rejected upgrade, if it arrived, as a suffix for the error message.
 fn advice(error: &Error) -> String {
     let Error::Http(response) = error else { return String::new() };
     let text = response.body().as_deref().map(String::from_utf8_lossy).unwrap_or_default();
@@ -191,9 +190,10 @@ fn advice(error: &Error) -> String {
     line.map_or_else(String::new, |line| format!(": {}", &line[..line.floor_char_boundary(200)]))
 }
 
-/// The code of a link that ended without a close frame.
+/// The close code of a connection that ended without a close frame.
 const NO_CLOSE_FRAME: u16 = 1006;
-/// Enough for a burst of small messages; a client may be one of thousands in a process.
+/// The read and write buffer size. It fits a burst of small messages, and is small because a process may have
+/// thousands of clients.
 const BUFFER_BYTES: usize = 4 * 1024;
-/// How long saying goodbye may take.
+/// The timeout of the close handshake.
 const GOODBYE: Duration = Duration::from_secs(1);

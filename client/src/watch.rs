@@ -1,4 +1,4 @@
-//! A subscription: who is there, and a stream of what changes.
+//! The `Watch` handle of a subscription: its current users and a stream of changes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,26 +15,29 @@ use crate::driver::Command;
 use crate::inbox::{Feed, Inbox};
 use crate::{Client, Cursor, Error, WatchChange, WatchEvent};
 
-/// A change of who is there, or something that was said.
+/// A presence event or a message, as a `Watch` yields it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// What happened.
+    /// The type of the event.
     pub kind: ChangeKind,
-    /// To whom; `subscription` is the number of the watch within its client.
+    /// The user, device and details of the event. Its `subscription` field is the number of the watch within this
+    /// client.
     pub change: message::Change,
-    /// The server that told, as `server/2`.
+    /// The server that delivered the event, such as `server/2`.
     pub origin: String,
-    /// It was said before the watch began.
+    /// Whether this is a message from the history, sent before the subscription started.
     pub history: bool,
-    /// Something that was said between the last message and this one is missing.
+    /// Whether messages are missing between the previous message and this one.
     pub lost: bool,
 }
 
-/// A subscription. It is a [`Stream`] of changes, gap-free over lost links and servers: where the
-/// cluster no longer has what was missed, the differences come as changes.
+/// A subscription: a snapshot of the matching users, and a [`Stream`] of later changes.
 ///
-/// The stream ends when the client is closed or the cluster refuses the subscription
-/// ([`Watch::ended`] says which). Dropping a watch ends its subscription.
+/// The stream continues without gaps across reconnects and failovers. If the cluster no longer retains the missed
+/// events, the stream yields the differences to the current state instead.
+///
+/// It ends when the client is closed or the server rejects the subscription; [`Watch::ended`] returns the cause.
+/// Dropping a `Watch` unsubscribes.
 #[derive(Debug)]
 pub struct Watch {
     id: WatchId,
@@ -50,14 +53,14 @@ impl Watch {
         Self { id, inbox, users, revision, client }
     }
 
-    /// Who is there, in order of names: the set at the start with every change carried out that
-    /// the stream has yielded.
+    /// The matching online users, sorted by name: the initial snapshot, updated with every change that the stream
+    /// has yielded.
     #[must_use]
     pub fn users(&self) -> &[User] {
         &self.users
     }
 
-    /// The revision of the last change the stream has yielded, or of the set at the start.
+    /// The revision of the last change that the stream has yielded, or of the initial snapshot.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
@@ -81,16 +84,16 @@ impl Watch {
         self.inbox.inspect(WatchQueue::gaps)
     }
 
-    /// Why the stream has ended, once it has.
+    /// The error that ended the stream, or `None` while it is open.
     #[must_use]
     pub fn ended(&self) -> Option<Error> {
         self.inbox.ended()
     }
 
-    /// Ends the watch. It does not wait for the server, which is told.
+    /// Ends the subscription. The server is notified, but this does not wait for its response.
     ///
     /// # Errors
-    /// `closed` if the client was. The watch is over in any case.
+    /// `closed` if the client is closed. The subscription ends in any case.
     pub async fn unsubscribe(self) -> Result<(), Error> {
         let (done, answer) = oneshot::channel();
         let client = self.client.clone();

@@ -1,5 +1,5 @@
-//! The native driver against a scripted server on loopback: that the wiring holds. What the
-//! session does is tested with the session.
+//! Tests the native driver's I/O against a scripted server on loopback. Protocol logic is tested with the session
+//! in `shared`.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
 use tokio_tungstenite::tungstenite::http::HeaderValue;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 
-/// A server that does what a test tells it, on a port of its own.
+/// A scripted WebSocket server on its own port.
 struct Server(TcpListener);
 
-/// One client's link.
+/// The server's end of a client connection.
 struct Link(WebSocketStream<TcpStream>);
 
 impl Server {
@@ -41,7 +41,7 @@ impl Server {
         Link(tokio_tungstenite::accept_hdr_async(tcp, choose).await.unwrap())
     }
 
-    /// A link that was welcomed.
+    /// Accepts a connection and answers its `Hello` with a `Welcome`.
     async fn welcome(&self) -> Link {
         let mut link = self.accept().await;
         let hello = link.request("Hello").await;
@@ -54,7 +54,7 @@ impl Server {
                 "devices": 1000},
         });
         link.reply(&hello, "Welcome", payload).await;
-        // It measures how far the server is.
+        // The client pings to measure the round-trip time.
         let ping = link.request("Ping").await;
         link.reply(&ping, "Pong", json!({})).await;
         link
@@ -93,7 +93,7 @@ async fn within<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(10), work).await.expect("it takes no 10 s")
 }
 
-/// A client and its welcomed link.
+/// Connects a client, and returns it with the server's end of the connection.
 async fn connected(server: &Server) -> (Client, Link) {
     let (client, link) = tokio::join!(Client::connect([server.url()]), server.welcome());
     (client.unwrap(), link)

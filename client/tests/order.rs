@@ -51,7 +51,7 @@ async fn it_bears_endless_patience_and_ends_when_told() {
 #[tokio::test(start_paused = true)]
 async fn who_waits_hears_of_what_is_pushed_meanwhile() {
     let order = tokio::sync::Mutex::new(receiver(Duration::from_secs(1)));
-    // Two futures of one task that share it: the reader lets go of it whenever it waits.
+    // Two futures of one task share the buffer. The reader releases the lock whenever it waits.
     let reading = std::future::poll_fn(|cx| match order.try_lock() {
         Ok(mut order) => order.poll_next_unpin(cx),
         Err(_) => Poll::Pending,

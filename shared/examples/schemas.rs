@@ -1,7 +1,5 @@
-//! Writes what is published of the protocol to `docs/reference/schema`:
+//! Writes the protocol schemas, which the `documents` module generates, to `docs/reference/schema`:
 //! `cargo run -p rollcall-shared --features schema --example schemas`.
-//!
-//! What is in the files is the library's business (`documents`).
 
 use std::path::Path;
 use std::{fs, io};

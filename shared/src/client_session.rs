@@ -1,8 +1,8 @@
-//! The client's session: requests in flight, retries, held registrations, subscriptions, backoff
-//! and liveness, as a pure state machine that a driver feeds.
+//! The client session as a pure state machine: requests in flight, retries, held registrations, subscriptions,
+//! backoff and heartbeats.
 //!
-//! Owns no socket, clock or randomness, and does not read what the application asked for: payloads
-//! pass through as JSON text. The native client and the browser's are thin drivers of it.
+//! It has no sockets, clock or randomness, and passes response payloads through as JSON text. The Rust and
+//! JavaScript clients are thin drivers around it.
 
 mod answers;
 mod backoff;
@@ -70,17 +70,16 @@ use crate::limits;
 use crate::time::Instant;
 use crate::wire::{ErrorCode, Filter, Request, Subscribe};
 
-/// A client's session.
+/// A client's session: the protocol state machine, without I/O.
 ///
-/// # How to drive it
+/// # Driving a session
 ///
-/// Hand it what happens by the `handle_*` methods and what the application wants by
-/// [`Session::call`] and its neighbours, each with the present time. After *every* such call drain
-/// [`Session::poll`] until it gives `None`, carry out what it says in that order, then wait
-/// for the next input, no longer than until [`Session::poll_timeout`], which is to be answered by
-/// [`Session::handle_timeout`]. A timer that fires late does no harm, one that never fires does.
+/// Report I/O events with the `handle_*` methods, and application requests with [`Session::call`] and similar
+/// methods, passing the current time. After *every* such call, drain [`Session::poll`] until it returns `None` and
+/// execute the outputs in order. Then wait for the next input, or until the time from [`Session::poll_timeout`] and
+/// call [`Session::handle_timeout`]. The timer may fire late, but it must fire.
 ///
-/// Once [`Session::is_closed`], and its outputs are drained, nothing more comes of it.
+/// Once [`Session::is_closed`] is true and the outputs are drained, the session produces nothing more.
 ///
 /// ```
 /// use rollcall_shared::id::ClientId;
@@ -104,30 +103,31 @@ pub struct Session {
     backoff: Backoff,
     servers: Servers,
     probes: Probes,
-    /// The time of the input that is being taken in.
+    /// The time of the input being processed.
     now: Instant,
-    /// Every link that is open or being opened, to each server one.
+    /// All open or opening connections, one per server.
     links: Table<LinkId, Link>,
     last_link: u64,
-    /// The last link that there was when the session took another client id.
+    /// The value of `last_link` when the session last changed its client id.
     renamed: u64,
-    /// Before then no link is opened, while no server has welcomed the session.
+    /// The earliest time to open another connection while no server has accepted the session.
     next_open: Instant,
-    /// The link that requests go to.
+    /// The primary connection, which carries the requests.
     primary: Option<LinkId>,
-    /// Where that leads, or led last.
+    /// The node id and URL of the current or most recent primary server.
     primary_server: Option<(NodeId, Arc<str>)>,
-    /// Why it was lost, for [`Event::Failover`].
+    /// Why the last primary connection was lost, for [`Event::Failover`].
     failure: String,
-    /// The link whose latency was measured last.
+    /// The connection whose latency was measured most recently.
     last_measured: Option<LinkId>,
     lifecycle: Lifecycle,
     state: State,
-    /// The payload of the `Welcome` on the primary link, present or last.
+    /// The `Welcome` payload of the current or most recent primary connection.
     welcome: Option<Arc<str>>,
-    /// Why the server that was reached last did not welcome the session, until one does, or it is gone.
+    /// The error with which a server last rejected the session. Cleared when a server accepts the session or the
+    /// rejecting server becomes unreachable.
     refusal: Option<Error>,
-    /// Which one that was, by its place.
+    /// The index in `servers` of the server that sent `refusal`.
     refused_by: Option<usize>,
     /// The latest token failure that the driver has not polled.
     error: Option<Error>,
@@ -144,37 +144,37 @@ pub struct Session {
     outputs: VecDeque<Output>,
 }
 
-/// Whether the session goes on.
+/// Whether the session is running, closing or closed.
 #[derive(Debug)]
 enum Lifecycle {
     Running,
-    /// It takes back what it holds, until this time at the latest.
+    /// The session is removing its registrations, until this deadline at the latest.
     Closing(Instant),
     Closed(Error),
 }
 
-/// The session that the cluster keeps for this client, as the last `Welcome` named it.
+/// The server-side session of this client, from the latest `Welcome`.
 #[derive(Debug)]
 struct ClusterSession {
-    /// The cluster's name, which is another one after it lost its memory.
+    /// The id of the cluster incarnation, which changes if the cluster loses its state.
     cluster: String,
     number: SessionNumber,
 }
 
-/// When the driver last slept through a deadline: calls that ran out meanwhile get a short grace,
-/// each once.
+/// Tracks when the driver last slept through a deadline. Calls that timed out during the sleep get one short
+/// extension.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wakes {
     last: Option<Instant>,
-    /// Deadlines up to here have had their grace.
+    /// Deadlines up to this time have already been extended.
     spent: Instant,
 }
 
 impl Session {
-    /// A session that starts to connect at once.
+    /// Creates a session, which starts to connect immediately.
     ///
-    /// `seed` decides the jitter of delays. `unix_ms` is the wall clock's time: the first request
-    /// id comes from it, so that a client that forgot its last id does not use one twice.
+    /// `seed` determines the jitter of delays. `unix_ms` is the wall-clock time. The first request id is derived
+    /// from it, so that a restarted client does not reuse an id.
     #[must_use]
     pub fn new(config: Config, client: ClientId, seed: u64, unix_ms: u64, now: Instant) -> Self {
         let mut random = Random::new(seed);
@@ -222,13 +222,14 @@ impl Session {
         session
     }
 
-    /// Asks the cluster something. [`Event::Done`] brings the reply's payload.
+    /// Starts a request. [`Event::Done`] delivers the response's payload.
     ///
-    /// `ConnectUser` makes a registration that the session holds: whenever the session began anew, it
-    /// is made again, until it is disconnected, replaced or lost. If it is still waiting when the next one for the
-    /// same device is called, it is skipped and gets that call's result.
-    /// `Hello`, `Subscribe` and `Unsubscribe` are the session's own, and to ask for them is a bug of the driver: see
-    /// [`Session::subscribe`].
+    /// The session holds a registration made with `ConnectUser`: it registers it again whenever the server-side
+    /// session restarts, until it is disconnected, replaced or lost. A `ConnectUser` call that is still queued when
+    /// the next one for the same device is made is skipped, and gets that call's result.
+    ///
+    /// The session sends `Hello`, `Subscribe` and `Unsubscribe` itself, so passing them here is a bug in the
+    /// driver. Use [`Session::subscribe`].
     pub fn call(&mut self, now: Instant, request: Request) -> CallId {
         self.now = now;
         let usernames: &[_] = match &request {
@@ -256,11 +257,11 @@ impl Session {
         call
     }
 
-    /// Watches who matches, and what is said there where that is `wanted` too. Once the call is done,
-    /// [`Session::view`] has the set; the [`Event::Change`]s that follow lead from each set to the next, over all
-    /// links.
+    /// Subscribes to the matching users and, if `wanted` asks for them, their messages. Once the call is done,
+    /// [`Session::view`] has the snapshot, and the [`Event::Change`]s that follow keep it current across reconnects
+    /// and failovers.
     ///
-    /// It first replays the events after `since`, or else after `wanted.since`.
+    /// The subscription first replays the events after `since`, or else after `wanted.since`.
     pub fn subscribe(
         &mut self,
         now: Instant,
@@ -283,7 +284,7 @@ impl Session {
         (call, watch)
     }
 
-    /// Ends a watch: no event of it comes after this.
+    /// Ends a subscription. The session produces no further events for it.
     pub fn unsubscribe(&mut self, now: Instant, watch: WatchId) -> CallId {
         self.now = now;
         let call = self.calls.next_id();
@@ -295,7 +296,7 @@ impl Session {
                 if let Some(number) = number {
                     self.end_subscription(number);
                 }
-                // Nothing more is told of it, whatever that server still says.
+                // Complete the call now: any further events from the server are discarded.
                 Ok("{}".to_owned())
             }
             None => {
@@ -308,8 +309,8 @@ impl Session {
         call
     }
 
-    /// Ends the session: its calls fail as closed, and what it holds is disconnected, which may
-    /// take a moment; then the link is closed.
+    /// Closes the session. Pending calls fail with `closed`. The session then removes its registrations, which may
+    /// take a moment, and closes its connections.
     pub fn close(&mut self, now: Instant) {
         if matches!(self.lifecycle, Lifecycle::Running) {
             self.now = now;
@@ -320,7 +321,8 @@ impl Session {
         }
     }
 
-    /// The driver has a token for a link, none, or a reason why it could not get one.
+    /// Supplies the token that the session requested for a connection: a token, no token, or the error that
+    /// prevented fetching one.
     pub fn handle_token(
         &mut self,
         now: Instant,
@@ -336,40 +338,40 @@ impl Session {
         self.reconcile();
     }
 
-    /// What this client joins rooms as.
+    /// The default device name for joining rooms.
     #[must_use]
     pub fn device(&self) -> Device {
         self.config.token.device_of(&self.client)
     }
 
-    /// The session is known by this client id from now on: the answer to [`Output::Rename`].
+    /// Changes the session's client id, in response to [`Output::Rename`].
     pub fn rename(&mut self, client: ClientId) {
         self.client = client;
     }
 
-    /// A WebSocket is open.
+    /// Reports that a WebSocket has opened.
     pub fn handle_opened(&mut self, now: Instant, link: LinkId) {
         self.now = now;
         self.greet(link);
         self.reconcile();
     }
 
-    /// A WebSocket was closed by the other side, or could not be opened; `code` is 1006 where no
-    /// close frame came.
+    /// Reports that a WebSocket was closed by the server or failed to open. `code` is 1006 if no close frame
+    /// arrived.
     pub fn handle_closed(&mut self, now: Instant, link: LinkId, code: u16) {
         self.now = now;
         self.handle_link_closed(link, code);
         self.reconcile();
     }
 
-    /// A text message came.
+    /// Reports a text message received on a connection.
     pub fn handle_text(&mut self, now: Instant, link: LinkId, text: &str) {
         self.now = now;
         self.receive(link, text);
         self.reconcile();
     }
 
-    /// Something else came that shows that the other side lives, such as a WebSocket ping.
+    /// Reports another frame, such as a WebSocket ping, which shows that the server is alive.
     pub fn handle_alive(&mut self, now: Instant, link: LinkId) {
         self.now = now;
         // Other connections keep sending `Ping`, which is how they request standby.
@@ -382,8 +384,8 @@ impl Session {
         self.reconcile();
     }
 
-    /// The application may have slept, or the network may have changed: links are asked for a sign
-    /// of life, and a wait before the next attempt is over.
+    /// Reports that the application may have slept or the network may have changed. The session checks its
+    /// connections with a ping and skips any reconnect delay.
     pub fn handle_wake(&mut self, now: Instant) {
         self.now = now;
         self.servers.retry_all(now);
@@ -392,7 +394,7 @@ impl Session {
         self.reconcile();
     }
 
-    /// A deadline has passed.
+    /// Reports that the deadline from `poll_timeout` has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
         let Some(due) = self.poll_timeout().filter(|due| *due <= now) else {
             return;
@@ -404,15 +406,16 @@ impl Session {
             self.check_links(Link::handle_wake);
         }
         self.check_links(Link::handle_timeout);
-        // A call whose time is up is not tried once more: its last refusal is its answer.
+        // Expire calls before retrying, so that a timed-out call fails with its last error instead of being sent
+        // again.
         self.expire_calls();
         self.handle_due_requests();
         self.reconcile();
     }
 
-    /// Decides all that follows from what is known now: which link is the primary one, which links are opened,
-    /// what is sent and on which link. Every input only changes what is known, and then ends here, so that no
-    /// decision is made on half of the news and none has to be made twice.
+    /// Makes all decisions from the current state: which connection is primary, which connections to open, and what
+    /// to send on each. Every input only updates state and then calls this, so no decision is based on a partial
+    /// update or made twice.
     fn reconcile(&mut self) {
         if self.is_closed() {
             return;
@@ -433,7 +436,7 @@ impl Session {
         self.settle_refresh();
     }
 
-    /// When [`Session::handle_timeout`] is wanted next.
+    /// The time at which to call [`Session::handle_timeout`] next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let closing = match self.lifecycle {
@@ -450,24 +453,24 @@ impl Session {
             .min()
     }
 
-    /// What to do next, until there is nothing.
+    /// Returns the next output for the driver to execute, or `None` if there is none.
     pub fn poll(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// How the session stands.
+    /// The current connection state.
     #[must_use]
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// Whether it has ended for good.
+    /// Whether the session has closed permanently.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         matches!(self.lifecycle, Lifecycle::Closed(_))
     }
 
-    /// Why it has ended for good.
+    /// Why the session closed permanently, if it has.
     #[must_use]
     pub fn closed_because(&self) -> Option<&Error> {
         match &self.lifecycle {
@@ -476,27 +479,26 @@ impl Session {
         }
     }
 
-    /// Why the server that was reached last did not welcome the session, unless one has since, or it is gone: the
-    /// cluster may have no quorum.
+    /// The error with which a server last rejected the session, such as `no_quorum`. Cleared when a server accepts
+    /// the session or the rejecting server becomes unreachable.
     #[must_use]
     pub fn refusal(&self) -> Option<&Error> {
         self.refusal.as_ref()
     }
 
-    /// The link that requests go to.
+    /// The primary connection, which carries the requests.
     #[must_use]
     pub fn primary_link(&self) -> Option<LinkId> {
         self.primary
     }
 
-    /// The payload of the `Welcome` on that link, present or last, as JSON text.
+    /// The `Welcome` payload of the current or most recent primary connection, as JSON text.
     #[must_use]
     pub fn welcome(&self) -> Option<&str> {
         self.welcome.as_deref()
     }
 
-    /// Who is there as far as a watch knows, and the revision that is true at. None before its
-    /// first answer.
+    /// A subscription's current users and their revision, or `None` before its first snapshot.
     #[must_use]
     pub fn view(&self, watch: WatchId) -> Option<(&View, Revision)> {
         self.watches.view(watch)
@@ -509,7 +511,7 @@ impl Session {
         self.watches.baseline(watch)
     }
 
-    /// Until when a call with this deadline may wait: longer, if the driver slept through it.
+    /// A call's effective deadline, which is extended if the driver slept through it.
     fn with_grace(&self, deadline: Instant) -> Instant {
         match self.wakes.last {
             Some(wake) if deadline <= wake && deadline > self.wakes.spent => {
@@ -519,13 +521,13 @@ impl Session {
         }
     }
 
-    /// Whether a session that is being closed has taken back what it held, or can do no more about it.
+    /// Whether a closing session has removed its registrations, lost its primary connection or run out of time.
     fn has_said_goodbye(&self) -> bool {
         matches!(self.lifecycle, Lifecycle::Closing(deadline)
             if self.registrations.is_empty() || self.primary.is_none() || deadline <= self.now)
     }
 
-    /// The session is over.
+    /// Closes all connections, fails all calls and marks the session as closed.
     fn end(&mut self, why: Error) {
         self.primary = None;
         while let Some((link, _)) = self.links.pop_first() {
@@ -536,7 +538,7 @@ impl Session {
         self.set_state(State::Closed);
     }
 
-    /// Tells how the session stands, if that is something new.
+    /// Recomputes the connection state, and emits an event if it changed.
     fn tell_state(&mut self) {
         self.set_state(match self.primary {
             Some(_) => State::Connected,
@@ -572,9 +574,9 @@ fn closed_by_application() -> Error {
     Error::new(Code::Closed, "the application closed the client")
 }
 
-/// The close code of an ordinary end.
+/// The WebSocket close code for a normal closure.
 const NORMAL: u16 = 1000;
-/// A timer that fires later than this after its deadline shows that the driver slept.
+/// A timer that fires more than this long after its deadline indicates that the driver slept.
 const LATE: Duration = Duration::from_secs(2);
-/// How long taking back registrations may take at the end.
+/// How long a closing session waits for its registrations to be removed.
 const GOODBYE: Duration = Duration::from_secs(2);

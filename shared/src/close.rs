@@ -1,45 +1,46 @@
-//! WebSocket close codes and what each tells a client to do.
+//! WebSocket close codes, and whether a client may reconnect after each.
 
-/// Why a server closes a link. 4000–4099 say "reconnect", 4100–4199 "do not reconnect unchanged".
+/// Why a server closes a connection. After 4000–4099 a client should reconnect; after 4100–4199 it must not
+/// reconnect with the same settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum CloseCode {
-    /// The server shuts down: move to another.
+    /// The server is shutting down. The client should move to another server.
     Shutdown = 1001,
-    /// The WebSocket protocol was broken.
+    /// The client violated the WebSocket protocol.
     Protocol = 1002,
-    /// A binary frame came: messages are text.
+    /// The client sent a binary frame, but messages must be text.
     Binary = 1003,
     /// A text frame was not UTF-8.
     NotUtf8 = 1007,
     /// A message was larger than [`crate::limits::MESSAGE_BYTES`].
     TooLarge = 1009,
-    /// The server has no room for so much now.
+    /// The server is overloaded. The client should try again later.
     TryLater = 1013,
     /// The client read too slowly and its queue was full.
     SlowReader = 4000,
-    /// The session of the link has ended.
+    /// The connection's session has ended.
     SessionEnded = 4001,
-    /// This server is cut off from the cluster.
+    /// The server is partitioned from the cluster.
     CutOff = 4002,
-    /// Nothing came from the client for too long.
+    /// The client sent nothing for too long.
     Idle = 4003,
-    /// A subscription has lost its right.
+    /// The permission for one of the connection's subscriptions was withdrawn.
     RightLost = 4004,
-    /// No valid token was shown, or the last one has run out or was taken back.
+    /// The client sent no valid token, or its token expired or was revoked.
     Unauthenticated = 4100,
     /// An operator ended the session.
     Ended = 4101,
 }
 
 impl CloseCode {
-    /// The number on the wire.
+    /// The numeric close code.
     #[must_use]
     pub const fn code(self) -> u16 {
         self as u16
     }
 
-    /// A few words for the close frame.
+    /// The reason text for the close frame.
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
@@ -60,8 +61,8 @@ impl CloseCode {
     }
 }
 
-/// Whether a client that got close code `code` may connect again without a change (a new token,
-/// a newer version).
+/// Whether a client may reconnect after close code `code` without first changing something, such as its token or
+/// version.
 #[must_use]
 pub const fn may_reconnect(code: u16) -> bool {
     !matches!(code, 1002 | 1003 | 1007 | 1009 | 4100..=4199)

@@ -3,7 +3,7 @@
 //! They are public at their released paths: `message`, `session`, `codec::request` and `codec::encode_request`.
 //! Nothing is added here when the protocol grows, and neither the server nor the client session uses this module.
 
-/// Released types have no schemas.
+/// Discards the item, because released types have no schemas.
 macro_rules! with_schema {
     ($item:item) => {};
 }
@@ -21,7 +21,7 @@ use crate::envelope::envelope;
 use crate::id::RequestId;
 use message::Request;
 
-/// The text of a request.
+/// Encodes a request as the text of a WebSocket message.
 #[must_use]
 pub fn encode_request(origin: Option<&str>, id: RequestId, request: &Request) -> String {
     envelope(request.kind().as_str(), origin, Some(id), |out| request.write(out))

@@ -1,7 +1,8 @@
-//! What is published of the protocol for other programs, in `docs/reference/schema`: JSON Schemas, an AsyncAPI and an OpenAPI
-//! document, and types for TypeScript.
+//! Generates the protocol descriptions in `docs/reference/schema`: JSON Schema, AsyncAPI, OpenAPI and TypeScript
+//! types.
 //!
-//! All of it is made from the table of messages. `examples/schemas.rs` writes the files, and a test compares them.
+//! All are derived from the message tables. `examples/schemas.rs` writes the files, and a test checks that they are
+//! current.
 
 mod openapi;
 mod typescript;
@@ -11,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::schema::{Known, Message, Sort};
 use crate::wire::{self, tag};
 
-/// The files: names and contents.
+/// The name and content of every generated file.
 #[must_use]
 pub fn all() -> [(&'static str, String); 4] {
     let mut known = Known::default();
@@ -29,7 +30,7 @@ pub fn all() -> [(&'static str, String); 4] {
     ]
 }
 
-/// One schema for every message, in both directions.
+/// The JSON Schema that covers all client and server messages.
 fn schema(requests: &[Message], sent: &[Message], named: &Map<String, Value>) -> Value {
     let mut definitions = named.clone();
     for (name, about, messages) in [
@@ -48,7 +49,7 @@ fn schema(requests: &[Message], sent: &[Message], named: &Map<String, Value>) ->
     })
 }
 
-/// The WebSocket, as AsyncAPI has it: from the side of a server.
+/// The AsyncAPI document of the WebSocket protocol, from the server's point of view.
 fn asyncapi(requests: &[Message], sent: &[Message], named: Map<String, Value>) -> Value {
     let link = json!({ "$ref": "#/channels/link" });
     let on_link = |name: &str| json!({ "$ref": format!("#/channels/link/messages/{name}") });
@@ -124,7 +125,7 @@ fn add_event_stream(document: &mut Value, sent: &[Message]) {
         json!({ "action": "send", "channel": { "$ref": "#/channels/events" } });
 }
 
-/// A document as people and programs read it. In those that have components, definitions are among these.
+/// Pretty-prints a document. If it has `components`, `$defs` references are redirected there.
 fn text(document: &Value) -> String {
     let text = serde_json::to_string_pretty(document).expect("it is JSON already") + "\n";
     match document.get("components") {
@@ -135,5 +136,5 @@ fn text(document: &Value) -> String {
 
 const ABOUT: &str = "A WebSocket server for presence and pub/sub messaging. See \
     docs/reference/websocket-protocol.md for the guarantees and limits that a schema cannot express.";
-/// Of the protocol: a change that others could not go on with would have another one.
+/// The protocol version. Only an incompatible change increases it.
 const VERSION: &str = "1";

@@ -1,9 +1,10 @@
-//! The outer object of every message: encoded by both sides, and decoded by clients. Servers use `wire::decode`.
+//! The envelope, which is the outer JSON object of every message. Both sides encode it here, and clients decode it
+//! here; servers use `wire::decode`.
 
 use crate::id::RequestId;
 use crate::json::{Field as _, Json, Members, Object, quote};
 
-/// The text of a message.
+/// Encodes a message with its envelope as JSON text.
 #[must_use]
 pub fn encode(
     r#type: &str,
@@ -24,7 +25,7 @@ pub fn add_field(message: &mut String, name: &str, value: &impl Json) {
     message.push('}');
 }
 
-/// The outer object of every message, with what is written for its payload.
+/// Encodes a message's envelope, and calls `write_payload` to append the payload.
 pub fn envelope(
     r#type: &str,
     origin: Option<&str>,
@@ -45,22 +46,22 @@ pub fn envelope(
     text
 }
 
-/// A message from a server. Its payload stays text, so that each client turns it into what its language
-/// likes.
+/// A message from a server. The payload stays JSON text, so that each client can convert it to its own language's
+/// types.
 #[derive(Debug)]
 pub struct Incoming<'a> {
-    /// What it is, one of [`crate::wire::tag`].
+    /// The message type, one of [`crate::wire::tag`].
     pub r#type: String,
-    /// The server that sent it.
+    /// The server that sent the message.
     pub origin: Option<String>,
-    /// The request it answers; a push has none.
+    /// The id of the request that this message answers, or `None` for a push.
     pub id: Option<RequestId>,
-    /// The JSON text of the payload, `{}` where it was left out.
+    /// The JSON text of the payload, or `{}` if it was omitted.
     pub payload: &'a str,
 }
 
 impl<'a> Incoming<'a> {
-    /// Reads the outer object.
+    /// Parses the envelope of a server's message, or returns `None` if it is invalid.
     #[must_use]
     pub fn decode(text: &'a str) -> Option<Self> {
         let message = Object::read(text).ok()?;
@@ -72,7 +73,7 @@ impl<'a> Incoming<'a> {
         })
     }
 
-    /// The payload as a `T`.
+    /// Parses the payload as a `T`, or returns `None` if it does not match.
     #[must_use]
     pub fn read<T: Json>(&self) -> Option<T> {
         T::read(self.payload).ok()

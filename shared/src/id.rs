@@ -1,7 +1,4 @@
-//! Identifiers: each its own type, valid by construction.
-//!
-//! Owns the rules for names and numbers of the contract (its sections 3 and 4); does not own what
-//! they are used for.
+//! Identifier types, which are valid by construction: names such as `Username` and numbers such as `Revision`.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -12,26 +9,26 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::json::{Fault, Json, quote};
 use crate::limits;
 
-/// Why a text is not a valid identifier.
+/// Why a string is not a valid identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidName {
-    /// It has no character.
+    /// The name is empty.
     Empty,
-    /// It has more bytes than `limit`.
+    /// The name is longer than `limit` bytes.
     TooLong {
-        /// The most bytes allowed.
+        /// The maximum length in bytes.
         limit: usize,
     },
-    /// It has a character that is not allowed, such as a space or a control character.
+    /// The name contains a forbidden character, such as a space or a control character.
     Character {
-        /// The first such one.
+        /// The first forbidden character.
         found: char,
-        /// Which character of the text it is, from 1.
+        /// The position of that character in the name, counted in characters from 1.
         at: usize,
     },
 }
 
-/// What is wrong, in words that follow what the text is for.
+/// Formats the problem so that it can follow the field's name, as in "username is empty".
 impl fmt::Display for InvalidName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
@@ -40,7 +37,7 @@ impl fmt::Display for InvalidName {
             Self::Character { found: found @ ' '..='~', at } => {
                 write!(f, "has \"{found}\" as character {at}, which is not allowed")
             }
-            // What cannot be seen, or would do something where it is shown, is written out.
+            // Escape characters that are invisible or could control a terminal.
             Self::Character { found, at } => {
                 let found = found.escape_unicode();
                 write!(f, "has \"{found}\" as character {at}, which is not allowed")
@@ -51,14 +48,14 @@ impl fmt::Display for InvalidName {
 
 impl std::error::Error for InvalidName {}
 
-/// What names are made of. Servers have very many: there a short one is where its name is, so that to compare it
-/// touches no other memory. In browsers the code for that would only be larger.
+/// The string type behind names. Natively, short names are stored inline, so that a server can compare many without
+/// following pointers. The browser build uses `Arc<str>` to keep its code small.
 #[cfg(not(target_family = "wasm"))]
 type Text = smol_str::SmolStr;
 #[cfg(target_family = "wasm")]
 type Text = std::sync::Arc<str>;
 
-/// An immutable text that passed the check of its type. Copies are cheap.
+/// Defines an immutable, validated string type that is cheap to clone.
 macro_rules! name {
     ($(#[doc = $about:tt])* $name:ident $(or $stored:ident)?, $check:expr $(, $left_out:expr)?) => {
         $(#[doc = $about])*
@@ -79,10 +76,10 @@ macro_rules! name {
         }
 
         impl $name {
-            /// Checks `text` and takes it as a name.
+            /// Validates `text` and creates a name from it.
             ///
             /// # Errors
-            /// [`InvalidName`] says what is wrong with it.
+            /// [`InvalidName`] gives the cause.
             pub fn new(text: &str) -> Result<Self, InvalidName> {
                 let check: fn(&str) -> Result<(), InvalidName> = $check;
                 check(text)?;
@@ -105,7 +102,7 @@ macro_rules! name {
                 }
             )?
 
-            /// The text.
+            /// The name as a string slice.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -207,7 +204,7 @@ name!(
 );
 
 name!(
-    /// One of a user's devices: as a username, with at most 64 bytes.
+    /// The name of one of a user's devices. It follows the rules for usernames, with at most 64 bytes.
     Device,
     |text| visible(text, limits::DEVICE_BYTES),
     Self::default()
@@ -281,7 +278,8 @@ impl Prefix {
 }
 
 impl ClientId {
-    /// Makes one of random bytes, of which 132 bits count. It is short enough to be kept where servers compare it.
+    /// Creates a client id from random bytes, using 132 of their bits. Its 22 characters are few enough to be
+    /// stored inline.
     #[must_use]
     pub fn random(bytes: [u8; 22]) -> Self {
         const ALPHABET: &[u8; 64] =
@@ -293,7 +291,7 @@ impl ClientId {
 }
 
 impl Device {
-    /// The device of a registration that names none.
+    /// The device name of a registration that specifies none.
     pub const DEFAULT: &'static str = "default";
 }
 
@@ -303,7 +301,7 @@ impl Default for Device {
     }
 }
 
-/// Bytewise, as texts are compared, but eight at a time and without a call: to find a name among many is little else.
+/// Compares bytewise like `str`, but inline and eight bytes at a time, because comparisons dominate name lookups.
 #[inline]
 fn compare(mut one: &[u8], mut other: &[u8]) -> Ordering {
     while let (Some((a, after_a)), Some((b, after_b))) =
@@ -319,7 +317,7 @@ fn compare(mut one: &[u8], mut other: &[u8]) -> Ordering {
 
 fn visible(text: &str, limit: usize) -> Result<(), InvalidName> {
     bounded(text, limit)?;
-    // Most names are like this, and each byte says so by itself.
+    // Fast path for the common case of printable ASCII.
     if text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(());
     }
@@ -339,7 +337,7 @@ fn first_bad(text: &str, bad: impl Fn(char) -> bool) -> Result<(), InvalidName> 
     found.map_or(Ok(()), |(at, found)| Err(InvalidName::Character { found, at }))
 }
 
-/// A number with a meaning of its own.
+/// Defines a newtype for an integer identifier.
 macro_rules! number {
     ($(#[doc = $about:tt])* $name:ident($inner:ty)) => {
         $(#[doc = $about])*
@@ -378,15 +376,15 @@ macro_rules! number {
 }
 
 number!(
-    /// A server of the cluster, 1 or more.
+    /// The id of a server in the cluster, 1 or greater.
     NodeId(u32)
 );
 number!(
-    /// The number of a request within its session, 1 … 2^53−1.
+    /// The id of a request within its session, from 1 to 2^53−1.
     RequestId(u64)
 );
 number!(
-    /// The cluster's logical timestamp: each single change of the directory takes the next one.
+    /// A position in the cluster-wide order of events. Each presence event and message takes the next revision.
     Revision(u64)
 );
 number!(
@@ -428,7 +426,7 @@ mod tests {
         assert!(Username::new("名前").is_ok());
     }
 
-    /// Maps are searched for texts by the order of names.
+    /// Maps keyed by names are searched with `&str`, so both must sort alike.
     #[test]
     fn names_have_the_order_of_their_texts() {
         let mut texts =

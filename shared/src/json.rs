@@ -1,8 +1,8 @@
-//! JSON as messages need it: a text is taken apart without copying, values are put together to one.
+//! A minimal JSON reader and writer for protocol messages. The reader borrows from its input.
 //!
-//! Of our own for the sake of pages: the browser client would not keep to its size with serde_json
-//! (docs/internals/decisions/0018). What is read here is believed to be JSON; a part that nobody looks at is not judged. Servers
-//! let serde_json look at what clients send first.
+//! It exists because `serde_json` would make the browser client too large (docs/internals/decisions/0018). It
+//! assumes valid JSON and does not check the parts that it skips, so servers validate client input with
+//! `serde_json` first.
 
 #[cfg(feature = "server")]
 mod validated;
@@ -13,38 +13,38 @@ use std::net::IpAddr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::value::RawValue;
 
-/// What has a form in JSON.
+/// A type that can be read from and written as JSON.
 pub trait Json: Sized {
-    /// Reads the text of a value.
+    /// Parses the JSON text of a value.
     ///
     /// # Errors
-    /// [`Fault`] says what is wrong with it.
+    /// [`Fault`] describes why the text is invalid.
     fn read(text: &str) -> Result<Self, Fault>;
 
-    /// Appends the text.
+    /// Appends the value's JSON text to `out`.
     fn write(&self, out: &mut String);
 
-    /// What a field of this type says that is left out. None where it must be there.
+    /// The value of an omitted field of this type, or `None` if the field is required.
     fn left_out() -> Option<Self> {
         None
     }
 
-    /// Whether a field is left out when it is written.
+    /// Whether a field with this value is omitted when writing.
     fn is_left_out(&self) -> bool {
         false
     }
 }
 
-/// What can be a field of a message. Most have a member of the same name; some are a group of fields that
-/// stand among the others.
+/// A field of a message. Most fields are one JSON member of the same name; some are a group of members flattened
+/// into the parent object.
 pub trait Field: Sized {
-    /// Finds it in an object.
+    /// Reads the field from an object.
     ///
     /// # Errors
-    /// [`Fault`] says what is wrong with it, or that it is missing.
+    /// [`Fault`] if the field is missing or invalid.
     fn find(object: &Object<'_>, name: &str) -> Result<Self, Fault>;
 
-    /// Adds it to an object.
+    /// Writes the field to an object.
     fn put(&self, object: &mut Members<'_>, name: &str);
 }
 
@@ -64,12 +64,12 @@ impl<T: Json> Field for T {
     }
 }
 
-/// Why a text is not what was to be read.
+/// A JSON decoding error, with the path of the invalid value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault(Box<(String, String)>);
 
 impl Fault {
-    /// What is wrong with a value, in words that follow its name.
+    /// Creates an error from a phrase that can follow the value's name, such as "is not a string".
     #[cold]
     #[inline(never)]
     #[must_use]
@@ -77,7 +77,7 @@ impl Fault {
         Self(Box::new((String::new(), what.to_owned())))
     }
 
-    /// The same, seen from the object or list around it: `name` is the member, or `[3]`.
+    /// Prefixes the error's path with `name`, which is an object member or a list index such as `[3]`.
     #[cold]
     #[inline(never)]
     #[must_use]
@@ -93,28 +93,28 @@ impl Fault {
         self
     }
 
-    /// Whether it is in a member of an object, and not in the whole.
+    /// Whether the error concerns a member rather than the top-level value.
     #[must_use]
     pub fn is_of_a_member(&self) -> bool {
         !self.0.0.is_empty()
     }
 
-    /// The member of the outermost object that is at fault; and what is wrong, from its name on.
+    /// Returns the name of the invalid top-level member, and the error message including the path.
     #[must_use]
     pub fn into_parts(self) -> (String, String) {
         *self.0
     }
 }
 
-/// An object that is being read: the names of its members and the texts of their values.
+/// A JSON object split into its member names and their unparsed values.
 #[derive(Debug)]
 pub struct Object<'a>(Vec<(Cow<'a, str>, &'a str)>);
 
 impl<'a> Object<'a> {
-    /// Takes an object apart.
+    /// Splits a JSON object into its members.
     ///
     /// # Errors
-    /// Where the text is none.
+    /// If the text is not a JSON object.
     pub fn read(text: &'a str) -> Result<Self, Fault> {
         let mut members = Vec::new();
         parts(text, [b'{', b'}'], &mut |reader| {
@@ -133,14 +133,14 @@ impl<'a> Object<'a> {
         self.0.iter().map(|(name, _)| &**name)
     }
 
-    /// The text of a member's value, if there is one; the last of several.
+    /// The JSON text of a member's value, if present. Of duplicate members, the last one wins.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<&'a str> {
         self.0.iter().rfind(|(known, _)| known == name).map(|(_, text)| *text)
     }
 }
 
-/// The members of an object that is being written.
+/// A writer for the members of a JSON object.
 #[derive(Debug)]
 pub struct Members<'a> {
     out: &'a mut String,
@@ -148,12 +148,12 @@ pub struct Members<'a> {
 }
 
 impl<'a> Members<'a> {
-    /// Begins an object.
+    /// Starts writing an object to `out`.
     pub fn new(out: &'a mut String) -> Self {
         Self { out, separator: '{' }
     }
 
-    /// Begins a member, whose name needs no escape. Its value is to follow.
+    /// Writes a member's name, which must need no escaping, and returns the buffer to write its value to.
     pub fn begin(&mut self, name: &str) -> &mut String {
         self.out.push(std::mem::replace(&mut self.separator, ','));
         self.out.push('"');
@@ -162,7 +162,7 @@ impl<'a> Members<'a> {
         self.out
     }
 
-    /// Ends the object.
+    /// Closes the object.
     pub fn end(self) {
         if self.separator == '{' {
             self.out.push('{');
@@ -221,7 +221,7 @@ impl Json for u64 {
     }
 }
 
-/// Whole numbers of fewer bits.
+/// Implements `Json` for unsigned integers narrower than `u64`.
 macro_rules! whole {
     ($($type:ty),*) => {$(
         impl Json for $type {
@@ -249,7 +249,7 @@ impl Json for IpAddr {
     }
 }
 
-/// Left out where there is nothing, or `null`.
+/// `None` is omitted when writing. A missing field or `null` is read as `None`.
 impl<T: Json> Json for Option<T> {
     fn read(text: &str) -> Result<Self, Fault> {
         if text == "null" { Ok(None) } else { T::read(text).map(Some) }
@@ -306,7 +306,8 @@ impl<T: Json> Json for Vec<T> {
     }
 }
 
-/// A fault in the item at this place of a list. It is there once and not once for every kind of list.
+/// Prefixes an error's path with a list index. A separate function, so that it is not monomorphized for every item
+/// type.
 #[cold]
 #[inline(never)]
 fn in_list(at: usize, why: Fault) -> Fault {
@@ -316,7 +317,7 @@ fn in_list(at: usize, why: Fault) -> Fault {
     why.within(&place)
 }
 
-/// Writes a string.
+/// Appends `text` to `out` as a quoted and escaped JSON string.
 pub fn quote(text: &str, out: &mut String) {
     let special = |byte: u8| matches!(byte, b'"' | b'\\' | ..=0x1f);
     let mut rest = text;
@@ -340,32 +341,32 @@ pub fn quote(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// The text of a value.
+/// Encodes a value as JSON text.
 pub fn text(value: &impl Json) -> String {
     let mut text = String::with_capacity(128);
     value.write(&mut text);
     text
 }
 
-/// Lets serde write a value, for those who have serde_json: as JSON, and in no other format.
+/// Serializes a `Json` value through serde. Works only with `serde_json`.
 ///
 /// # Errors
-/// Those of the serializer.
+/// Any error of the serializer.
 pub fn serialize<T: Json, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
     RawValue::from_string(text(value)).map_err(ser::Error::custom)?.serialize(to)
 }
 
-/// Lets serde read a value, as [`serialize`] writes it.
+/// Deserializes a `Json` value through serde; the inverse of [`serialize`].
 ///
 /// # Errors
-/// Those of the deserializer, and a [`Fault`] in its words.
+/// Any error of the deserializer, or a [`Fault`] converted to its error type.
 pub fn deserialize<'de, T: Json, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
     let text = Box::<RawValue>::deserialize(from)?;
     T::read(text.get()).map_err(|fault| de::Error::custom(fault.into_parts().1))
 }
 
-/// Takes an object or an array apart: calls `part` at the beginning of each member or item. Nothing if it is
-/// neither, or `part` said so.
+/// Walks an object or array, calling `part` at the start of each member or item. Returns `None` if the syntax is
+/// invalid or `part` fails.
 fn parts<'a>(
     text: &'a str,
     [open, close]: [u8; 2],
@@ -386,7 +387,7 @@ fn parts<'a>(
     (reader.at == text.len()).then_some(())
 }
 
-/// The content of a string, given with its quotes.
+/// Unquotes and unescapes a JSON string.
 fn string(text: &str) -> Option<Cow<'_, str>> {
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
     if !inner.contains('\\') {
@@ -414,7 +415,7 @@ fn string(text: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Owned(content))
 }
 
-/// What comes after `\u`, both halves of a surrogate pair included.
+/// Decodes the hex digits after `\u`, including the second half of a surrogate pair.
 fn escaped_char(rest: &mut &str) -> Option<char> {
     let first = hex(rest)?;
     let code = if (0xd800..0xdc00).contains(&first) {
@@ -434,8 +435,8 @@ fn hex(rest: &mut &str) -> Option<u32> {
     digits.chars().try_fold(0, |code, digit| Some(code * 16 + digit.to_digit(16)?))
 }
 
-/// Where the string ends that begins at this quote: behind the next one that is no part of it. Most of a long message
-/// is strings, and `find` takes many bytes at once.
+/// The offset just past the closing quote of the JSON string that opens at `start`. Uses `find`, which scans many
+/// bytes at once, because long messages consist mostly of strings.
 pub(crate) fn end_of_string(text: &str, start: usize) -> Option<usize> {
     let mut at = start + 1;
     loop {
@@ -449,7 +450,7 @@ pub(crate) fn end_of_string(text: &str, start: usize) -> Option<usize> {
     }
 }
 
-/// A place in a text.
+/// A cursor in JSON text.
 struct Reader<'a> {
     text: &'a str,
     at: usize,
@@ -477,7 +478,7 @@ impl<'a> Reader<'a> {
         self.accept(byte).then_some(())
     }
 
-    /// A string with its quotes.
+    /// Consumes a string and returns it with its quotes.
     fn raw_string(&mut self) -> Option<&'a str> {
         let start = self.at;
         if self.peek()? != b'"' {
@@ -487,7 +488,8 @@ impl<'a> Reader<'a> {
         self.text.get(start..self.at)
     }
 
-    /// Any value. Nesting is counted, not followed: depth costs no stack.
+    /// Consumes any value and returns its text. It counts nesting instead of recursing, so deep input cannot
+    /// overflow the stack.
     fn raw_value(&mut self) -> Option<&'a str> {
         self.skip_space();
         let start = self.at;
@@ -517,7 +519,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A number or a literal.
+    /// Skips a number, `true`, `false` or `null`.
     fn skip_scalar(&mut self) -> Option<()> {
         let start = self.at;
         let part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');

@@ -1,8 +1,8 @@
-//! What every part of Rollcall agrees on: identifiers, limits, messages, close codes, and the
-//! client session as a pure state machine.
+//! The code that Rollcall's server and clients share: identifiers, limits, messages, close codes, and the client
+//! session as a pure state machine.
 //!
-//! Owns no socket, clock, thread or randomness: time and seeds are arguments, so the same code
-//! runs in the server, in a native client, in a browser and under test.
+//! The crate has no sockets, clocks, threads or randomness. Time and seeds are arguments, so the same code runs in
+//! the server, the native client, the browser and tests.
 
 #![warn(missing_docs)]
 

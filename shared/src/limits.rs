@@ -1,26 +1,24 @@
-//! The bounds of the protocol, each with its unit, and how they relate.
-//!
-//! Does not own what a server may configure (its own `config`).
+//! The fixed limits of the protocol. Configurable limits are in the server's `config` module.
 
-/// The most bytes of one message, in either direction.
+/// Maximum size of one WebSocket message in either direction, in bytes.
 pub const MESSAGE_BYTES: usize = 256 * 1024;
 /// The smallest `part_bytes` that a client may request.
 pub const MIN_PART_BYTES: usize = 1024;
-/// The most bytes of a username or prefix.
+/// Maximum length of a username or prefix, in bytes.
 pub const USERNAME_BYTES: usize = 128;
-/// The most bytes of the subject of a token.
+/// Maximum length of a token's subject, in bytes.
 pub const SUBJECT_BYTES: usize = 255;
-/// The most bytes of a device name.
+/// Maximum length of a device name, in bytes.
 pub const DEVICE_BYTES: usize = 64;
-/// The most characters of a client id.
+/// Maximum length of a client id, in bytes.
 pub const CLIENT_ID_BYTES: usize = 64;
-/// The most bytes of `meta` in compact form.
+/// Maximum size of `meta` as compact JSON, in bytes.
 pub const META_BYTES: usize = 1024;
-/// The deepest nesting of `meta` and `data`, so that every client's parser can read what another one wrote.
+/// Maximum nesting depth of `meta` and `data`, so that every client's JSON parser can read them.
 pub const META_DEPTH: usize = 32;
-/// The most bytes of the `data` of a message in compact form.
+/// Maximum size of a message's `data` as compact JSON, in bytes.
 pub const DATA_BYTES: usize = 16 * 1024;
-/// The most messages a subscription begins with.
+/// Maximum number of history messages that a subscription can start with.
 pub const MESSAGES: u32 = 1000;
 /// Maximum length of an event name, in bytes.
 pub const EVENT_BYTES: usize = 200;
@@ -36,32 +34,32 @@ pub const IDEMPOTENCY_KEY_BYTES: usize = 128;
 pub const RESERVED_NAME_BYTES: usize = 512;
 /// The prefix that a cluster reserves when its first Pusher app is configured.
 pub const RESERVED_PREFIX: &str = "$pusher/";
-/// The most usernames of one lookup or subscription.
+/// Maximum usernames in one lookup or subscription.
 pub const USERNAMES: usize = 1000;
-/// The most sequence numbers of one request.
+/// Maximum sequence numbers that one request can reserve.
 pub const SEQUENCE_COUNT: u32 = 10_000;
-/// How many writes of a session the cluster remembers, and how many a client may have from the
-/// oldest unanswered to the newest.
+/// The write window: how many write results the cluster remembers per session, and the maximum span of a client's
+/// writes from the oldest unanswered one to the newest.
 pub const WINDOW: usize = 64;
-/// The largest request id: 2^53−1, the largest integer every JSON reader keeps exactly.
+/// The largest request id: 2^53−1, the largest integer that every JSON parser represents exactly.
 pub const REQUEST_ID: u64 = (1 << 53) - 1;
-/// The most devices of one user. Without tokens anyone may add one, so there must be an end.
+/// Maximum devices of one user. A limit is needed because, without authentication, anyone can add one.
 pub const DEVICES: usize = 1000;
-/// The most registrations of one session.
+/// Maximum registrations of one session.
 pub const REGISTRATIONS: usize = 10_000;
-/// The most registrations of all sessions of a subject together.
+/// Maximum registrations of one token subject, across all its sessions.
 pub const SUBJECT_REGISTRATIONS: usize = 10 * REGISTRATIONS;
-/// The most subscriptions of one link, where a server says nothing else.
+/// Maximum subscriptions per connection, unless the server announces another limit.
 pub const SUBSCRIPTIONS: usize = 1024;
-/// The most bytes of a token.
+/// Maximum length of a token, in bytes.
 pub const TOKEN_BYTES: usize = 32 * 1024;
 /// Maximum duration of a revocation, in seconds.
 pub const REVOCATION_S: u64 = 3650 * 86_400;
 /// Default duration of a revocation, in seconds.
 pub const DEFAULT_REVOCATION_S: u64 = 30 * 86_400;
 
-// A lookup of the most and longest names fits one message even if every byte is escaped to two.
+// The largest lookup request fits in one message, even if every byte of its names is escaped to two.
 const _: () = assert!(USERNAMES * (2 * USERNAME_BYTES + 3) + 1024 <= MESSAGE_BYTES);
-// One registration, escaped, fits many times into one part of a large answer.
+// One part of a large response holds at least eight registrations of maximum size, even with escaping.
 const _: () =
     assert!(8 * (META_BYTES + 2 * (USERNAME_BYTES + DEVICE_BYTES) + 256) <= MESSAGE_BYTES);

@@ -1,6 +1,5 @@
-//! JSON of applications: `meta`, which they keep with a registration, and `data`, which they say.
-//!
-//! Owns its check and its compact form; the content is the application's business.
+//! Validates and compacts application JSON: the `meta` of a registration and the `data` of a message. The content
+//! is opaque to Rollcall.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,23 +12,23 @@ use crate::limits;
 
 /// A JSON object of at most 1024 bytes.
 pub type Meta = Compact<{ limits::META_BYTES }, true>;
-/// Any JSON value of at most 16 KiB, `null` too.
+/// Any JSON value of at most 16 KiB, including `null`.
 pub type Data = Compact<{ limits::DATA_BYTES }, false>;
 
-/// JSON in compact form (without white space between tokens), of at most `BYTES`; an object if `OBJECT` is set.
+/// JSON text without whitespace between tokens, of at most `BYTES` bytes. It must be an object if `OBJECT` is set.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Compact<const BYTES: usize, const OBJECT: bool>(Arc<str>);
 
 /// Why a JSON text cannot be `meta` or `data`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidMeta {
-    /// It is not a JSON object, or not one that every JSON parser reads.
+    /// The text is not a JSON object, or some JSON parsers would reject it.
     NotAnObject,
-    /// It is not a JSON value, or not one that every JSON parser reads.
+    /// The text is not a JSON value, or some JSON parsers would reject it.
     NotJson,
-    /// Its compact form has more than so many bytes.
+    /// The compact form exceeds this many bytes.
     TooLarge(usize),
-    /// It is nested deeper than [`limits::META_DEPTH`].
+    /// The value is nested deeper than [`limits::META_DEPTH`].
     TooDeep,
 }
 
@@ -47,10 +46,10 @@ impl fmt::Display for InvalidMeta {
 impl std::error::Error for InvalidMeta {}
 
 impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
-    /// Checks `json` and brings it into compact form.
+    /// Validates `json` and converts it to compact form.
     ///
     /// # Errors
-    /// [`InvalidMeta`] says what is wrong with it.
+    /// [`InvalidMeta`] gives the cause.
     ///
     /// ```
     /// # use rollcall_shared::meta::Meta;
@@ -60,10 +59,10 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
         Self::trusted(json).checked()
     }
 
-    /// The same for a text that was taken as it is, and stays where it is compact already.
+    /// Validates and compacts a value that was created by `trusted`. Text that is already compact is not copied.
     ///
     /// # Errors
-    /// [`InvalidMeta`] says what is wrong with it.
+    /// [`InvalidMeta`] gives the cause.
     pub fn checked(self) -> Result<Self, InvalidMeta> {
         let (compact, depth) = compact(&self.0);
         let text = compact.as_deref().unwrap_or(&self.0);
@@ -74,9 +73,9 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
             return Err(InvalidMeta::TooDeep);
         }
         let wrong = if OBJECT { InvalidMeta::NotAnObject } else { InvalidMeta::NotJson };
-        // This refuses what a look at the raw text lets pass and other parsers choke on: numbers
-        // out of range and halves of surrogate pairs. It reads the original, because taking white
-        // space away could join two tokens into a valid one.
+        // A full parse rejects what the scan above accepts and other parsers do not: out-of-range numbers and lone
+        // surrogates. It reads the original text, because removing whitespace could merge two tokens into a valid
+        // one.
         if serde_json::from_str::<Readable>(&self.0).is_err() || OBJECT && !text.starts_with('{') {
             return Err(wrong);
         }
@@ -85,8 +84,7 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
         Ok(Self(Arc::from(compact)))
     }
 
-    /// Takes the text of JSON that was checked elsewhere as it is: one that a server sent, or that a browser's
-    /// `JSON.stringify` wrote.
+    /// Wraps JSON text without validating it, such as text from a server or from a browser's `JSON.stringify`.
     #[must_use]
     pub fn trusted(json: &str) -> Self {
         Self(Arc::from(json))
@@ -99,11 +97,13 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
     }
 }
 
-/// The text without white space between tokens, if there is any, and its deepest nesting.
+/// Returns the text without whitespace between tokens (`None` if there is none to remove), and its maximum nesting
+/// depth.
 fn compact(json: &str) -> (Option<String>, usize) {
     let mut out = None;
     let (mut depth, mut deepest) = (0_usize, 0);
-    // What is looked for is ASCII, and no byte of another character is: the text is copied in long pieces.
+    // Scanning bytes is safe, because the delimiters are ASCII and never occur inside a UTF-8 sequence. Text is
+    // copied in runs.
     let (mut at, mut copied) = (0, 0);
     while let Some(byte) = json.as_bytes().get(at) {
         match byte {
@@ -130,7 +130,7 @@ fn compact(json: &str) -> (Option<String>, usize) {
     (out, deepest)
 }
 
-/// Whatever JSON says, read to its last string and number, and not kept.
+/// A serde visitor that parses every string and number of a JSON value, and discards them.
 struct Readable;
 
 impl<'de> Deserialize<'de> for Readable {
@@ -139,7 +139,7 @@ impl<'de> Deserialize<'de> for Readable {
     }
 }
 
-/// The methods for values without others in them.
+/// Defines visitor methods that accept and discard scalar values.
 macro_rules! scalars {
     ($($visit:ident: $type:ty),*) => {
         $(fn $visit<E>(self, _: $type) -> Result<Self, E> {
@@ -178,7 +178,7 @@ impl<const BYTES: usize, const OBJECT: bool> fmt::Debug for Compact<BYTES, OBJEC
     }
 }
 
-/// Taken as it is: what came from a server has been checked there. A server checks what clients send by
+/// Reading does not validate: a server has already validated what it sends, and validates client input with
 /// [`Compact::new`].
 impl<const BYTES: usize, const OBJECT: bool> Json for Compact<BYTES, OBJECT> {
     fn read(text: &str) -> Result<Self, Fault> {
@@ -194,7 +194,8 @@ impl<const BYTES: usize, const OBJECT: bool> Json for Compact<BYTES, OBJECT> {
     }
 }
 
-/// JSON within JSON; in the compact format that servers store and speak among themselves, its text.
+/// Embeds the JSON as is in human-readable formats. The binary format for storage and peer connections holds it as
+/// a string.
 impl<const BYTES: usize, const OBJECT: bool> Serialize for Compact<BYTES, OBJECT> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
@@ -204,8 +205,8 @@ impl<const BYTES: usize, const OBJECT: bool> Serialize for Compact<BYTES, OBJECT
     }
 }
 
-/// Whoever took it from a client has checked it. `meta` is short, and a server that reads it looks again; what is said
-/// can be long, and is believed.
+/// The server that received the value from a client has validated it. Reading the binary format validates `meta`
+/// again, since it is short, but trusts `data`, which can be long.
 impl<'de, const BYTES: usize, const OBJECT: bool> Deserialize<'de> for Compact<BYTES, OBJECT> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
@@ -243,7 +244,7 @@ mod tests {
         for bad in ["[]", "1", "null", "{", r#"{"a":1e999}"#, r#"{"a":"\ud800"}"#, "{} {}", ""] {
             assert_eq!(Meta::new(bad), Err(InvalidMeta::NotAnObject), "{bad}");
         }
-        // A space that holds two tokens apart must not join them.
+        // Removing whitespace must not merge two tokens into a valid one.
         assert_eq!(Meta::new(r#"{"a":1 2}"#), Err(InvalidMeta::NotAnObject));
         let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(32), "]".repeat(32));
         assert_eq!(Meta::new(&deep), Err(InvalidMeta::TooDeep));

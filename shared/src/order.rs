@@ -1,37 +1,39 @@
-//! Messages in one order: a receiver that takes messages numbered by the cluster's one sequence, in
-//! whatever order they arrive, and gives them in the order of their numbers, with what is missing.
+//! A reordering buffer for messages that carry cluster-wide sequence numbers. It accepts them in any order,
+//! delivers them in ascending order, and reports those that are missing.
 //!
-//! Pure: it owns no clock and no transport. How messages travel is the application's business.
+//! The module is pure: it has no clock, and the application transports the messages.
 //!
-//! # What a number says, and what it does not
+//! # Detecting loss
 //!
-//! The sequence is global: somebody else may have taken the numbers between two of a chat. A
-//! number that does not come is therefore no loss by itself. So each message names, besides its own
-//! number, its sender and the number of that sender's message before it ([`Tag`]). Then
+//! The sequence is global, so other users may take the numbers between two messages of a chat, and a skipped number
+//! does not imply a loss. Each message therefore carries a [`Tag`] with its number, its sender and the number of
+//! that sender's previous message. As a result:
 //!
-//! - a loss is seen as soon as anything later of its sender arrives;
-//! - a message is known to be next if its number follows the last one given, and else once every
-//!   sender has said something above it: a sender's numbers ascend. A sender that has nothing to say
-//!   says that ([`Order::note`]); it may, for the cluster gives it no smaller number any more.
+//! - A loss is detected as soon as a later message or note from the same sender arrives.
+//! - A message is known to be next if its number directly follows the last one delivered, or once every sender has
+//!   passed its number, because each sender's numbers ascend. An idle sender can send a note instead of a message
+//!   ([`Order::note`]), since the cluster will never give it a smaller number.
 //!
-//! A *dense* stream, where every number counts, is the case of one sender whose message before
-//! number n is n − 1: [`Tag::dense`].
+//! A *dense* stream, which uses every number, is the special case of one sender whose message before n is n − 1;
+//! see [`Tag::dense`].
 //!
-//! # What is guaranteed
+//! # Guarantees
 //!
-//! - Messages come in ascending order of their numbers, each at most once.
-//! - None waits longer than the patience: for others that are known to be missing, or for senders
-//!   that have said nothing since. If every sender has, it comes at once.
-//! - What a sender is known to have sent and does not come within the patience is reported as
-//!   missing, once, before anything later of that sender is given (within twice the patience where
-//!   only notes tell of it).
-//! - What comes after all (it was given up, or a larger number was given or given up before it was
-//!   heard of) comes as [`Event::Late`]. With patience longer than any message travels, and with every sender
-//!   [joined](Order::join) before it sends, nothing does.
-//! - Memory is bounded by the capacity.
+//! The timeout below is `Config::patience`.
 //!
-//! The last message of a sender that is never heard of again is missed by nobody: send a note now
-//! and then. And who lies about the own numbers harms all receivers: believe those you know.
+//! - Messages are delivered in ascending order, each at most once.
+//! - No message waits longer than the timeout, whether for missing messages or for silent senders. It is delivered
+//!   immediately once nothing before it is missing and every sender has passed its number.
+//! - A message that is known to have been sent and does not arrive within the timeout is reported as missing, once,
+//!   before any later message of its sender is delivered. If only notes reveal the loss, this takes up to twice the
+//!   timeout.
+//! - A message that arrives after it was reported missing, or that was unknown when a larger number was delivered
+//!   or reported, is delivered as [`Event::Late`]. This cannot happen if the timeout exceeds the longest network
+//!   delay and every sender is [joined](Order::join) before it sends.
+//! - Memory use is bounded by the capacity.
+//!
+//! The loss of a sender's last message goes unnoticed, so send a note periodically. A sender that lies about its
+//! numbers disrupts all receivers, so accept only senders that you trust.
 
 mod chain;
 #[cfg(test)]
@@ -46,17 +48,17 @@ use chain::{Chain, Piece};
 use crate::limits;
 use crate::time::Instant;
 
-/// How to put messages in order.
+/// The settings of an `Order`.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The first number that counts: what is below is neither given nor missed. A receiver that
-    /// takes a number once it listens, and gives it here, misses nothing of what was numbered
-    /// after. None: the smallest of those that come within the patience of the first.
+    /// The first sequence number of interest. Smaller numbers are neither delivered nor reported missing. To miss
+    /// nothing, start listening, then reserve a number and pass it here. `None` starts at the smallest number that
+    /// arrives within `patience` of the first message.
     pub begin: Option<u64>,
-    /// How long to wait for what is missing, and for senders that say nothing. Default 1 s.
+    /// How long to wait for missing messages and silent senders. The default is 1 s.
     pub patience: Duration,
-    /// How many messages may wait. Where there are more, the oldest gaps are given up early.
-    /// Default 1024.
+    /// The maximum number of buffered messages. When it is reached, the oldest gaps are reported early. The default
+    /// is 1024.
     pub capacity: usize,
 }
 
@@ -66,78 +68,77 @@ impl Default for Config {
     }
 }
 
-/// What a message says of itself.
+/// The ordering information that accompanies a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag<'a> {
-    /// One life of one sender: who forgot the own last number has to take another name.
+    /// The sender's name. A sender that has lost its last number, as after a restart, must use a new name.
     pub from: &'a str,
-    /// The number of the message before it of the same sender; 0 for its first one.
+    /// The sequence number of the same sender's previous message, or 0 for its first message.
     pub previous: u64,
-    /// Its number, larger than `previous`.
+    /// The message's sequence number, larger than `previous`.
     pub number: u64,
 }
 
 impl Tag<'_> {
-    /// The tag of a message of a stream in which every number counts.
+    /// The tag of a message in a dense stream, which has one sender and uses every number.
     #[must_use]
     pub const fn dense(number: u64) -> Self {
         Self { from: "", previous: number.saturating_sub(1), number }
     }
 }
 
-/// Numbers that one sender's lost messages have.
+/// The range of sequence numbers in which one sender's messages are missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// Whose.
+    /// The sender of the missing messages.
     pub from: Arc<str>,
-    /// No message of the sender below this one is meant.
+    /// The lower bound of the range. No missing message has a smaller number.
     pub first: u64,
-    /// The number of a message for certain; before it there may be more.
+    /// The number of the last missing message. Earlier numbers in the range may be missing too.
     pub last: u64,
 }
 
-/// What a receiver is given.
+/// An output of the reordering buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event<T> {
-    /// The next message.
+    /// The next message in order.
     Message {
-        /// Its number, larger than that of every [`Event::Message`] before.
+        /// The sequence number, larger than that of every earlier [`Event::Message`].
         number: u64,
-        /// Its sender.
+        /// The sender's name.
         from: Arc<str>,
-        /// What was pushed.
+        /// The value that was pushed.
         message: T,
     },
-    /// These are waited for no more.
+    /// The messages in this gap did not arrive in time and are no longer awaited.
     Missing(Gap),
-    /// A message that comes too late for its place: it was reported missing, or a larger number was
-    /// given or reported before anything was known of it.
+    /// A message that arrived too late to be delivered in order. It was reported missing, or was still unknown when
+    /// a larger number was delivered or reported.
     Late {
-        /// Its number.
+        /// The message's sequence number.
         number: u64,
-        /// Its sender.
+        /// The sender's name.
         from: Arc<str>,
-        /// What was pushed.
+        /// The value that was pushed.
         message: T,
     },
 }
 
-/// Why a message was not taken.
+/// Why a message or note was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// The number is none that a cluster gives.
+    /// The number is outside the range of sequence numbers, 1 to 2^53−1.
     Number,
-    /// The number before is not smaller.
+    /// The tag's `previous` is not smaller than its `number`.
     Previous,
-    /// As many messages wait as may: events have to be read first. It is as good as lost, so it
-    /// will be missing.
+    /// The buffer is full, and events must be polled first. The rejected message is treated as lost.
     Full,
 }
 
-/// A receiver that puts messages in order.
+/// A reordering buffer that delivers messages in sequence-number order.
 ///
-/// After every [`Order::push`] and its neighbours drain [`Order::poll`], then wait for the next
-/// message, no longer than until [`Order::poll_timeout`], and poll again.
+/// After [`Order::push`] or any other input, call [`Order::poll`] until it returns `None`. Then wait for the next
+/// message or until [`Order::poll_timeout`], and poll again.
 ///
 /// ```
 /// use rollcall_shared::order::{Config, Event, Order, Tag};
@@ -147,14 +148,14 @@ pub enum Refused {
 /// let now = Instant::from_millis(0);
 /// order.push(now, Tag { from: "bob", previous: 0, number: 7 }, "and you?").unwrap();
 /// order.push(now, Tag { from: "ann", previous: 4, number: 9 }, "fine").unwrap();
-/// // Bob's number 7 was taken after ann's 4, which she says she has sent.
+/// // Bob's message 7 waits for ann's message 4, which her tag reveals.
 /// assert_eq!(order.poll(now), None);
 /// assert_eq!(order.missing()[0].last, 4);
 /// order.push(now, Tag { from: "ann", previous: 0, number: 4 }, "how are you?").unwrap();
 /// for expected in ["how are you?", "and you?"] {
 ///     assert!(matches!(order.poll(now), Some(Event::Message { message, .. }) if message == expected));
 /// }
-/// // Bob may have taken 8. He says that he has not.
+/// // Bob may have taken number 8. His note confirms that he has not.
 /// assert_eq!(order.poll(now), None);
 /// order.note(now, Tag { from: "bob", previous: 7, number: 9 }).unwrap();
 /// assert!(matches!(order.poll(now), Some(Event::Message { number: 9, .. })));
@@ -163,18 +164,18 @@ pub enum Refused {
 pub struct Order<T> {
     patience: Duration,
     capacity: usize,
-    /// Nothing up to here counts; unknown before the first message is given, if nobody said.
+    /// Numbers up to this one are ignored. Without `Config::begin`, it is unknown until the first delivery.
     base: Option<u64>,
-    /// The largest number that was given, or reported missing: what is not larger is late.
+    /// The largest number delivered or reported missing. A message at or below it is late.
     given: u64,
     chains: Vec<Chain>,
-    /// Beyond no number of senders that were forgotten.
+    /// The largest `through` of any evicted sender. A new sender's chain starts here.
     forgotten: u64,
-    /// Messages that wait, in order.
+    /// Buffered messages, sorted by number.
     held: VecDeque<Held<T>>,
-    /// Late messages that were not read yet.
+    /// Late messages that have not been polled yet.
     late: VecDeque<Event<T>>,
-    /// What was reported missing, so that it is known when it comes.
+    /// Gaps that were reported missing, kept to tell their late messages from duplicates.
     lost: VecDeque<Gap>,
     ended: bool,
 }
@@ -183,13 +184,13 @@ pub struct Order<T> {
 struct Held<T> {
     number: u64,
     from: Arc<str>,
-    /// When it came, or something with a larger number: that drives out this one too.
+    /// When this message or one with a larger number first arrived. That message's timeout also releases this one.
     since: Instant,
     message: T,
 }
 
 impl<T> Order<T> {
-    /// A receiver of which nothing is known but how it is to be.
+    /// Creates an empty buffer with no known senders.
     #[must_use]
     pub fn new(config: Config) -> Self {
         let base = config.begin.map(|begin| begin.saturating_sub(1));
@@ -207,11 +208,10 @@ impl<T> Order<T> {
         }
     }
 
-    /// A message came. One that is here already is ignored, and so is one from before the
-    /// beginning.
+    /// Adds a received message. Duplicates and messages below `Config::begin` are ignored.
     ///
     /// # Errors
-    /// [`Refused`] says why it was not taken.
+    /// [`Refused`] if the tag is invalid or the buffer is full.
     pub fn push(&mut self, now: Instant, tag: Tag<'_>, message: T) -> Result<(), Refused> {
         let Tag { number, .. } = tag;
         check(tag)?;
@@ -226,7 +226,7 @@ impl<T> Order<T> {
         let known = self.chains.iter().find(|chain| *chain.from == *tag.from);
         let late = was_lost.is_some() || number <= self.given;
         if late && was_lost.is_none() && known.is_some_and(|chain| chain.covers(number)) {
-            return Ok(()); // it was given before
+            return Ok(()); // a duplicate of a delivered message
         }
         if self.is_full() {
             return Err(Refused::Full);
@@ -247,16 +247,16 @@ impl<T> Order<T> {
         Ok(())
     }
 
-    /// A sender says, or somebody says of it, that it has a message `previous` (0: none yet) and
-    /// nothing after it up to `number`.
+    /// Records a note: the sender's last message is `previous` (0 for none), and it has no other message up to
+    /// `number`.
     ///
-    /// Who may say so of itself: after `number` was taken by anybody, who takes no number at the
-    /// moment and has nothing to send. What the cluster gives it later is larger.
+    /// A sender may issue a note once anyone has reserved `number`, provided that it has no reservation in flight
+    /// and no message to send. Any number that it reserves later is larger.
     ///
-    /// In a dense stream it is what numbers to skip: those after `previous` up to `number`.
+    /// In a dense stream, a note skips the numbers after `previous` up to `number`.
     ///
     /// # Errors
-    /// [`Refused`] says why it was not taken.
+    /// [`Refused`] if the tag is invalid or the buffer is full.
     pub fn note(&mut self, now: Instant, tag: Tag<'_>) -> Result<(), Refused> {
         let Tag { from, previous, number } = tag;
         if number > limits::REQUEST_ID {
@@ -273,28 +273,27 @@ impl<T> Order<T> {
         Ok(())
     }
 
-    /// Somebody may send from now on: messages wait until it has passed their number, too. Who
-    /// sends without having been joined is from its first message on.
+    /// Adds a sender. Messages then also wait until this sender has passed their number. An unknown sender is added
+    /// by its first message.
     pub fn join(&mut self, from: &str) {
         if let Some(chain) = self.chain(from) {
             chain.awaited = true;
         }
     }
 
-    /// Somebody will send no more: nothing waits for it any longer but for messages it is known to
-    /// have sent.
+    /// Removes a sender that will send no more. Only the messages that it is known to have sent are still awaited.
     pub fn leave(&mut self, from: &str) {
         if let Some(chain) = self.chains.iter_mut().find(|chain| *chain.from == *from) {
             chain.awaited = false;
         }
     }
 
-    /// No message will come any more: everything that waits is due.
+    /// Declares that no more messages will arrive, so that all buffered messages become due.
     pub fn end(&mut self) {
         self.ended = true;
     }
 
-    /// What comes next, if anything does now.
+    /// Returns the next event that is due at `now`, if any.
     pub fn poll(&mut self, now: Instant) -> Option<Event<T>> {
         if self.late.front().is_some() {
             return self.late.pop_front();
@@ -317,7 +316,7 @@ impl<T> Order<T> {
         }
     }
 
-    /// When something is due that does not come now, once [`Order::poll`] has given none.
+    /// The time at which the next event becomes due. Call it after [`Order::poll`] has returned `None`.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let held = self.held.front().map(|held| held.since);
@@ -326,7 +325,7 @@ impl<T> Order<T> {
         held.into_iter().chain(gap).min().map(|since| since + self.patience)
     }
 
-    /// What is known to have been sent, has not come, and is waited for: something to ask for again.
+    /// The messages that are known to have been sent and are still awaited. The application can request them again.
     #[must_use]
     pub fn missing(&self) -> Vec<Gap> {
         let begun = self.chains.iter().filter(|_| self.base.is_some());
@@ -338,35 +337,35 @@ impl<T> Order<T> {
             .collect()
     }
 
-    /// How many messages are here that were not given yet.
+    /// The number of buffered messages.
     #[must_use]
     pub fn len(&self) -> usize {
         self.held.len() + self.late.len()
     }
 
-    /// Whether every message was given.
+    /// Whether no message is buffered.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether it holds what it may: what is first has to go.
+    /// Whether the buffer is at capacity, so that the oldest message or gap must be released.
     fn is_full(&self) -> bool {
-        // Besides those of messages that wait, each sender's notes are good for two gaps, and late
-        // messages for as many as come within the patience.
+        // Besides one gap per buffered message, each sender's notes can add two gaps, and each late message adds
+        // one until the timeout.
         let gaps: usize = self.chains.iter().map(Chain::gaps).sum();
         self.len() >= self.capacity || gaps > self.capacity.saturating_add(2 * SENDERS)
     }
 
-    /// Whether no smaller number can come.
+    /// Whether no message with a smaller number can still arrive.
     fn is_next(&self, number: u64) -> bool {
-        // This number is taken: who has passed the one before has passed it.
+        // `number` belongs to this message, so a sender that has passed `number - 1` has passed it too.
         let passed = |chain: &Chain| !chain.awaited || chain.through + 1 >= number;
         let follows = number == self.given + 1;
         self.base.is_some() && (follows || self.chains.iter().all(passed))
     }
 
-    /// Gives the message with the smallest number.
+    /// Delivers the buffered message with the smallest number.
     fn give(&mut self) -> Option<Event<T>> {
         let Held { number, from, message, .. } = self.held.pop_front()?;
         if self.base.is_none() {
@@ -379,7 +378,7 @@ impl<T> Order<T> {
         Some(Event::Message { number, from, message })
     }
 
-    /// Waits no more for the gap that ends with this number.
+    /// Stops waiting for the gap that ends at `last`, and reports it as missing.
     fn give_up(&mut self, last: u64) -> Option<Event<T>> {
         let ends = |chain: &Chain| chain.first_gap().is_some_and(|(end, _)| end == last);
         let chain = self.chains.iter_mut().find(|chain| ends(chain))?;
@@ -397,13 +396,13 @@ impl<T> Order<T> {
         self.lost.push_back(gap);
     }
 
-    /// Which of the gaps that were given up a message belongs to.
+    /// The index of the reported gap that contains this message, if any.
     fn find_lost(&self, tag: Tag<'_>) -> Option<usize> {
         let holds = |gap: &Gap| *gap.from == *tag.from && gap.first <= tag.number;
         self.lost.iter().position(|gap| holds(gap) && tag.number <= gap.last)
     }
 
-    /// A message of a gap that was given up has come: what is left of it are those on either side.
+    /// Splits a reported gap around a message of it that arrived late.
     fn found(&mut self, at: usize, tag: Tag<'_>) {
         let Some(gap) = self.lost.remove(at) else {
             return;
@@ -416,7 +415,7 @@ impl<T> Order<T> {
         }
     }
 
-    /// What is known of a sender. None for one too many.
+    /// Finds or creates a sender's chain. Returns `None` if the sender limit is reached and none can be evicted.
     fn chain(&mut self, from: &str) -> Option<&mut Chain> {
         let at = self.chains.iter().position(|chain| *chain.from == *from);
         let at = match at {
@@ -433,7 +432,7 @@ impl<T> Order<T> {
         self.chains.get_mut(at)
     }
 
-    /// Forgets the sender that has been silent for longest, one that has left if there is any.
+    /// Evicts the sender without gaps that has been silent longest, preferring one that has left.
     fn forget(&mut self) -> Option<()> {
         let whole = self.chains.iter().enumerate().filter(|(_, chain)| chain.gaps() == 0);
         let oldest = whole.min_by_key(|(_, chain)| (chain.awaited, chain.through));
@@ -445,7 +444,8 @@ impl<T> Order<T> {
 }
 
 fn check(tag: Tag<'_>) -> Result<(), Refused> {
-    // The sequence is as large as request ids are: what every JSON reader keeps exactly.
+    // Sequence numbers have the same limit as request ids: the largest integer that every JSON parser represents
+    // exactly.
     if tag.number == 0 || tag.number > limits::REQUEST_ID {
         return Err(Refused::Number);
     }
@@ -455,9 +455,8 @@ fn check(tag: Tag<'_>) -> Result<(), Refused> {
     Ok(())
 }
 
-/// How many senders are remembered.
+/// Maximum number of senders tracked.
 const SENDERS: usize = 1024;
 
-/// How many gaps that were given up are remembered. What comes of an older one is ignored, as a
-/// copy of something given would be.
+/// Maximum number of reported gaps remembered. A late message of an older gap is ignored like a duplicate.
 const GAPS: usize = 1024;

@@ -1,7 +1,7 @@
-//! JSON Schemas of messages, made from the table by which they are read and written.
+//! Generates the JSON Schemas of messages from the declarations that also define their encoding.
 //!
-//! The words of that table (`wire/table.rs`) call what is here. Whether a field may be left out is not written down
-//! once more: the codec is asked. What is published of it is [`crate::documents`]'s.
+//! The macros in `wire/table.rs` call this module. Whether a field is optional is derived from its codec, so it is
+//! not declared twice. [`crate::documents`] assembles the published documents.
 
 use std::net::IpAddr;
 
@@ -11,13 +11,12 @@ use crate::json::{Field, Members, Object};
 use crate::limits;
 use crate::meta::{Data, Meta};
 
-/// A value that has a schema.
+/// A type that has a JSON Schema.
 pub(crate) trait Schema {
     fn schema(known: &mut Known) -> Value;
 }
 
-/// What can be a field of an object that is described, as [`Field`] can of one that is read: a value, or a group of
-/// fields that stand among the others.
+/// The schema counterpart of [`Field`]: a single value, or a group of fields flattened into the parent object.
 pub(crate) trait Member {
     fn describe(object: &mut Fields<'_>, name: &'static str, about: &str);
 }
@@ -32,8 +31,8 @@ impl<T: Schema + Field> Member for T {
     }
 }
 
-/// Whether a field may be missing. Clients may leave out whatever has a default, but for lists, of which none may be empty;
-/// servers write most of that.
+/// Whether a field is optional. Clients may omit any field with a default, except lists, which must not be empty. A
+/// server's field is optional only if its default is not written.
 fn may_lack<T: Field>(name: &str, of_clients: bool) -> bool {
     let nothing = Object::read("{}").expect("it is an object");
     let Ok(default) = T::find(&nothing, name) else { return false };
@@ -42,15 +41,15 @@ fn may_lack<T: Field>(name: &str, of_clients: bool) -> bool {
     written.is_empty() || of_clients && !written.ends_with("[]")
 }
 
-/// Schemas that others refer to by their names.
+/// The registry of named schemas that `$ref` can point to.
 #[derive(Default)]
 pub(crate) struct Known {
     pub(crate) named: Map<String, Value>,
-    /// Whether clients write what is described.
+    /// Whether the message being described is sent by clients.
     of_clients: bool,
 }
 
-/// An object that is described field by field.
+/// A builder for the schema of an object.
 pub(crate) struct Fields<'a> {
     known: &'a mut Known,
     about: &'static str,
@@ -58,29 +57,29 @@ pub(crate) struct Fields<'a> {
     required: Vec<&'static str>,
 }
 
-/// What describes a group of fields.
+/// A function that adds a group of fields to an object's schema.
 pub(crate) type Describe = fn(&mut Fields<'_>);
 
-/// A whole message.
+/// The schema of a complete message, including its envelope.
 pub(crate) struct Message {
     pub(crate) name: &'static str,
     pub(crate) sort: Sort,
     pub(crate) schema: Value,
 }
 
-/// What a message is to the one who gets it.
+/// The role of a message in the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sort {
-    /// A client asks. The reply has this type, or is an error.
+    /// A client's request. The response has the type `reply`, or is an error.
     Request { reply: &'static str, is_ordered: bool },
-    /// A server answers a request, whose number it repeats.
+    /// A server's response, which repeats the request's id.
     Answer,
-    /// A server tells something that was not asked just now.
+    /// An event that a server sends without a request.
     Push,
 }
 
 impl Known {
-    /// Refers to a schema by its name, and makes it where there is none of that name.
+    /// Returns a `$ref` to the schema `name`, and creates that schema with `make` if it does not exist.
     pub(crate) fn refer(&mut self, name: &str, make: impl FnOnce(&mut Self) -> Value) -> Value {
         if !self.named.contains_key(name) {
             let schema = make(self);
@@ -89,7 +88,7 @@ impl Known {
         json!({ "$ref": format!("#/$defs/{name}") })
     }
 
-    /// An object with these groups of fields.
+    /// Builds the schema of an object from groups of fields.
     pub(crate) fn object(&mut self, groups: &[Describe]) -> Value {
         let (properties, required) = (Map::new(), Vec::new());
         let mut fields = Fields { known: self, about: "", properties, required };
@@ -99,7 +98,7 @@ impl Known {
         described(object, about)
     }
 
-    /// A message, whose payload has these groups of fields.
+    /// Builds the schema of a message whose payload has these groups of fields.
     pub(crate) fn message(
         &mut self,
         sort: Sort,
@@ -111,7 +110,7 @@ impl Known {
         let payload = self.object(payload);
         let (origin, mut required) = match sort {
             Sort::Request { .. } => ("^client/[A-Za-z0-9._-]{1,64}$", vec!["type", "id"]),
-            // An error of a message whose number could not be read has none.
+            // An `Error` has no id if the request's id could not be parsed.
             Sort::Answer if name != "Error" => {
                 ("^server/[0-9]+$", vec!["type", "origin", "id", "payload"])
             }
@@ -150,14 +149,14 @@ impl Known {
 }
 
 impl Fields<'_> {
-    /// Says what the object is, in the words of a doc comment. Those of its first group count.
+    /// Sets the object's description from a doc comment. The first non-empty description wins.
     pub(crate) const fn about(&mut self, about: &'static str) {
         if self.about.is_empty() {
             self.about = about;
         }
     }
 
-    /// A field may be something else as well, and is there in any case.
+    /// Makes a field required, and allows the JSON type `kind` as an alternative for it.
     pub(crate) fn or(&mut self, name: &'static str, kind: &str) {
         let mut schema = self.properties[name].take();
         let about = schema.as_object_mut().and_then(|schema| schema.remove("description"));
@@ -167,7 +166,7 @@ impl Fields<'_> {
     }
 }
 
-/// Adds the words of a doc comment to a schema. Links to types of Rust lead nowhere there.
+/// Adds a doc comment to a schema as its description, with rustdoc links reduced to code spans.
 pub(crate) fn described(mut schema: Value, about: &str) -> Value {
     let about = about.trim().replace("[`", "`").replace("`]", "`");
     if !about.is_empty() {
@@ -188,7 +187,7 @@ impl<T: Schema> Schema for Vec<T> {
     }
 }
 
-/// Values that refer to no others.
+/// Implements `Schema` for types whose schema has no references.
 macro_rules! plain {
     ($($type:ty => $schema:tt,)*) => {$(
         impl Schema for $type {

@@ -1,14 +1,13 @@
-//! Time as an argument: an instant of whatever monotonic clock the driver reads.
+//! An instant of the driver's monotonic clock, which pure code takes as an argument.
 //!
-//! `std::time::Instant` cannot be made up in a test and panics in a browser, so the pure code has
-//! its own.
+//! `std::time::Instant` cannot be constructed freely in tests, and panics in browsers.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A point in time, as microseconds since a start that only the driver knows.
+/// A point in time, in microseconds since a start time that the driver chooses.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -42,23 +42,23 @@ pub use subscriptions::*;
 pub use validate::*;
 pub use values::*;
 
-/// The version of the protocol these messages belong to.
+/// The version of the client protocol.
 pub const VERSION: u32 = 1;
-/// The WebSocket subprotocol of [`VERSION`].
+/// The WebSocket subprotocol name of [`VERSION`].
 pub const SUBPROTOCOL: &str = "rollcall.v1.json";
 
 features! {
-    /// `Publish`.
+    /// Support for the `Publish` request.
     PUBLISH = "publish",
-    /// `event` and `store` in `SendMessage`.
+    /// Support for `event` and `store` in `SendMessage`.
     MESSAGE_OPTIONS = "message_options",
-    /// `room`, `user`, `presence` and `deletions` in `Subscribe`.
+    /// Support for `room`, `user`, `presence` and `deletions` in `Subscribe`.
     SUBSCRIBE_OPTIONS = "subscribe_options",
-    /// `GetMessages`.
+    /// Support for the `GetMessages` request.
     HISTORY = "history",
-    /// `GetRooms`.
+    /// Support for the `GetRooms` request.
     ROOMS = "rooms",
-    /// `DeleteMessage`.
+    /// Support for the `DeleteMessage` request.
     DELETE = "delete",
 }
 

@@ -10,10 +10,10 @@ use crate::host::Storage;
 #[derive(Debug)]
 pub(super) struct Mark(String);
 
-/// What a mark replaced.
+/// The stored value that a new in-use mark replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Previous {
-    /// Nothing, or a valid ticket.
+    /// No stored value, or a valid ticket: the client id is free.
     Free,
     /// The mark of another page, in this tab or in the one it was duplicated from.
     Marked,

@@ -1,4 +1,4 @@
-//! What servers say: replies to requests, parts of large ones, pushes.
+//! Handles messages from servers: responses, parts of large responses, and pushes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::wire::{
 };
 
 impl Session {
-    /// Takes in a message.
+    /// Handles a text message from a server.
     pub(super) fn receive(&mut self, link: LinkId, text: &str) {
         let Some(known) = self.links.get_mut(&link) else {
             return;
@@ -38,12 +38,13 @@ impl Session {
                 let (error, retry) = refusal(&message);
                 self.handle_refused_renewal(link, error, retry.is_some());
             }
-            // The second one answers a `Hello` that showed another token.
+            // A further `Welcome` responds to a `Hello` that renewed the token.
             Some(id) if hello == Some(id) || message.r#type == tag::WELCOME => {
                 self.handle_greeting(link, &message);
                 self.share_newest_token();
             }
-            // The application's own `Ping` is a request as any other.
+            // A `Pong` with an in-flight id answers the application's own `Ping`, and is handled like any other
+            // response.
             Some(id) if message.r#type == tag::PONG && self.in_flight.get(id).is_none() => {
                 self.handle_pong(link, id);
             }
@@ -55,7 +56,7 @@ impl Session {
 
     fn handle_push(&mut self, link: LinkId, message: &Incoming<'_>) {
         match message.r#type.as_str() {
-            // This server shuts down: everything goes to another, at once if there is one.
+            // The server is shutting down: move everything to another server, immediately if one is connected.
             tag::GOING_AWAY => {
                 let away = message.read().and_then(|Away { retry_after_ms }| retry_after_ms);
                 let until = self.now + Duration::from_millis(away.unwrap_or_default());
@@ -73,7 +74,7 @@ impl Session {
                 };
                 let key = (username, device);
                 let links: Vec<LinkId> = self.ready_links().map(|(id, _)| id).collect();
-                // Every link of the session tells it.
+                // Every connection of the session delivers this push, so emit the event only once.
                 if self.registrations.handle_replaced(&key, link, &links, self.now) {
                     let (username, device) = key;
                     self.event(Event::SessionReplaced { username, device });
@@ -88,10 +89,10 @@ impl Session {
             },
             other => {
                 let Some(kind) = ChangeKind::from_tag(other) else {
-                    return; // of a newer server
+                    return; // an unknown push type, from a newer server
                 };
                 let Some(change) = message.read() else {
-                    // Leaving it out would leave a gap that nobody sees.
+                    // Skipping the change would leave an undetected gap, so drop the connection.
                     self.drop_link(link, "unreadable message");
                     return;
                 };
@@ -142,12 +143,12 @@ impl Session {
             None => {}
         }
         let Some(pending) = self.in_flight.get_mut(id) else {
-            return; // a late or second copy
+            return; // a late or duplicate response
         };
         let kind = pending.request.kind();
         let continues = answer == tag::USERS;
         if continues && pending.parts.as_ref().is_none_or(|(from, _)| *from != link) {
-            return; // of an answer whose beginning came on another link, or was of an earlier copy
+            return; // the first part came on another connection, or belongs to an earlier attempt
         }
         if !continues && answer != kind.reply() {
             self.complete(id, Err(unreadable()));
@@ -179,7 +180,7 @@ impl Session {
         self.watches.call(*watch).is_none() && asked.inbox.as_ref().is_some_and(is_changing)
     }
 
-    /// Takes in a part of a large answer, and the answer with its last.
+    /// Collects one part of a large response, and completes the request after the last part.
     fn handle_part(&mut self, link: LinkId, id: RequestId, message: &Incoming<'_>) {
         let Ok(part) = Part::read(message.payload) else {
             self.complete(id, Err(unreadable()));
@@ -205,8 +206,8 @@ impl Session {
                 parts.messages_lost |= part.messages_lost;
             }
             Some(_) => {
-                // The other answer is being told already. Should that one break off, this one is gone
-                // by then: it is awaited no more.
+                // Another connection is already delivering this response. Stop expecting this duplicate: its parts
+                // are discarded, so it cannot take over if the other one breaks off.
                 pending.forget_copy(link);
                 return;
             }
@@ -245,7 +246,7 @@ impl Session {
         self.watches.handle_answered(watch, link);
         let place = self.watches.place(watch).filter(|place| *place != link);
         let granted = if place.is_some() && place == self.primary {
-            None // It comes late.
+            None // A late response: the subscription already runs on the primary connection.
         } else if self.watches.is_snapshot_only(watch, asked) {
             self.watches.handle_snapshot(watch, answer);
             None
@@ -270,7 +271,7 @@ impl Session {
         }
     }
 
-    /// Nobody needs a subscription any more; its link says so, if it is there.
+    /// Sends `Unsubscribe` for a subscription that is no longer needed, if its connection is still ready.
     pub(super) fn end_subscription(&mut self, (link, subscription): Number) {
         if self.links.get(&link).is_some_and(|link| link.ready().is_some()) {
             let unsubscribe = Request::Unsubscribe(Unsubscribe { subscription });
@@ -279,7 +280,7 @@ impl Session {
     }
 }
 
-/// What an `Error` says, and after which time at least to try again, if at all.
+/// Parses an `Error` message. Returns the error and, if it is retryable, the minimum delay before a retry.
 pub(super) fn refusal(message: &Incoming<'_>) -> (Error, Option<Duration>) {
     let Some(refusal) = message.read::<wire::Error>() else {
         return (unreadable(), None);
@@ -289,7 +290,7 @@ pub(super) fn refusal(message: &Incoming<'_>) -> (Error, Option<Duration>) {
     (refusal.into(), after)
 }
 
-/// One `UserAddress` of all its parts. A user split between two parts becomes one again.
+/// Encodes the collected parts of a lookup as one `UserAddress`, merging any user that was split between parts.
 fn join(answer: Part) -> String {
     let mut users: Vec<User> = Vec::new();
     for user in answer.users {

@@ -1,7 +1,4 @@
-//! How long to wait before trying again: exponential with full jitter.
-//!
-//! Owns the arithmetic and the small generator behind the jitter; who waits for what is decided by
-//! the session.
+//! Exponential backoff with full jitter, and the small random number generator behind the jitter.
 
 use std::time::Duration;
 
@@ -14,14 +11,14 @@ pub(super) struct Backoff {
 
 impl Backoff {
     pub(super) fn new(min: Duration, max: Duration) -> Self {
-        // A delay of nothing would turn a dead server into a busy loop.
+        // A zero delay would cause a busy loop against a dead server.
         let min = min.max(SHORTEST);
         Self { min, max: max.max(min) }
     }
 
-    /// The delay after `failures` failures in a row: anything from `min` to the smaller of `max`
-    /// and `min` doubled once per failure. All of that range is used, so that many clients of a
-    /// lost server do not come back in step.
+    /// The delay after `failures` consecutive failures: uniformly random from `min` up to `min` doubled once per
+    /// failure, capped at `max`. The jitter keeps the clients of a failed server from reconnecting at the same
+    /// time.
     pub(super) fn delay(&self, failures: u32, random: &mut Random) -> Duration {
         let cap = self.min.saturating_mul(1 << failures.clamp(1, 16)).min(self.max);
         let spread = (cap - self.min).as_micros() as u64;
@@ -35,7 +32,7 @@ impl Backoff {
 
 const SHORTEST: Duration = Duration::from_millis(1);
 
-/// A small seeded generator (splitmix64): the same seed gives the same run.
+/// A small deterministic random number generator (splitmix64).
 #[derive(Clone, Debug)]
 pub(super) struct Random(u64);
 
@@ -52,9 +49,9 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which is at least 1.
+    /// A random number below `bound`. A `bound` of 0 is treated as 1.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
-        // The bias of a remainder is far below what jitter could notice.
+        // Modulo bias is negligible for jitter.
         self.next() % bound.max(1)
     }
 }

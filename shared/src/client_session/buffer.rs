@@ -1,10 +1,9 @@
-//! A bounded queue of changes between a session and an application that may be slow.
+//! A bounded queue of changes between a session and a possibly slow application.
 //!
-//! Up to its capacity it keeps everything. Beyond that it keeps the net change of each device only, so
-//! that it never grows past the devices that the application knows or has yet to hear of; an application
-//! that carries out what it gets always ends with the right set. Of messages it keeps the newest, as many
-//! as its capacity, and says with the oldest of them that some before it are lost. Deletions count as messages.
-//! Messages with `store: false` are dropped before anything else.
+//! Up to its capacity, the queue keeps every event. Beyond that it keeps only the net change of each device, so its
+//! size is bounded by the number of devices, and an application that applies the changes still reaches the correct
+//! state. It then keeps the newest `capacity` messages, and marks the oldest of them as `lost` if earlier ones were
+//! dropped. Deletions count as messages. Messages with `store: false` are dropped before anything else.
 
 use std::collections::VecDeque;
 
@@ -13,7 +12,7 @@ use super::table::Table;
 use super::view::Key;
 use super::watch_event::WatchEvent;
 
-/// Changes that wait for the application.
+/// A bounded queue of changes that the application has not read yet.
 #[derive(Clone, Debug)]
 pub struct ChangeBuffer {
     capacity: usize,
@@ -26,18 +25,18 @@ pub struct ChangeBuffer {
 enum Queue {
     /// Every change, in order.
     Whole(VecDeque<WatchEvent>),
-    /// The net change of each device, in order of the last one of each.
+    /// The net change of each device, ordered by the device's latest change.
     Net {
         changes: Table<u64, WatchEvent>,
         places: Table<Key, u64>,
-        /// Where the messages are among them.
+        /// The keys of the messages in `changes`, oldest first.
         messages: VecDeque<u64>,
         next: u64,
     },
 }
 
 impl ChangeBuffer {
-    /// A buffer that keeps up to `capacity` changes whole.
+    /// Creates a buffer that keeps up to `capacity` changes before it starts to merge them.
     #[must_use]
     pub const fn new(capacity: usize) -> Self {
         Self { capacity, lost: false, queue: Queue::Whole(VecDeque::new()) }
@@ -73,7 +72,7 @@ impl ChangeBuffer {
         self.len() <= before
     }
 
-    /// Takes the oldest event.
+    /// Removes and returns the oldest event.
     pub fn pop(&mut self) -> Option<WatchEvent> {
         let mut event = match &mut self.queue {
             Queue::Whole(queue) => queue.pop_front(),
@@ -97,7 +96,7 @@ impl ChangeBuffer {
         event
     }
 
-    /// How many changes wait.
+    /// The number of buffered changes.
     #[must_use]
     pub fn len(&self) -> usize {
         match &self.queue {
@@ -106,7 +105,7 @@ impl ChangeBuffer {
         }
     }
 
-    /// Whether none waits.
+    /// Whether no change is buffered.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -137,7 +136,7 @@ impl ChangeBuffer {
             let known = earlier.kind != ChangeKind::Connected;
             let stays = change.kind != ChangeKind::Disconnected;
             change.kind = match (known, stays) {
-                (false, false) => return, // it came and went: nothing to tell
+                (false, false) => return, // the device joined and left: no net change
                 (false, true) => ChangeKind::Connected,
                 (true, true) => ChangeKind::Updated,
                 (true, false) => ChangeKind::Disconnected,

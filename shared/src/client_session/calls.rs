@@ -1,7 +1,6 @@
-//! What the application waits for: every call from its start to its one answer.
+//! Tracks each application call from its start to its result.
 //!
-//! Owns the deadlines and the order in which calls leave; what is under way on a link is
-//! [`super::in_flight`]'.
+//! Owns the calls' deadlines and their sending order. [`super::in_flight`] tracks the requests that have been sent.
 
 use std::time::Duration;
 
@@ -11,11 +10,11 @@ use crate::id::RequestId;
 use crate::time::Instant;
 use crate::wire::Request;
 
-/// The calls without an answer. All have the same timeout, so that the oldest ends first.
+/// The pending calls. All have the same timeout, so the oldest expires first.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     calls: Table<CallId, Call>,
-    /// Calls whose turn to be sent has come, writes and other requests.
+    /// The calls that are ready to be sent, split into writes and other requests.
     writes: Table<CallId, ()>,
     reads: Table<CallId, ()>,
     /// How many of `calls` are [`Stage::Superseded`].
@@ -23,7 +22,7 @@ pub(super) struct Calls {
     last: u64,
 }
 
-/// A call without an answer.
+/// A call that has no result yet.
 #[derive(Debug)]
 pub(super) struct Call {
     started: Instant,
@@ -33,18 +32,18 @@ pub(super) struct Call {
     pub(super) stage: Stage,
 }
 
-/// How far a call has come.
+/// The progress of a pending call.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// It waits to be sent.
+    /// The call waits to be sent.
     Queued(Request),
-    /// It was sent under this id.
+    /// The call was sent with this request id.
     Sent(RequestId),
-    /// It waits for the first answer to a subscription.
+    /// The call waits for a subscription's first snapshot.
     Subscribing(WatchId),
-    /// A newer update of the same registration replaced it, and supplies its result.
+    /// A newer update of the same registration replaced this call, and supplies its result.
     Superseded,
-    /// It waits until the connections have a new token.
+    /// The call waits until the connections have a new token.
     Refreshing,
 }
 
@@ -101,7 +100,7 @@ impl Calls {
         }
     }
 
-    /// The turn of a queued call has come.
+    /// Marks a queued call as ready to be sent.
     pub(super) fn make_ready(&mut self, id: CallId) {
         if let Some(Call { stage: Stage::Queued(request), .. }) = self.calls.get(&id) {
             let queue = if request.kind().is_write() { &mut self.writes } else { &mut self.reads };
@@ -109,7 +108,7 @@ impl Calls {
         }
     }
 
-    /// The oldest call that may be sent, with what it asks.
+    /// The oldest call that may be sent now, with its request.
     pub(super) fn next_ready(
         &self,
         writes_allowed: bool,
@@ -137,7 +136,7 @@ impl Calls {
         Some((id, request.clone()))
     }
 
-    /// The oldest call that waits to ask for the status.
+    /// Takes the oldest `GetStatus` call from the ready queue.
     pub(super) fn next_status(&mut self) -> Option<(CallId, Request)> {
         let is_status = |(id, ()): &&(CallId, ())| {
             let call = self.calls.get(id);
@@ -172,16 +171,16 @@ impl Calls {
         Some(call)
     }
 
-    /// The call that ends first, and when.
+    /// The call that expires first, and its deadline.
     pub(super) fn first(&self) -> Option<(CallId, Instant)> {
         let (id, call) = self.calls.first()?;
         Some((*id, call.deadline))
     }
 }
 
-/// The most calls that may wait for an answer at once.
+/// Maximum number of pending calls.
 const MOST_CALLS: usize = 1024;
-/// The most superseded calls that may wait in addition. They hold no request.
+/// Maximum number of superseded calls, in addition to the pending ones. They hold no request.
 const MAX_SUPERSEDED: usize = 65_536;
 /// A download may overtake the response to a write that was sent this much earlier.
 const OVERTAKING: Duration = Duration::from_secs(1);

@@ -5,22 +5,21 @@ use std::time::Duration;
 use crate::id::{ClientId, Device};
 use crate::json::Json as _;
 
-/// What an application may choose.
+/// The options of a session.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// WebSocket URLs of servers. One is enough: the session learns of the others itself, and keeps a
-    /// link to each.
+    /// The WebSocket URLs of servers. One is enough: the session discovers the others and connects to each.
     pub servers: Vec<String>,
-    /// How long a call may take, with all its retries. Default 5 s.
+    /// The timeout of each call, including its retries. The default is 5 s.
     pub timeout: Duration,
-    /// The shortest wait before a link is opened again. Default 100 ms.
+    /// The minimum delay before reconnecting to a server. The default is 100 ms.
     pub min_reconnect_delay: Duration,
-    /// The longest wait before a link is opened again. Default 5 s.
+    /// The maximum delay before reconnecting to a server. The default is 5 s.
     pub max_reconnect_delay: Duration,
-    /// What to show the server.
+    /// How the session authenticates.
     pub token: Token,
-    /// Whether the session goes on under another client id where this one belongs to somebody else: the driver is
-    /// asked for one by [`super::Output::Rename`].
+    /// Whether the session switches to a new client id if its id belongs to another principal. It requests one from
+    /// the driver with [`super::Output::Rename`].
     pub renames: bool,
 }
 
@@ -40,20 +39,24 @@ impl Default for Config {
 /// Where the token for `Hello` comes from.
 #[derive(Clone, Debug, Default)]
 pub enum Token {
-    /// There is none.
+    /// The session sends no token.
     #[default]
     None,
-    /// It is always this one.
+    /// The session always sends this token.
     Fixed(String),
-    /// It is this one, for the servers that were named and nobody else: the key of a server, for who runs it.
+    /// A server's operator key. It is sent only to the configured servers, never to discovered ones.
     Key(String),
-    /// The driver is asked before each link, and again before a token runs out, by [`super::Output::Token`].
+    /// The session requests a token from the driver with [`super::Output::Token`], before each connection and
+    /// before a token expires.
     Ask,
 }
 
 impl Token {
-    /// What a client joins rooms as. With tokens all clients of a user may hold a name, each with a device of its own:
-    /// the same as long as the client id is, of which it tells next to nothing. Without, a name has one owner.
+    /// The default device name for joining rooms.
+    ///
+    /// With a token, several clients of one user may share a name, so each gets its own device. That name is a
+    /// short hash of the client id: stable, but revealing almost nothing of the id. Without a token a name has one
+    /// owner, and the device is `"default"`.
     #[must_use]
     pub fn device_of(&self, client: &ClientId) -> Device {
         if matches!(self, Self::None | Self::Key(_)) {

@@ -1,4 +1,4 @@
-//! What a session tells its driver: outputs, events, states and failures.
+//! The types that a session passes to its driver: outputs, events, states and errors.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use crate::id::{Device, Username};
 use crate::time::Instant;
 use crate::wire::{self, Change, ErrorCode, tag};
 
-/// A WebSocket, for the driver to open and close. Never used twice.
+/// Identifies a WebSocket connection between the session and its driver. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// Something the application asked for and gets exactly one [`Event::Done`] for.
+/// Identifies an application's call. Each call gets exactly one [`Event::Done`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
-/// A subscription as the application sees it: the same one over all links.
+/// Identifies an application's subscription. The id stays the same across reconnects and failovers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId(pub u64);
 
@@ -25,123 +25,124 @@ pub struct WatchId(pub u64);
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "most outputs are events")]
 pub enum Output {
-    /// Get a token and hand it to [`super::Session::handle_token`].
+    /// Fetch a token and pass it to [`super::Session::handle_token`].
     Token {
-        /// The link it is for.
+        /// The connection that needs the token.
         link: LinkId,
     },
-    /// Find another client id and hand it to [`super::Session::rename`]: somebody else has this one.
+    /// Choose a new client id and pass it to [`super::Session::rename`], because the current id belongs to another
+    /// principal.
     Rename,
     /// Open a WebSocket.
     Open {
-        /// Its name from now on.
+        /// The id with which to report this connection's events.
         link: LinkId,
-        /// Where.
+        /// The server's URL.
         url: Arc<str>,
     },
     /// Send a text message.
     Send {
-        /// On this link.
+        /// The connection to send on.
         link: LinkId,
-        /// The message.
+        /// The message text.
         text: String,
     },
-    /// Close a WebSocket; nothing more will be said of it, nor need be.
+    /// Close a WebSocket. The session no longer uses it, and the driver need not report its events.
     Close {
-        /// Which.
+        /// The connection to close.
         link: LinkId,
-        /// The close code, 1000 or 3000 … 4999.
+        /// The close code: 1000, or 3000 to 4999.
         code: u16,
     },
-    /// Tell the application.
+    /// Deliver an event to the application.
     Event(Event),
 }
 
-/// What the application may want to know.
+/// An event for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "most events are changes")]
 pub enum Event {
-    /// The session entered another state.
+    /// The connection state changed.
     State {
-        /// The present one.
+        /// The new state.
         state: State,
-        /// The one before.
+        /// The previous state.
         previous: State,
-        /// When it tries again, in [`State::Disconnected`].
+        /// The time of the next connection attempt, in [`State::Disconnected`].
         retry_at: Option<Instant>,
     },
-    /// A call came to its end. It happens once per call.
+    /// A call completed. This event occurs once per call.
     Done {
-        /// Which.
+        /// The call that completed.
         call: CallId,
-        /// The reply's payload as JSON text, or why there is none.
+        /// The response's payload as JSON text, or the error.
         result: Result<String, Error>,
     },
     /// An event for the reader of a watch.
     Change {
-        /// The watch.
+        /// The subscription that received the event.
         watch: WatchId,
-        /// The event.
+        /// The presence event, message or deletion.
         change: WatchEvent,
     },
-    /// The changes in between were lost and the present set was compared with the last one: the
-    /// [`Event::Change`]s that follow are the differences.
+    /// A subscription missed events and received a new snapshot. The [`Event::Change`]s that follow are its
+    /// differences from the previous state.
     Resync {
-        /// Of which watch.
+        /// The subscription that missed events.
         watch: WatchId,
     },
-    /// The cluster refuses a subscription it once granted: no change of it will come.
+    /// A subscription ended because the server rejected it or the session closed. No further changes follow.
     WatchEnded {
-        /// Which.
+        /// The subscription that ended.
         watch: WatchId,
-        /// Why.
+        /// Why the subscription ended.
         error: Error,
     },
-    /// The session lives on at another server.
+    /// The session switched to another server after a failure.
     Failover {
-        /// The URL of the server before.
+        /// The URL of the previous server.
         from: Arc<str>,
-        /// The URL of the present one.
+        /// The URL of the new server.
         to: Arc<str>,
-        /// What happened to the link before, in a few words.
+        /// A short description of why the previous server was left.
         reason: String,
     },
-    /// Another session of the same principal took a registration over: it is held no more.
+    /// Another session of the same principal took over a registration, so this session no longer holds it.
     SessionReplaced {
-        /// Whose.
+        /// The username of the registration.
         username: Username,
-        /// Of which device.
+        /// The device of the registration.
         device: Device,
     },
-    /// A registration ended with its session, or was in doubt, and was made again.
+    /// A registration expired with its session, or its state was uncertain, and it was restored.
     RegistrationRenewed {
-        /// Whose.
+        /// The username of the registration.
         username: Username,
-        /// Of which device.
+        /// The device of the registration.
         device: Device,
     },
-    /// A registration ended with its session, and the cluster refused to take it again.
+    /// A registration expired with its session, and the server refused to restore it.
     RegistrationLost {
-        /// Whose.
+        /// The username of the registration.
         username: Username,
-        /// Of which device.
+        /// The device of the registration.
         device: Device,
-        /// The refusal.
+        /// The error with which the server refused the registration.
         error: Error,
     },
 }
 
-/// How a session stands.
+/// The connection state of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum State {
-    /// It opens a link.
+    /// A connection attempt is in progress.
     Connecting,
-    /// A server has welcomed it.
+    /// A server has accepted the session.
     Connected,
-    /// It waits before it tries again.
+    /// The session has no connection and waits before its next attempt.
     Disconnected,
-    /// It has ended for good.
+    /// The session has closed permanently.
     Closed,
 }
 
@@ -158,37 +159,37 @@ impl State {
     }
 }
 
-/// A change, and what kind of one.
+/// A presence event or a message of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WatchChange {
-    /// What happened.
+    /// The type of the event.
     pub kind: ChangeKind,
-    /// To whom. `subscription` is the number of the watch.
+    /// The user, device and details of the event. Its `subscription` field is the number of the watch.
     pub change: Change,
-    /// The server that told, as in a message.
+    /// The server that delivered the event, such as `server/2`.
     pub origin: Arc<str>,
-    /// It was said before the watch began.
+    /// Whether this is a message from the history, sent before the subscription started.
     pub history: bool,
-    /// Something that was said between the last message and this one is missing.
+    /// Whether messages are missing between the previous message and this one.
     pub lost: bool,
 }
 
-/// What happened at a name.
+/// The type of a subscription event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ChangeKind {
-    /// A device appeared.
+    /// A device registered.
     Connected,
-    /// It was there and is reached differently.
+    /// A registered device changed its address or `meta`.
     Updated,
-    /// It is gone.
+    /// A device left, or its registration expired.
     Disconnected,
-    /// It said something.
+    /// A message was sent or published.
     Message,
 }
 
 impl ChangeKind {
-    /// The type of the message that tells it.
+    /// The wire message type of this kind of event.
     #[must_use]
     pub const fn tag(self) -> &'static str {
         match self {
@@ -199,7 +200,7 @@ impl ChangeKind {
         }
     }
 
-    /// The kind told by a message of this type.
+    /// The kind of event for a wire message type, or `None` if that type is not a change.
     #[must_use]
     pub fn from_tag(tag: &str) -> Option<Self> {
         [Self::Connected, Self::Updated, Self::Disconnected, Self::Message]
@@ -212,22 +213,22 @@ impl ChangeKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Error {
-    /// Why, for programs.
+    /// The machine-readable error code.
     pub code: Code,
-    /// Why, for people.
+    /// The human-readable description.
     pub message: String,
-    /// The field of the request at fault.
+    /// The argument or request field that caused the error, if any.
     pub field: Option<String>,
 }
 
 impl Error {
-    /// A failure with this code.
+    /// Creates an error with a code and a message.
     #[must_use]
     pub fn new(code: Code, message: &str) -> Self {
         Self { code, message: message.to_owned(), field: None }
     }
 
-    /// A fault in `field` of what the application asked for.
+    /// Creates an `invalid_argument` error for the argument `field`.
     #[must_use]
     pub fn invalid(field: &str, message: String) -> Self {
         Self {
@@ -238,7 +239,7 @@ impl Error {
     }
 }
 
-/// As the cluster says it.
+/// Converts a server's error response.
 impl From<wire::Error> for Error {
     fn from(error: wire::Error) -> Self {
         Self { code: Code::Refused(error.code), message: error.message, field: error.field }
@@ -255,13 +256,13 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// What kind of failure it was: the cluster's answer, or that there was none.
+/// The code of a failed call: an error code of the protocol, or the reason why no response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Code {
-    /// The cluster said no.
+    /// The request was rejected, by the server or by the client's own checks.
     Refused(ErrorCode),
-    /// The request was sent and no answer came in time; a write may have been applied.
+    /// The request was sent, but no response arrived in time. A write may have been applied.
     Timeout,
     /// The session is closed.
     Closed,
@@ -270,7 +271,7 @@ pub enum Code {
 }
 
 impl Code {
-    /// The code as text, as the contract writes it.
+    /// The code's documented name, such as `timeout` or `username_taken`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -1,27 +1,27 @@
-//! What a link is good for, judged by how its server answers requests.
+//! Rates a connection by how its server responds to requests.
 //!
-//! Whether the other side is there at all is judged in [`super::liveness`].
+//! [`super::liveness`] decides whether the server is reachable at all.
 
 use std::time::Duration;
 
 use super::round_trips;
 use crate::time::Instant;
 
-/// How a server answers on one link.
+/// How well the server responds on one connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Health {
-    /// Its answers are late, and it has not yet shown that it is alive.
+    /// The server's responses were repeatedly late, and it has not answered a `Ping` since.
     silent: bool,
-    /// When it said that it has no quorum, unless it has answered since.
+    /// When the server last returned `no_quorum`, unless it has answered a request since.
     refused_at: Option<Instant>,
-    /// Answers in a row that were late, those of one moment counted once.
+    /// The number of consecutive late responses. Those that become late together count once.
     late: u32,
-    /// When the last of them was found to be.
+    /// When the last late response was counted.
     late_at: Option<Instant>,
 }
 
 impl Health {
-    /// An answer was late. Returns whether the link counts as silent from now on.
+    /// Records a late response. Returns whether the connection has just become silent.
     pub(super) fn handle_late(&mut self, now: Instant) -> bool {
         if self.late_at.is_some_and(|before| now.since(before) < MOMENT) {
             return false;
@@ -33,18 +33,18 @@ impl Health {
         news
     }
 
-    /// It answered a request. A silent one has yet to answer the `Ping` that was sent after that.
+    /// Records a response. A silent connection stays silent until it answers a `Ping`.
     pub(super) fn handle_answer(&mut self) {
         *self = Self { silent: self.silent, ..Self::default() };
     }
 
-    /// It answered a `Ping`. Returns whether it was silent before.
+    /// Records a `Pong`. Returns whether the connection was silent before.
     pub(super) fn handle_pong(&mut self) -> bool {
         self.late = 0;
         std::mem::take(&mut self.silent)
     }
 
-    /// It said that it has no quorum.
+    /// Records a `no_quorum` error.
     pub(super) fn handle_no_quorum(&mut self, now: Instant) {
         (self.refused_at, self.late) = (Some(now), 0);
     }
@@ -53,24 +53,24 @@ impl Health {
         self.silent
     }
 
-    /// The less the better, 0 if nothing is known against it. A server may have found its quorum again
-    /// after a while.
+    /// The connection's rank, where lower is better and 0 is healthy. The penalty for `no_quorum` expires, because
+    /// the server may regain its quorum.
     pub(super) fn rank(&self, now: Instant) -> u8 {
         let refusing = self.refused_at.is_some_and(|at| now.since(at) < REFUSING);
         u8::from(refusing) + 2 * u8::from(self.silent)
     }
 
-    /// What is known against it, in a few words.
+    /// A short description of why the connection is unhealthy.
     pub(super) fn trouble(&self) -> &'static str {
         if self.silent { "response timed out" } else { "no quorum" }
     }
 }
 
-/// How many late answers in a row make a link count as silent.
+/// The number of consecutive late responses after which a connection counts as silent.
 const LATE: u32 = 2;
-/// How long a server that has no quorum is asked only where no other is there.
+/// How long after `no_quorum` a server is used only if no healthier one is available.
 const REFUSING: Duration = Duration::from_secs(5);
-/// Answers that are late within this time of each other are late for one reason.
+/// Responses that become late within this interval are assumed to share a cause, and count once.
 const MOMENT: Duration = round_trips::SHORTEST;
 
 #[cfg(test)]

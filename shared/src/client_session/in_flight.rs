@@ -1,8 +1,8 @@
-//! The requests in flight: each from the moment that it may be sent until its outcome is known.
+//! Tracks each request from the moment it may be sent until its outcome is known.
 //!
-//! A write is sent again under its id until it has an outcome, also after its call gave up: only
-//! so does the window move, and only so is known what stands. One request may be asked on several links.
-//! Owns no decision about outcomes, nor about where a request goes.
+//! A write is retried with the same id until it has an outcome, even after its call has timed out. Otherwise the
+//! write window could not advance, and the session would not know the server's state. A request may be pending on
+//! several connections at once. `requests` decides where to send it and handles its outcome.
 
 use super::event::{CallId, Error, LinkId, WatchId};
 use super::table::Table;
@@ -11,13 +11,13 @@ use crate::id::RequestId;
 use crate::time::Instant;
 use crate::wire::{Part, Publish, Request, RequestKind, SendMessage};
 
-/// Every request in flight.
+/// All requests in flight.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     requests: Table<RequestId, Pending>,
-    /// Those to be sent now: for the first time, again, or on one more link.
+    /// The requests to send now: for the first time, as a retry, or on an additional connection.
     to_send: Table<RequestId, ()>,
-    /// When which request is to be looked after: its answer is late, or a pause is over.
+    /// The requests' timers, by time. A timer fires when a response is late or a retry delay ends.
     due: Table<(Instant, RequestId), ()>,
     /// The stored messages, which are applied in this order.
     messages: Table<RequestId, ()>,
@@ -29,40 +29,41 @@ pub(super) struct InFlight {
 pub(super) struct Pending {
     pub(super) request: Request,
     pub(super) owner: Owner,
-    /// The only link on which it means anything, if it is about a subscription.
+    /// For a subscription request, the only connection on which it is valid.
     pub(super) link: Option<LinkId>,
-    /// The session has begun anew at the cluster since it was first sent: what it registered then has ended.
+    /// The server-side session has restarted since the request was first sent, so any registration that it made has
+    /// ended.
     pub(super) outdated: bool,
-    /// The links on which an answer is awaited, in the order of sending.
+    /// The connections on which a response is awaited, in the order of sending.
     pub(super) awaited_on: Vec<LinkId>,
-    /// The links that had no quorum, since the last pause.
+    /// The connections that returned `no_quorum` since the last retry delay.
     pub(super) refused_by: Vec<LinkId>,
-    /// How often it was to be retried after a pause.
+    /// The number of retries with backoff so far.
     pub(super) retries: u32,
-    /// A copy of it was sent whose answer can no longer come: it may have been applied.
+    /// An earlier attempt will never get its response, so the request may have been applied.
     pub(super) uncertain: bool,
-    /// A new `Welcome` was requested because the last one lacked its feature.
+    /// A new `Welcome` was requested because the last one lacked the feature that this request needs.
     pub(super) rechecked: bool,
-    /// The parts of the answer so far, and the link they come on.
+    /// The connection that is delivering a multi-part response, and the parts so far.
     pub(super) parts: Option<(LinkId, Part)>,
-    /// The last answer was a refusal, and no other is awaited: it is sent again after a pause.
+    /// The retryable error of the last attempt, while the request waits for its retry.
     pub(super) refusal: Option<Error>,
-    /// When it was last sent.
+    /// When the request was last sent.
     pub(super) sent_at: Instant,
-    /// When it is to be looked after.
+    /// When the request's timer fires.
     due: Option<Instant>,
 }
 
-/// Who waits for the outcome.
+/// The originator of a request, which receives its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     /// A call of the application.
     Call(CallId),
-    /// A watch, to be subscribed on one link.
+    /// A subscription that is being started on one connection.
     Watch(WatchId),
-    /// The session, to restore or take back a registration.
+    /// The session itself, restoring or removing a registration.
     Session,
-    /// Nobody: its call gave up.
+    /// The outcome is not awaited, for example because the call has timed out.
     Nobody,
 }
 
@@ -75,7 +76,7 @@ impl InFlight {
         self.window.len()
     }
 
-    /// Takes in a request that is to be sent.
+    /// Adds a request and queues it for sending.
     pub(super) fn insert(
         &mut self,
         id: RequestId,
@@ -116,7 +117,7 @@ impl InFlight {
         self.requests.get_mut(&id)
     }
 
-    /// Takes a request out: its outcome is known or no longer of interest.
+    /// Removes a request whose outcome is known or no longer needed.
     pub(super) fn remove(&mut self, id: RequestId) -> Option<Pending> {
         let pending = self.requests.remove(&id)?;
         if let Some(at) = pending.due {
@@ -128,7 +129,7 @@ impl InFlight {
         Some(pending)
     }
 
-    /// A request is to be sent, or to be sent on one more link.
+    /// Queues a request for sending, or for sending on an additional connection.
     pub(super) fn send(&mut self, id: RequestId) {
         self.to_send.insert(id, ());
     }
@@ -167,11 +168,11 @@ impl InFlight {
         self.get(id).is_some_and(|pending| pending.refusal.is_some())
     }
 
-    /// A request was sent: its answer is late from this time on.
+    /// Records that a request was sent on `link`. Its response counts as late from the time `late`.
     pub(super) fn handle_sent(&mut self, id: RequestId, link: LinkId, now: Instant, late: Instant) {
         if let Some(pending) = self.requests.get_mut(&id) {
             if pending.refusal.take().is_some() {
-                pending.refused_by.clear(); // a pause is over
+                pending.refused_by.clear(); // the retry delay is over
             }
             pending.sent_at = now;
             pending.awaited_on.push(link);
@@ -179,7 +180,7 @@ impl InFlight {
         }
     }
 
-    /// A request is to be looked after at this time, and not before.
+    /// Sets a request's timer, replacing any earlier one.
     pub(super) fn set_due(&mut self, id: RequestId, at: Instant) {
         let Some(pending) = self.requests.get_mut(&id) else {
             return;
@@ -190,12 +191,12 @@ impl InFlight {
         self.due.insert((at, id), ());
     }
 
-    /// When the next request is to be looked after.
+    /// When the next request timer fires.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.due.first().map(|((at, _), ())| *at)
     }
 
-    /// A request that is to be looked after by now.
+    /// Takes a request whose timer has fired by `now`.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<RequestId> {
         let ((at, id), ()) = *self.due.first()?;
         if at > now {
@@ -208,9 +209,9 @@ impl InFlight {
         Some(id)
     }
 
-    /// A link is gone: no answer to what was sent on it will come.
+    /// Handles a lost connection, on which no further response will arrive.
     pub(super) fn handle_link_lost(&mut self, link: LinkId) {
-        // An `Unsubscribe` has come true with the end of its link; a `Subscribe` is made anew.
+        // Closing the connection completes an `Unsubscribe`, and a `Subscribe` is recreated by its watch.
         for id in self.select(|pending| pending.link == Some(link)) {
             self.remove(id);
         }
@@ -218,15 +219,15 @@ impl InFlight {
             if pending.forget_copy(link) {
                 pending.uncertain = true;
                 if pending.awaited_on.is_empty() {
-                    pending.refused_by.clear(); // what is lost may have been applied: anyone may know
+                    pending.refused_by.clear(); // the lost attempt may have been applied, and any server may know its result
                     self.to_send.insert(*id, ());
                 }
             }
         }
     }
 
-    /// The session began anew at the cluster, which does not know any more what it has applied. Returns the messages
-    /// that may have been said: sent again, they might be said twice.
+    /// Handles a restart of the server-side session, which loses the results of earlier writes. Returns the
+    /// messages that may already have been delivered, since a retry could duplicate them.
     pub(super) fn handle_new_session(&mut self) -> Vec<RequestId> {
         self.requests.iter_mut().for_each(|(_, pending)| pending.outdated = true);
         self.select(|pending| {
@@ -235,22 +236,22 @@ impl InFlight {
         })
     }
 
-    /// A link is silent: what is awaited there only is to be asked on one more.
+    /// Queues the requests that are awaited only on a silent connection, to be sent on another one too.
     pub(super) fn handle_link_silent(&mut self, link: LinkId) {
         self.send_all(|pending| pending.awaited_on == [link]);
     }
 
-    /// There is a link that may answer requests of this kind though no other does.
+    /// Queues all requests of one kind, because a connection has appeared that may answer them.
     pub(super) fn send_kind(&mut self, kind: RequestKind) {
         self.send_all(|pending| pending.request.kind() == kind);
     }
 
-    /// Requests go to another link now, which need not wait until a pause is over.
+    /// Ends all retry delays, because there is a new primary connection to try.
     pub(super) fn end_pauses(&mut self) {
         self.send_all(|pending| pending.refusal.is_some());
     }
 
-    /// Sends what is selected, but for requests that belong to one link.
+    /// Queues the matching requests, except those that are bound to one connection.
     fn send_all(&mut self, which: impl Fn(&Pending) -> bool) {
         for id in self.select(|pending| pending.link.is_none() && which(pending)) {
             self.send(id);
@@ -263,7 +264,7 @@ impl InFlight {
 }
 
 impl Pending {
-    /// No answer is awaited on `link` any more. Returns whether one was.
+    /// Stops awaiting a response on `link`. Returns whether one was awaited.
     pub(super) fn forget_copy(&mut self, link: LinkId) -> bool {
         let before = self.awaited_on.len();
         self.awaited_on.retain(|copy| *copy != link);

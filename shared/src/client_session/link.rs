@@ -1,4 +1,4 @@
-//! One link and how far it has come. What follows for the session is decided in [`super::links`].
+//! The state of one connection. [`super::links`] decides what its changes mean for the session.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::id::{NodeId, RequestId};
 use crate::json::{Field as _, Object};
 use crate::time::Instant;
 
-/// A WebSocket and how far it has come.
+/// A WebSocket connection to one server.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) url: Arc<str>,
@@ -19,20 +19,20 @@ pub(super) struct Link {
     /// The token for the next `Hello`.
     pub(super) token: Option<String>,
     pub(super) token_fetched_at: Instant,
-    /// Whether it waits for the token callback.
+    /// Whether the connection waits for the token callback.
     pub(super) wants_token: bool,
     pub(super) renewal: Renewal,
 }
 
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// Something is awaited that has a time limit.
+    /// The connection is being established, and the current step has a deadline.
     Starting { step: Step, limit: Limit },
-    /// A server has welcomed the session on it.
+    /// The server has accepted the session with a `Welcome`.
     Ready(Box<Ready>),
 }
 
-/// What is known of a link on which a server has welcomed the session.
+/// The state of a connection whose server has accepted the session.
 #[derive(Debug)]
 pub(super) struct Ready {
     pub(super) since: Instant,
@@ -42,16 +42,17 @@ pub(super) struct Ready {
     pub(super) role: Role,
     /// Absent if the server does not support standby.
     pub(super) standby_heartbeat: Option<Duration>,
-    /// The payload of its `Welcome`.
+    /// The payload of the connection's latest `Welcome`.
     pub(super) welcome: Arc<str>,
     pub(super) features: Option<Vec<String>>,
     pub(super) round_trips: RoundTrips,
     pub(super) health: Health,
-    /// It is or was the primary link, or had its chance to become that since it was last silent.
+    /// Whether the connection has been the primary, or has entered the random draw for it, since it was last
+    /// silent.
     pub(super) had_chance: bool,
-    /// The `Ping` that is not answered yet.
+    /// The id and send time of the oldest unanswered `Ping`.
     pub(super) ping: Option<(RequestId, Instant)>,
-    /// When another token is asked for: the one that was shown runs out.
+    /// When to request a new token, before the current one expires.
     pub(super) renew_at: Option<Instant>,
     pub(super) token_expires_at: Option<Instant>,
 }
@@ -76,8 +77,8 @@ impl Ready {
         }
     }
 
-    /// Takes in how long the token is still good, in milliseconds, if it ends: a quarter of that before, or a
-    /// minute, there is to be another.
+    /// Records the token's remaining lifetime `left`, in milliseconds. If `renews` is set, schedules a renewal
+    /// ahead of expiry by a quarter of that time, but at most a minute.
     pub(super) fn token_lasts(&mut self, now: Instant, left: Option<u64>, renews: bool) {
         self.token_expires_at = left.map(|left| now + Duration::from_millis(left));
         let renew_in = |left: u64| Duration::from_millis(left - (left / 4).min(60_000));
@@ -112,14 +113,14 @@ pub(super) enum Renewal {
     Sent(RequestId),
 }
 
-/// What a link that is not ready waits for.
+/// The current step of establishing a connection.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    /// The driver gets a token.
+    /// The driver is fetching a token.
     Token,
-    /// The driver opens the socket.
+    /// The driver is opening the socket.
     Opening,
-    /// The server answers this `Hello`.
+    /// The `Hello` with this id awaits its response.
     Greeting { hello: RequestId },
 }
 
@@ -153,7 +154,7 @@ impl Link {
         }
     }
 
-    /// There is some reason to doubt that the other side is still there.
+    /// Checks a server that may be gone with a `Ping`, unless such a check is already pending.
     pub(super) fn handle_doubt(&mut self, now: Instant) -> Verdict {
         match &mut self.phase {
             Phase::Ready(ready) if !ready.liveness.is_asked() => ready.liveness.handle_wake(now),
@@ -161,7 +162,7 @@ impl Link {
         }
     }
 
-    /// The network may have changed: what was heard lately counts still.
+    /// Checks the connection after a possible network change, unless data arrived recently.
     pub(super) fn handle_hint(&mut self, now: Instant) -> Verdict {
         match &mut self.phase {
             Phase::Ready(ready) if !ready.liveness.is_fresh(now) => ready.liveness.handle_wake(now),
@@ -169,7 +170,7 @@ impl Link {
         }
     }
 
-    /// The driver has slept.
+    /// Handles a wake-up of the driver: extends the deadline of a starting connection, or checks a ready one.
     pub(super) fn handle_wake(&mut self, now: Instant) -> Verdict {
         match &mut self.phase {
             Phase::Starting { limit, .. } => {
@@ -200,7 +201,7 @@ impl Link {
         matches!(self.phase, Phase::Starting { step: Step::Token, .. })
     }
 
-    /// The `Hello` that a server is to answer with its `Welcome`.
+    /// The id of the initial `Hello`, while it awaits its `Welcome`.
     pub(super) fn hello(&self) -> Option<RequestId> {
         match self.phase {
             Phase::Starting { step: Step::Greeting { hello }, .. } => Some(hello),
@@ -208,12 +209,12 @@ impl Link {
         }
     }
 
-    /// Whether a server has welcomed the session on it, and nothing is known against that one.
+    /// Whether the connection is ready and healthy.
     pub(super) fn serves_well(&self, now: Instant) -> bool {
         self.ready().is_some_and(|ready| ready.health.rank(now) == 0)
     }
 
-    /// What is known of it, once a server has welcomed the session on it.
+    /// The state of the established connection, or `None` before its `Welcome`.
     pub(super) fn ready(&self) -> Option<&Ready> {
         match &self.phase {
             Phase::Ready(ready) => Some(ready),
@@ -229,7 +230,7 @@ impl Link {
     }
 }
 
-/// When a token is asked for once more that is to take the place of one that runs out.
+/// The delay before a token renewal is attempted again.
 const RENEW_AGAIN: Duration = Duration::from_secs(5);
-/// How long each step of opening a link may take.
+/// The timeout of each step of establishing a connection.
 const STEP: Duration = Duration::from_secs(5);

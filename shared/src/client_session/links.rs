@@ -1,8 +1,7 @@
-//! The session's links, one to every server that can be reached: how they are opened, greeted, watched over
-//! and lost.
+//! Manages the session's connections, one to each reachable server: opening, handshake, heartbeats and loss.
 //!
-//! Owns no request but `Hello` and `Ping`: what is sent on which link is decided in [`super::requests`] and
-//! [`super::primary`].
+//! Sends only `Hello` and `Ping`. [`super::requests`] and [`super::primary`] decide which connection carries other
+//! requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,14 +23,14 @@ use crate::time::Instant;
 use crate::wire::{ErrorCode, Greeting, Hello, Member, Request, RequestKind, VERSION, tag};
 
 impl Session {
-    /// What is known of a link that serves. There once, and not once for every use.
+    /// The state of a connection, if it is ready. Not inlined, to keep the browser client small.
     #[inline(never)]
     pub(super) fn ready_mut(&mut self, link: LinkId) -> Option<&mut Ready> {
         self.links.get_mut(&link).and_then(Link::ready_mut)
     }
 
-    /// Opens links to the servers that are due. While none serves this client they are opened one
-    /// after the other, a little apart: the first will mostly do, and says who the others are.
+    /// Connects to the servers that are due. Until there is a primary connection, attempts are staggered: the first
+    /// usually succeeds and returns the member list.
     pub(super) fn open_links(&mut self) {
         let reached = self.primary.is_some();
         while matches!(self.lifecycle, Lifecycle::Running)
@@ -79,7 +78,7 @@ impl Session {
         );
     }
 
-    /// When the next link is to be opened.
+    /// When the next connection attempt is due.
     pub(super) fn next_open(&self) -> Option<Instant> {
         if !matches!(self.lifecycle, Lifecycle::Running) {
             return None;
@@ -93,7 +92,7 @@ impl Session {
         self.links.iter().map(|(id, _)| *id).collect()
     }
 
-    /// Says `Hello` on a link that is open now.
+    /// Sends `Hello` on a connection that has just opened.
     pub(super) fn greet(&mut self, id: LinkId) {
         let hello = RequestId(self.next_request);
         let Some(Link { phase: Phase::Starting { step: step @ Step::Opening, limit }, .. }) =
@@ -105,7 +104,7 @@ impl Session {
         *limit = Limit::new(self.now);
         self.send_hello(id);
         if !self.is_served() {
-            // It may say why.
+            // `GetStatus` needs no `Welcome`, and may explain why no server is available.
             self.in_flight.send_kind(RequestKind::GetStatus);
         }
     }
@@ -127,7 +126,7 @@ impl Session {
         self.output(Output::Send { link, text });
     }
 
-    /// Takes in a message that answers the `Hello` of a link. Anything else is not expected there.
+    /// Handles the response to a `Hello`: a `Welcome` or an error. Other message types are ignored.
     pub(super) fn handle_greeting(&mut self, id: LinkId, message: &Incoming<'_>) {
         match message.r#type.as_str() {
             tag::WELCOME => match message.read::<Greeting>() {
@@ -139,7 +138,8 @@ impl Session {
                 let hindered = retry.is_some() || error.code == Code::Refused(ErrorCode::Internal);
                 let is_taken = error.code == Code::Refused(ErrorCode::Forbidden);
                 let renames = is_taken && self.config.renames;
-                // Somebody else was here before, and left this client id; others may have been told that by now.
+                // The client id belongs to an earlier user of this tab. Rename only once, although older
+                // connections may get the same error.
                 if renames && id.0 > self.renamed {
                     self.renamed = self.last_link;
                     self.output(Output::Rename);
@@ -179,7 +179,7 @@ impl Session {
         let cluster = greeting.cluster.as_str();
         let known = self.cluster_session.as_ref();
         if known.is_some_and(|known| known.cluster != cluster) && self.primary.is_some() {
-            // Either the others are dead and nobody has noticed yet, or these are two clusters.
+            // Either the other connections are dead and not yet detected, or the URLs lead to two clusters.
             self.drop_link(id, "different cluster incarnation");
             self.check_links(Link::handle_doubt);
             return;
@@ -195,11 +195,11 @@ impl Session {
         self.handle_session(greeting);
         self.learn(id, greeting.node, &greeting.members);
         if self.links.get(&id).is_some() {
-            self.ping(id); // How far is it?
+            self.ping(id); // measure the latency
         }
     }
 
-    /// A server says who it is, and who else there is.
+    /// Updates the server list from a server's node id and member list, and closes redundant connections.
     pub(super) fn learn(&mut self, id: LinkId, node: NodeId, members: &[Member]) {
         let links = &self.links;
         let serves = |link| links.get(&link).is_some_and(|it| it.ready().is_some());
@@ -213,10 +213,10 @@ impl Session {
         }
     }
 
-    /// A `Welcome` names the session: where it is another one than before, everything that is held
-    /// has ended with that.
+    /// Records the server-side session from a `Welcome`. If it differs from the previous one, all registrations
+    /// have ended and must be restored.
     fn handle_session(&mut self, greeting: &Greeting) {
-        // Whatever it says, there are numbers left.
+        // Cap the server's value, so that request ids cannot run out.
         self.next_request = self.next_request.max(greeting.next_id.0.min(limits::REQUEST_ID / 2));
         let (cluster, number) = (greeting.cluster.as_str(), greeting.session);
         let known = self.cluster_session.as_ref();
@@ -240,10 +240,10 @@ impl Session {
         if self.links.get(&id).is_none() {
             return;
         }
-        // A token may expire while the link stands; another one may do.
+        // The token may have expired while the connection was open. A new one may be accepted.
         let unauthenticated = code == CloseCode::Unauthenticated.code();
         let renewable = unauthenticated && self.retries_tokens();
-        // Whose session an operator ended is not to begin another one elsewhere.
+        // A session that an operator ended must not continue on another server.
         let elsewhere =
             code != CloseCode::Ended.code() && self.ready_links().any(|(other, _)| other != id);
         let mut why = String::from("closed with code ");
@@ -264,19 +264,19 @@ impl Session {
         self.end(Error::new(reason, &message));
     }
 
-    /// Closes a link and opens another later.
+    /// Closes a connection and schedules a reconnect.
     pub(super) fn drop_link(&mut self, id: LinkId, why: &str) {
         self.output(Output::Close { link: id, code: NORMAL });
         self.lose(id, why);
     }
 
-    /// A link is gone: its server is tried again after a while.
+    /// Handles the loss of a connection, and schedules a reconnect with backoff.
     pub(super) fn lose(&mut self, id: LinkId, why: &str) {
         let Some(link) = self.links.get(&id) else {
             return;
         };
         let since = link.ready().map(|ready| ready.since);
-        // What it said before it was gone tells nothing any more.
+        // A rejection by this server is stale once the server is unreachable.
         if self.refused_by == self.servers.position(id) {
             self.refusal = None;
         }
@@ -288,18 +288,19 @@ impl Session {
         self.forget_link(id);
         let failures = self.servers.lost(id, steady);
         let served = self.is_served_well();
-        // While others serve there is time: not all clients of a lost server come back to it at once.
+        // While other servers are healthy, use the longest backoff, so that a lost server's clients do not all
+        // return at once.
         let failures = if served { u32::MAX } else { failures };
         let at = self.now + self.backoff.delay(failures, &mut self.random);
         self.servers.retry(id, at);
         if since.is_some() && !served {
             self.servers.retry_all(at);
         }
-        // The next server need not wait for its turn.
+        // Try the next server immediately.
         self.next_open = self.now;
     }
 
-    /// A link is gone, and what was awaited on it.
+    /// Removes a connection and all state that is bound to it.
     fn forget_link(&mut self, id: LinkId) {
         self.links.remove(&id);
         self.watches.handle_link_lost(id);
@@ -307,7 +308,7 @@ impl Session {
         self.in_flight.handle_link_lost(id);
     }
 
-    /// Where no server serves as it should any more, those that were put off are tried soon.
+    /// If no connection is healthy, brings the pending reconnects forward.
     pub(super) fn hurry_if_unserved(&mut self) {
         if !self.is_served_well() {
             let at = self.now + self.backoff.delay(1, &mut self.random);
@@ -319,7 +320,7 @@ impl Session {
         self.links.iter().any(|(_, link)| link.serves_well(self.now))
     }
 
-    /// Looks at each link whether the other side is still there.
+    /// Runs a liveness check on every connection and acts on its verdict.
     pub(super) fn check_links(&mut self, check: fn(&mut Link, Instant) -> Verdict) {
         for id in self.link_ids() {
             match self.links.get_mut(&id).map(|link| check(link, self.now)) {
@@ -337,8 +338,7 @@ impl Session {
         }
     }
 
-    /// Asks whether anyone is there. The answer counts as any other message does, and shows how far
-    /// away the server is.
+    /// Sends a `Ping`. Its response proves liveness like any other message, and measures the latency.
     pub(super) fn ping(&mut self, link: LinkId) {
         let id = self.next_request_id();
         let now = self.now;
@@ -352,7 +352,7 @@ impl Session {
         self.output(Output::Send { link, text });
     }
 
-    /// A `Pong` came, which any server says by itself.
+    /// Handles a `Pong`, which a server sends without involving the cluster.
     pub(super) fn handle_pong(&mut self, link: LinkId, id: RequestId) {
         let now = self.now;
         let Some(ready) = self.ready_mut(link) else { return };
@@ -361,7 +361,7 @@ impl Session {
         }
         if let Some((_, sent)) = ready.ping.take_if(|(ping, _)| *ping <= id) {
             if ready.health.handle_pong() {
-                // It was stopped, which does not make it far away. It may become the primary link again.
+                // The server was stalled, so this is no latency sample. It may become the primary again.
                 ready.had_chance = false;
             } else {
                 ready.round_trips.measured(now.since(sent));
@@ -371,5 +371,5 @@ impl Session {
     }
 }
 
-/// How far apart links are opened while no server has welcomed the session.
+/// The interval between connection attempts while no server has accepted the session.
 const APART: Duration = Duration::from_millis(250);

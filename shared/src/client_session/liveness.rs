@@ -1,13 +1,13 @@
-//! Whether the other side of a link is still there, judged by what arrives.
+//! Detects a dead connection from the time since data last arrived.
 //!
-//! Owns the heartbeat of one link. Time may jump: a background tab runs its timers once a minute
-//! and a laptop sleeps, so a deadline that passed unseen asks first and judges after a grace.
+//! Time may jump: a background tab runs its timers once a minute, and a laptop sleeps. After a missed deadline, the
+//! client therefore sends a `Ping` and waits briefly before it declares the connection dead.
 
 use std::time::Duration;
 
 use crate::time::Instant;
 
-/// The heartbeat of one link.
+/// The heartbeat state of one connection.
 #[derive(Debug)]
 pub(super) struct Liveness {
     heartbeat: Duration,
@@ -16,22 +16,22 @@ pub(super) struct Liveness {
     heard: Instant,
     /// Whether [`Verdict::Overdue`] was returned for the current silence.
     is_overdue: bool,
-    /// When a sign of life was asked for, since something arrived.
+    /// When a `Ping` was sent, if nothing has arrived since.
     asked: Option<Instant>,
-    /// After a wake-up: until when an answer may take.
+    /// After a wake-up, the deadline for the response to the `Ping`.
     grace: Option<Instant>,
-    /// Wake-ups in a row without an answer in between.
+    /// The number of consecutive wake-ups without incoming data.
     wakes: u32,
     /// After a late response: when continued silence counts as another one.
     stalled_at: Option<Instant>,
 }
 
-/// What a passed deadline means.
+/// The action that a connection's deadline requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It has not passed.
+    /// No deadline has passed.
     Wait,
-    /// Ask whether anyone is there.
+    /// Send a `Ping`.
     Ask,
     /// One heartbeat is left before the connection is closed.
     Overdue,
@@ -39,7 +39,7 @@ pub(super) enum Verdict {
     Dead,
     /// Nothing has arrived since a response was late.
     Stalled,
-    /// Its token runs out: another one is wanted.
+    /// The connection's token expires soon: fetch a new one.
     Renew,
 }
 
@@ -77,7 +77,7 @@ impl Liveness {
         (self.asked, self.is_overdue) = (Some(now), true);
     }
 
-    /// Something arrived.
+    /// Records that data arrived on the connection.
     pub(super) fn handle_heard(&mut self, now: Instant) {
         self.heard = now;
         self.asked = None;
@@ -100,7 +100,7 @@ impl Liveness {
     fn heartbeat_deadline(&self) -> Instant {
         match (self.grace, self.asked) {
             (Some(grace), _) => grace,
-            // A timer that fired somewhat late leaves time for the answer.
+            // If the timer fired late, still allow a full heartbeat for the response.
             (None, Some(asked)) if self.is_overdue => self.overdue_at().max(asked) + self.heartbeat,
             (None, Some(_)) => self.overdue_at(),
             (None, None) => self.heard + self.period,
@@ -120,9 +120,8 @@ impl Liveness {
         if now < self.heartbeat_deadline() { Verdict::Overdue } else { Verdict::Dead }
     }
 
-    /// The driver slept, or the application says that the network may have changed: ask now, and
-    /// wait no longer than a short grace. Messages reach a page whose timers are throttled, so
-    /// that the second sleep through a grace without a word is no excuse any more.
+    /// Handles a wake-up or a possible network change: ping now, and wait only briefly for the response. A page
+    /// with throttled timers still receives messages, so after two wake-ups without any the connection is dead.
     pub(super) fn handle_wake(&mut self, now: Instant) -> Verdict {
         if self.wakes >= WAKES {
             return Verdict::Dead;
@@ -134,12 +133,12 @@ impl Liveness {
         Verdict::Ask
     }
 
-    /// Whether an answer to a wake-up is awaited, or something came within a second.
+    /// Whether a wake-up `Ping` is pending, or data arrived within the last second.
     pub(super) fn is_fresh(&self, now: Instant) -> bool {
         self.is_asked() || now.since(self.heard) < GRACE
     }
 
-    /// Whether an answer to a wake-up is awaited.
+    /// Whether a wake-up `Ping` awaits its response.
     pub(super) fn is_asked(&self) -> bool {
         self.grace.is_some()
     }
@@ -147,11 +146,11 @@ impl Liveness {
 
 /// How long a connection may stay silent after a late response.
 const STALL: Duration = Duration::from_secs(2);
-/// How long the answer to a wake-up may take.
+/// The timeout for the response to a wake-up `Ping`.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
-/// How many wake-ups in a row may go unanswered.
+/// Maximum number of consecutive wake-ups without incoming data.
 const WAKES: u32 = 2;
-/// Bounds of what a server may ask for as heartbeat.
+/// The bounds to which a server's heartbeat interval is clamped.
 const SHORTEST: Duration = Duration::from_millis(50);
 const LONGEST: Duration = Duration::from_secs(300);
 

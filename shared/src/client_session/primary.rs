@@ -1,10 +1,10 @@
-//! Which link is the primary one, to which requests go: the nearest server that serves, by chance among
-//! equals.
+//! Chooses the primary connection, which carries the requests: the healthy server with the lowest latency, at
+//! random among equals.
 //!
-//! Each link that turns out to be as good and as near has one chance to take over, of one in so many as
-//! there are such links, so that clients spread evenly, also over a server that comes back. One that seems
-//! further away, as each does in a busy moment, keeps its chance until it is measured again. A primary link
-//! whose answers are late twice, or that has no quorum, is left.
+//! Each connection that proves equally healthy and near gets one chance to take over, with probability 1/n among n
+//! such connections. Clients thus spread evenly, also onto a server that returns. A connection that seems further
+//! away, as any does under momentary load, keeps its chance until it is measured again. The primary is replaced
+//! after two late responses or a `no_quorum` error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use super::link::{Link, Ready};
 use super::{Event, LinkId, Session};
 
 impl Session {
-    /// Chooses anew from what is known now. Returns what to tell the application where the primary link
-    /// has failed and another one takes its place.
+    /// Re-evaluates the primary connection. Returns a failover event if the primary failed and another connection
+    /// replaced it.
     pub(super) fn choose_primary(&mut self) -> Option<Event> {
         let best = self.ready_links().map(|(_, ready)| ready.health.rank(self.now)).min()?;
         let equals = self.equals(best);
@@ -26,7 +26,8 @@ impl Session {
             }
             Some((id, _)) if equals.contains(&id) => (self.draw(id, &equals), String::new()),
             Some((id, _)) if self.last_measured != Some(id) => {
-                // It seems far, but may have been measured in a busy moment: the next time decides.
+                // The primary seems far, but may have been measured under momentary load. Measure again before
+                // switching.
                 if self.ready_mut(id).is_some_and(|ready| ready.ping.is_none()) {
                     self.ping(id);
                 }
@@ -42,14 +43,14 @@ impl Session {
         failover
     }
 
-    /// The links of this rank that are about as near as the nearest of them.
+    /// The connections of this health rank whose latency is close to the lowest among them.
     fn equals(&self, rank: u8) -> Vec<LinkId> {
         let of_rank =
             || self.ready_links().filter(|(_, ready)| ready.health.rank(self.now) == rank);
         let nearest = of_rank().filter_map(|(_, ready)| ready.round_trips.latency()).min();
         let far = nearest.map(|nearest| nearest * 2 + SLACK);
         let near = |(id, ready): &(LinkId, &Ready)| match (ready.round_trips.latency(), far) {
-            // The primary link is not left for little, or it would be time and again.
+            // Hysteresis: the primary gets a higher threshold, to avoid flapping.
             (Some(latency), Some(far)) if self.primary == Some(*id) => latency <= far * 2,
             (Some(latency), Some(far)) => latency <= far,
             _ => true,
@@ -61,7 +62,7 @@ impl Session {
         links[self.random.below(links.len() as u64) as usize]
     }
 
-    /// Gives each of these links its one chance against the present primary link, once it is measured.
+    /// Gives each candidate with a measured latency its one chance to replace the current primary.
     fn draw(&mut self, present: LinkId, equals: &[LinkId]) -> LinkId {
         let had_chance = |id: &&LinkId| {
             self.links.get(id).and_then(Link::ready).is_some_and(|ready| ready.had_chance)
@@ -82,7 +83,7 @@ impl Session {
         chosen
     }
 
-    /// Requests go to this link from now on.
+    /// Makes a connection the primary, and returns a failover event if it replaces a failed server.
     fn set_primary(&mut self, id: LinkId, failure: String) -> Option<Event> {
         let link = self.links.get_mut(&id)?;
         let to = Arc::clone(&link.url);
@@ -92,26 +93,26 @@ impl Session {
         self.primary = Some(id);
         self.in_flight.end_pauses();
         let (node, from) = self.primary_server.replace((ready.node, Arc::clone(&to)))?;
-        // A link that was left for a better one has not failed.
+        // Switching to a better connection is not a failover.
         let failed = (from != to || node != ready.node) && !failure.is_empty();
         failed.then_some(Event::Failover { from, to, reason: failure })
     }
 
-    /// The links on which a server has welcomed the session.
+    /// The connections whose server has accepted the session.
     pub(super) fn ready_links(&self) -> impl Iterator<Item = (LinkId, &Ready)> {
         self.links.iter().filter_map(|(id, link)| Some((*id, link.ready()?)))
     }
 
-    /// Whether some server has welcomed the session, and answers as far as is known.
+    /// Whether any connection is ready and not silent.
     pub(super) fn is_served(&self) -> bool {
         self.ready_links().any(|(_, ready)| !ready.health.is_silent())
     }
 
-    /// Whether nothing is known against a link.
+    /// Whether the connection is ready and healthy.
     pub(super) fn serves_well(&self, link: LinkId) -> bool {
         self.links.get(&link).is_some_and(|link| link.serves_well(self.now))
     }
 }
 
-/// How much further away than twice the nearest still counts as near.
+/// A server counts as near if its latency is at most twice the lowest plus this margin.
 const SLACK: Duration = Duration::from_millis(5);

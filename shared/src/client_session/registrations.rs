@@ -1,8 +1,7 @@
-//! The registrations the application holds: what it wants to stand, what stands as far as replies
-//! tell, and the work that makes both equal.
+//! Reconciles the registrations that the application wants with those that the server has confirmed.
 //!
-//! Writes about one device go one at a time, so that a retried one never overtakes a newer one.
-//! Owns no request ids and no queue but the calls that wait for their device.
+//! Writes for one device are sent one at a time, so that a retry never overtakes a newer write. This module queues
+//! only the calls that wait for their device, and assigns no request ids.
 
 use std::time::Duration;
 
@@ -12,16 +11,16 @@ use crate::id::{Device, Username};
 use crate::time::Instant;
 use crate::wire::{ConnectUser, DisconnectUser, Request};
 
-/// What a registration is known by.
+/// The username and device that identify a registration.
 pub(super) type Key = (Username, Device);
 
-/// All registrations that are held, asked for or yet to be taken back.
+/// All registrations that are held, requested or still to be removed.
 #[derive(Debug, Default)]
 pub(super) struct Registrations {
     entries: Table<Key, Entry>,
-    /// Where what stands may differ from what is wanted.
+    /// The registrations whose server state may differ from the desired state.
     dirty: Table<Key, ()>,
-    /// Links that will tell once more what another one has told, and until when that is believed.
+    /// The duplicate `SessionReplaced` pushes that other connections will still deliver, each with an expiry time.
     echoes: Vec<(LinkId, Key, Instant)>,
 }
 
@@ -29,35 +28,36 @@ pub(super) struct Registrations {
 struct Entry {
     wanted: Option<ConnectUser>,
     actual: Actual,
-    /// A write about it is queued or in flight.
+    /// A write for this registration is queued or in flight.
     busy: bool,
-    /// That one is the session's own, to make both equal.
+    /// The pending write is the session's own, to restore the registration.
     restoring: bool,
-    /// The calls after that one.
+    /// The calls that are queued behind the pending write.
     waiting: Table<CallId, ()>,
 }
 
-/// What the cluster holds under a key, as far as replies tell.
+/// The server's state of a registration, according to its responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Actual {
     Nothing,
-    /// What is wanted.
+    /// The server has the desired registration.
     Wanted,
-    /// Perhaps something that nobody wants, such as the late outcome of a call that timed out.
+    /// The server may have an unwanted registration, such as the late result of a call that timed out.
     Unwanted,
 }
 
-/// How a write about a registration ended.
+/// The outcome of a write for a registration.
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
-    /// It was made; `wanted` unless its call had given up before, `outdated` if it may have ended since
-    /// with the session.
+    /// The device was registered. `wanted` is false if the call had already timed out. `outdated` means that the
+    /// registration may since have ended with the session.
     Connected { registration: ConnectUser, wanted: bool, outdated: bool },
-    /// It is gone, or could not be restored.
+    /// The registration was removed, or could not be restored.
     Gone,
-    /// It was to be ended, and nobody could be told: that is made good later.
+    /// The application wants the registration removed, but the server has not confirmed that. The session removes
+    /// it later.
     Released,
-    /// Nothing changed.
+    /// The write changed nothing.
     Unchanged,
 }
 
@@ -85,7 +85,7 @@ impl Entry {
     }
 }
 
-/// Which registration a request is about.
+/// The registration that a request modifies, if any.
 pub(super) fn key(request: &Request) -> Option<Key> {
     match request {
         Request::ConnectUser(it) => Some((it.username.clone(), it.device.clone())),
@@ -95,7 +95,8 @@ pub(super) fn key(request: &Request) -> Option<Key> {
 }
 
 impl Registrations {
-    /// A call wants to write about `key`: whether it may be queued now. Otherwise it waits here.
+    /// Starts a call's write for `key`. Returns `true` if it can be queued now; otherwise it waits behind the
+    /// pending write.
     pub(super) fn begin_write(&mut self, key: Key, call: CallId) -> bool {
         let entry = self.entries.get_or_insert(key, || Entry {
             wanted: None,
@@ -124,7 +125,7 @@ impl Registrations {
         }
     }
 
-    /// A call gave up before its write was sent: the call whose turn it is now, if any.
+    /// Cancels a call whose write was not sent. Returns the next call for `key` that may start, if any.
     pub(super) fn cancel_write(
         &mut self,
         key: &Key,
@@ -139,7 +140,7 @@ impl Registrations {
         self.finish_write(key, outcome)
     }
 
-    /// A write about `key` came to its end: the call whose turn it is now, if any.
+    /// Completes the pending write for `key`. Returns the next call that may start, if any.
     pub(super) fn finish_write(&mut self, key: &Key, outcome: Outcome) -> Option<CallId> {
         let entry = self.entries.get_mut(key)?;
         entry.note(outcome);
@@ -150,7 +151,7 @@ impl Registrations {
         next
     }
 
-    /// Notes whether there is something to do about `key`, or nothing to remember any more.
+    /// Marks `key` for reconciliation, or removes its entry if nothing is left to track.
     fn compare(&mut self, key: &Key) {
         match self.entries.get(key) {
             Some(Entry { busy: false, wanted: None, actual: Actual::Nothing, .. }) => {
@@ -165,8 +166,8 @@ impl Registrations {
         self.entries.get(key).is_some_and(|entry| entry.wanted.as_ref() == Some(registration))
     }
 
-    /// Whether the session holds a device of this user; `false` while it is still to be registered, or to be
-    /// registered again.
+    /// Whether the session holds a device of this user: `Some(false)` while it is being registered or restored, and
+    /// `None` if none is wanted.
     pub(super) fn holds(&self, username: &Username) -> Option<bool> {
         let mut holds = None;
         for ((name, _), entry) in self.entries.iter() {
@@ -183,7 +184,7 @@ impl Registrations {
         self.entries.iter().any(|((name, _), entry)| name == username && entry.busy)
     }
 
-    /// Whether a request may be sent now: a name speaks once the session has registered it again.
+    /// Whether a request may be sent now. A message must wait until its sender's registration has been restored.
     pub(super) fn allow(&self, request: &Request) -> bool {
         let Request::SendMessage(message) = request else { return true };
         for ((name, _), entry) in self.entries.iter() {
@@ -195,8 +196,8 @@ impl Registrations {
         true
     }
 
-    /// A link tells that another session took a registration over, as each of `links` will. Returns
-    /// whether that is news: it may have been made again meanwhile.
+    /// Handles a `SessionReplaced` push, which each of `links` will deliver. Returns `false` for a duplicate, which
+    /// must be ignored because the device may have been registered again since.
     pub(super) fn handle_replaced(
         &mut self,
         key: &Key,
@@ -221,12 +222,12 @@ impl Registrations {
         true
     }
 
-    /// A link is gone, with what it would have told.
+    /// Forgets the duplicate pushes that were expected from a lost connection.
     pub(super) fn handle_link_lost(&mut self, link: LinkId) {
         self.echoes.retain(|(from, ..)| *from != link);
     }
 
-    /// The session began anew at the cluster: what it held has ended.
+    /// Handles a restart of the server-side session: all its registrations have ended and must be restored.
     pub(super) fn handle_new_session(&mut self) {
         for (key, entry) in self.entries.iter_mut() {
             if entry.actual == Actual::Wanted {
@@ -236,7 +237,7 @@ impl Registrations {
         }
     }
 
-    /// The application wants nothing any more.
+    /// Marks all registrations for removal, and drops the waiting calls.
     pub(super) fn release_all(&mut self) {
         for (key, entry) in self.entries.iter_mut() {
             entry.waiting = Table::default();
@@ -245,15 +246,14 @@ impl Registrations {
         }
     }
 
-    /// The next write that brings what stands closer to what is wanted. Its key is busy from then
-    /// on.
+    /// Returns the next write that moves the server toward the desired state, and marks its key as busy.
     pub(super) fn next_write(&mut self) -> Option<Request> {
         while let Some((key, ())) = self.dirty.pop_first() {
             let Some(entry) = self.entries.get_mut(&key) else {
                 continue;
             };
             if entry.busy {
-                continue; // it comes back when that is finished
+                continue; // it is marked dirty again when the pending write finishes
             }
             match (&entry.wanted, entry.actual) {
                 (Some(_), Actual::Wanted) => {}
@@ -271,13 +271,13 @@ impl Registrations {
         None
     }
 
-    /// Whether nothing is held, under way or to be done.
+    /// Whether no registration is held, pending or still to be removed.
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 }
 
-/// How long a link that is alive may take to tell what another one has told.
+/// How long a duplicate `SessionReplaced` push is expected on another connection.
 const ECHO: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
@@ -407,7 +407,7 @@ mod tests {
             )
         };
         assert!(told(&mut registrations, 2, 0));
-        // It is made again before the others tell.
+        // The device is registered again before the other connections deliver their duplicates.
         registrations.begin_write(ann(), CallId(2));
         registrations.finish_write(&ann(), connected(7, true, false));
         assert!(!told(&mut registrations, 1, 1));

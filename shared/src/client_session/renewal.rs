@@ -15,7 +15,7 @@ pub(super) enum Refresh {
     Idle,
     /// The token callback is running. The id belongs to no connection.
     Fetching(LinkId),
-    /// The connections have the token. After this time, a server that does not respond is not waited for.
+    /// The connections have received the new token. After this time, unresponsive servers are no longer waited for.
     Renewing(Instant),
 }
 
@@ -133,7 +133,7 @@ impl Session {
         if !is_temporary {
             self.fail_renewal(error);
         } else if matches!(self.refresh, Refresh::Renewing(_)) {
-            // Its replacement fetches a new token.
+            // The replacement connection fetches a new token.
             self.drop_link(id, error.code.as_str());
         }
     }

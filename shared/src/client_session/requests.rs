@@ -1,5 +1,5 @@
-//! Requests from the moment that they may be sent to their outcome: where each goes, late answers, refusals,
-//! giving up.
+//! The request lifecycle: choosing a connection, retrying after late responses and errors, completing, and timing
+//! out.
 
 use std::time::Duration;
 
@@ -18,9 +18,10 @@ use crate::limits;
 use crate::wire::{ErrorCode, Request, RequestKind};
 
 impl Session {
-    /// Whether a new call may begin, about these users if it is about any; if not, it is done.
+    /// Checks whether a new call with these usernames may start. If not, completes it with an error and returns
+    /// `false`.
     pub(super) fn admit(&mut self, call: CallId, usernames: &[Username]) -> bool {
-        // As JSON text, at most. Everything else that may be in a request is small.
+        // An upper bound on the names' JSON size. All other request fields are small.
         let bytes: usize = usernames.iter().map(|name| 2 * name.as_str().len() + 3).sum();
         let refusal = match &self.lifecycle {
             Lifecycle::Closed(why) => why.clone(),
@@ -29,7 +30,7 @@ impl Session {
                 let message = "too many pending calls (limit 1024); await earlier calls first";
                 Error::new(Code::Refused(ErrorCode::Overloaded), message)
             }
-            // The server would close the link over it, for every call.
+            // The server would close the connection on an oversized message, which affects every call.
             Lifecycle::Running if bytes + 1024 > limits::MESSAGE_BYTES => {
                 let message = "request exceeds the message limit of 256 KiB; pass fewer usernames";
                 Error::invalid("usernames", message.to_owned())
@@ -40,24 +41,24 @@ impl Session {
         false
     }
 
-    /// Sends what is to be sent now, the oldest first.
+    /// Sends all requests that are ready, oldest first.
     pub(super) fn send_requests(&mut self) {
         let mut may_have_more = true;
         while std::mem::take(&mut may_have_more) {
             self.take_up_requests();
             for (id, ()) in self.in_flight.take_to_send().iter() {
                 self.send(*id);
-                // A request that is dropped or unsupported makes room for others.
+                // A dropped or unsupported request frees capacity for others.
                 may_have_more |= self.in_flight.get(*id).is_none();
             }
         }
     }
 
-    /// Takes up what can be asked now: first what restores registrations, then subscriptions, then
-    /// calls in their order.
+    /// Starts the requests that can be sent now: first registration repairs, then subscriptions, then calls in
+    /// order.
     fn take_up_requests(&mut self) {
         let Some(primary) = self.primary else {
-            // What every server answers by itself needs no welcome, and may say why there is none.
+            // `GetStatus` needs no `Welcome`, and may explain why no server has sent one.
             if self.links.iter().any(|(_, link)| link.hello().is_some()) {
                 while let Some((call, status)) = self.calls.next_status() {
                     self.take_up(status, Owner::Call(call), None);
@@ -104,7 +105,7 @@ impl Session {
         }
     }
 
-    /// Takes up a request, to be sent on `link` if it means nothing elsewhere.
+    /// Assigns a request id and puts the request in flight. If `link` is set, it is valid only on that connection.
     pub(super) fn take_up(&mut self, request: Request, owner: Owner, link: Option<LinkId>) {
         let id = self.next_request_id();
         self.in_flight.insert(id, request, owner, link);
@@ -125,7 +126,7 @@ impl Session {
             ready.map_or(round_trips::LONGEST, |ready| ready.round_trips.answer_timeout())
         };
         let Some(link) = self.link_for(pending) else {
-            // Nobody is left to ask: it goes on waiting for an answer, or for a link.
+            // No usable connection is left: keep waiting for a response or a new connection.
             match pending.awaited_on.last() {
                 Some(last) => self.in_flight.set_due(id, self.now + timeout(*last)),
                 None => match self.check_feature(id) {
@@ -147,8 +148,8 @@ impl Session {
         self.output(Output::Send { link, text });
     }
 
-    /// The best link to send a request on. It is none on which an answer is awaited already, and none whose
-    /// server said that it has no quorum, unless there was a pause since.
+    /// The best connection for a request. It excludes those that already have the request, and those that returned
+    /// `no_quorum` since the last retry delay.
     fn link_for(&self, pending: &Pending) -> Option<LinkId> {
         let refused_by = if pending.refusal.is_some() { &[][..] } else { &pending.refused_by };
         let is_usable = |id: &LinkId| {
@@ -167,7 +168,7 @@ impl Session {
         let ranked = self.links.iter().filter(|(id, _)| is_usable(id)).filter_map(|(id, link)| {
             let rank = match link.ready() {
                 Some(ready) => ready.health.rank(self.now),
-                // It is better than one that is silent.
+                // For `GetStatus`, a connection still in its handshake is better than a silent one.
                 None if !needs_welcome && link.hello().is_some() => 1,
                 None => return None,
             };
@@ -177,7 +178,7 @@ impl Session {
         ranked.min().map(|(.., id)| id)
     }
 
-    /// Takes in that the answers to some requests are late now, and that the pauses of others are over.
+    /// Handles the requests whose response is late or whose retry delay has ended.
     pub(super) fn handle_due_requests(&mut self) {
         while let Some(id) = self.in_flight.take_due(self.now) {
             let Some(pending) = self.in_flight.get(id) else {
@@ -203,8 +204,8 @@ impl Session {
         }
     }
 
-    /// An answer on this link is late. Where that makes it a silent one, others are asked what is awaited
-    /// there.
+    /// Records a late response. If the connection becomes silent as a result, its pending requests are also sent on
+    /// other connections.
     pub(super) fn handle_late(&mut self, link: LinkId) {
         let now = self.now;
         let Some(ready) = self.ready_mut(link) else { return };
@@ -219,7 +220,7 @@ impl Session {
         }
     }
 
-    /// A server has not applied a request, for now.
+    /// Handles a retryable error response.
     pub(super) fn handle_refusal(
         &mut self,
         link: LinkId,
@@ -252,16 +253,16 @@ impl Session {
             pending.refused_by.push(link);
         }
         if !pending.awaited_on.is_empty() {
-            return; // another copy may be answered
+            return; // another attempt may still succeed
         }
         if no_quorum && self.in_flight.get(id).is_some_and(|it| self.link_for(it).is_some()) {
-            self.in_flight.send(id); // another server may have one
+            self.in_flight.send(id); // another server may have a quorum
         } else {
             self.pause(id, error, after.min(LONGEST_WAIT));
         }
     }
 
-    /// A request was refused by all that were to be asked: it is sent again after a while.
+    /// Schedules a retry with backoff, after every eligible server has refused the request.
     fn pause(&mut self, id: RequestId, refusal: Error, at_least: Duration) {
         // A message that waits behind another one has not had its own attempt yet.
         let is_attempt = self.in_flight.previous_message(id).is_none();
@@ -274,7 +275,7 @@ impl Session {
         self.in_flight.set_due(id, self.now + delay.max(at_least));
     }
 
-    /// A request has its outcome.
+    /// Completes a request, and passes the result to its owner.
     pub(super) fn complete(&mut self, id: RequestId, result: Result<String, Error>) {
         let Some(pending) = self.in_flight.remove(id) else {
             return;
@@ -289,7 +290,7 @@ impl Session {
         }
     }
 
-    /// A write about a registration has its outcome: notes what stands now, and whose turn it is.
+    /// Records the result of a registration write, and starts the next call for that device.
     fn complete_write(&mut self, key: &Key, pending: &Pending, result: &Result<String, Error>) {
         let own = pending.owner == Owner::Session;
         let outcome = match (&pending.request, result) {
@@ -313,7 +314,7 @@ impl Session {
                 }
             }
             (_, Ok(_)) => Outcome::Gone,
-            // Asking again would be answered the same.
+            // Retrying the removal would get the same error.
             (_, Err(error))
                 if own
                     || matches!(
@@ -340,7 +341,7 @@ impl Session {
             Some((number, None)) => {
                 self.event(Event::WatchEnded { watch, error });
                 if let Some(number) = number {
-                    // It was to move; where it was it is granted still.
+                    // The subscription was moving to another connection, and is still active on the old one.
                     self.end_subscription(number);
                 }
             }
@@ -358,7 +359,7 @@ impl Session {
         }
     }
 
-    /// Ends every call and watch.
+    /// Fails all pending calls and ends all subscriptions.
     pub(super) fn fail_all(&mut self, why: &Error) {
         while let Some((call, _)) = self.calls.first() {
             self.give_up(call);
@@ -370,7 +371,7 @@ impl Session {
         }
     }
 
-    /// A call is not waited for any more; what it asked may still be in flight. Returns how it stands.
+    /// Stops waiting for a call, although its request may stay in flight. Returns the error to report.
     fn give_up(&mut self, call: CallId) -> Error {
         match self.calls.stage(call) {
             Some(Stage::Sent(id)) => {
@@ -401,7 +402,7 @@ impl Session {
         }
     }
 
-    /// The call of a request gives up. A write that may have been applied goes on without it.
+    /// Detaches a request from its timed-out call. A write that may have been applied stays in flight.
     fn abandon(&mut self, id: RequestId) -> Error {
         if self.in_flight.get(id).is_some_and(|pending| is_transient(&pending.request)) {
             self.drop_transient(id);
@@ -412,7 +413,8 @@ impl Session {
         pending.owner = Owner::Nobody;
         let is_write = pending.request.kind().is_write();
         let refusal = pending.refusal.clone().filter(|_| !is_write || !pending.uncertain);
-        // What is said late surprises everybody, the one who said it again first of all.
+        // Do not keep retrying a message: a late delivery would be unexpected, and a duplicate if the application
+        // has resent it.
         let is_message = is_stored_message(&pending.request);
         let is_over = refusal.is_some() || !is_write || is_message;
         let error = refusal.unwrap_or_else(|| {
@@ -440,5 +442,5 @@ impl Session {
     }
 }
 
-/// The longest wait before a retry that a server may ask for.
+/// The upper bound on a retry delay that a server requests.
 pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(60);

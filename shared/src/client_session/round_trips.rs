@@ -1,31 +1,30 @@
-//! How long answers take on one link, and so how long one is waited for before another server is
-//! asked.
+//! Estimates a connection's response time, and from it how long to wait before also trying another server.
 //!
-//! The estimate is that of TCP's retransmission timer (RFC 6298): a smoothed mean and four times the
-//! smoothed deviation. Late answers count too, whoever answered first, so that servers under load
-//! are not asked twice for long.
+//! The estimate follows TCP's retransmission timer (RFC 6298): the smoothed mean plus four times the smoothed
+//! deviation. Late responses are sampled even if another server responded first, so that loaded servers do not keep
+//! getting duplicate requests.
 
 use std::time::Duration;
 
 use crate::id::RequestId;
 use crate::time::Instant;
 
-/// The round trips of one link.
+/// The response time statistics of one connection.
 #[derive(Debug, Default)]
 pub(super) struct RoundTrips {
-    /// In microseconds, both.
+    /// The smoothed response time. This and `deviation` are in microseconds.
     smoothed: Option<u64>,
     deviation: u64,
-    /// What was sent and not answered yet, in the order of sending.
+    /// The unanswered requests with their send times, oldest first.
     awaited: Vec<(RequestId, Instant)>,
-    /// The way there and back alone: what the server answers by itself, the last few times.
+    /// The latest `Ping` round trips, which measure the network latency alone.
     pings: [Option<Duration>; PINGS],
-    /// How many were measured before.
+    /// The total number of `Ping` samples.
     measured: usize,
 }
 
 impl RoundTrips {
-    /// A request was sent.
+    /// Records the send time of a request.
     pub(super) fn sent(&mut self, id: RequestId, now: Instant) {
         if self.awaited.len() == AWAITED {
             self.awaited.remove(0);
@@ -33,7 +32,7 @@ impl RoundTrips {
         self.awaited.push((id, now));
     }
 
-    /// Its answer came, or the first part of it.
+    /// Records the arrival of a response, or of its first part.
     pub(super) fn answered(&mut self, id: RequestId, now: Instant) {
         let Some(at) = self.awaited.iter().position(|(known, _)| *known == id) else {
             return;
@@ -49,19 +48,19 @@ impl RoundTrips {
         }
     }
 
-    /// What the server answers by itself took so long.
+    /// Records the round-trip time of a `Ping`.
     pub(super) fn measured(&mut self, took: Duration) {
         self.pings[self.measured % PINGS] = Some(took);
         self.measured += 1;
     }
 
-    /// How far the server is, once known: the least of the last few times, as one alone may have met a
-    /// busy moment.
+    /// The network latency, once measured. It is the minimum of the latest samples, since momentary load can
+    /// inflate any one of them.
     pub(super) fn latency(&self) -> Option<Duration> {
         self.pings.iter().flatten().min().copied()
     }
 
-    /// How long an answer is waited for.
+    /// How long to wait for a response before also trying another server.
     pub(super) fn answer_timeout(&self) -> Duration {
         match self.smoothed {
             Some(mean) => Duration::from_micros(mean + self.deviation * 4).clamp(SHORTEST, LONGEST),
@@ -70,14 +69,14 @@ impl RoundTrips {
     }
 }
 
-/// The shortest time before another server is asked. A change of the leader takes less.
+/// The minimum wait before another server is tried. A leader change takes less than this.
 pub(super) const SHORTEST: Duration = Duration::from_millis(250);
-/// The longest time before another server is asked: each of three can be asked within a call's default
+/// The maximum wait before another server is tried. It lets a call try all of three servers within the default
 /// timeout.
 pub(super) const LONGEST: Duration = Duration::from_secs(1);
-/// How many measurements of the way count.
+/// The number of `Ping` samples kept.
 const PINGS: usize = 3;
-/// The most requests whose times are kept.
+/// Maximum number of unanswered requests whose send times are kept.
 const AWAITED: usize = 256;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! Which servers there are, by which URLs each is reached, and when it is tried.
+//! The known servers, their URLs and their reconnect times.
 //!
-//! Owns no link: who is linked is told. A server is known by its number; a URL whose server has not
-//! spoken yet is an entry of its own, and may turn out to be another name of a known one.
+//! Servers are identified by node id. A URL whose server has not responded yet has its own entry, and may turn out
+//! to be an alias of a known server. The session owns the connections and reports their state here.
 
 use std::sync::Arc;
 
@@ -10,35 +10,36 @@ use crate::id::NodeId;
 use crate::time::Instant;
 use crate::wire::Member;
 
-/// All servers that are worth a link.
+/// All servers that the session may connect to.
 #[derive(Debug)]
 pub(super) struct Servers {
     all: Vec<Server>,
-    /// How many members were named to it that it did not know.
+    /// The number of previously unknown members that servers have listed.
     learned: u32,
     /// The length of the latest member list.
     listed: usize,
 }
 
-/// A server, or a URL of which nobody knows yet whose it is.
+/// A server, or a URL whose node id is not known yet.
 #[derive(Debug)]
 pub(super) struct Server {
     node: Option<NodeId>,
-    /// It was a member and is none any more.
+    /// The server was removed from the cluster's membership.
     removed: bool,
-    /// It was last reached at a URL that it alone advertises.
+    /// The server was last reached at a URL that only it advertises.
     direct: bool,
-    /// Where it is reached; the first is tried next.
+    /// The server's URLs. The first is tried next.
     urls: Vec<Arc<str>>,
-    /// Those of them that the application named; they are never forgotten.
+    /// The URLs that the application configured, which are never evicted.
     seeds: Vec<Arc<str>>,
-    /// The link to it, open or being opened.
+    /// The open or opening connection to this server.
     pub(super) link: Option<LinkId>,
-    /// Links in a row that came to nothing.
+    /// The number of consecutive failed connections.
     failures: u32,
-    /// Before then it is not tried.
+    /// The earliest time of the next connection attempt.
     retry_at: Instant,
-    /// It has asked to be left alone until then: whoever else is lost, it is not tried before.
+    /// The time before which the server asked not to be contacted (`GoingAway`). It applies even if all other
+    /// servers fail.
     away_until: Instant,
 }
 
@@ -60,7 +61,7 @@ impl Server {
         }
     }
 
-    /// Where to reach it now.
+    /// The URL for the next connection attempt.
     pub(super) fn url(&self) -> &Arc<str> {
         &self.urls[0]
     }
@@ -74,8 +75,8 @@ impl Server {
         self.urls.iter().any(|known| **known == *url)
     }
 
-    /// It has another name, which is tried after the present one. Of too many that is forgotten which
-    /// failed last.
+    /// Adds a URL, to be tried after the current one. At the limit, evicts the discovered URL that failed most
+    /// recently.
     fn add_url(&mut self, url: &str) {
         if self.has_url(url) {
             return;
@@ -89,7 +90,7 @@ impl Server {
         self.urls.insert(1, Arc::from(url));
     }
 
-    /// A link turned out to lead here. Returns the one that is not wanted then, if there are two.
+    /// Assigns a connection to this server. If the server already has one, returns the redundant one of the two.
     fn take_link(
         &mut self,
         link: Option<LinkId>,
@@ -106,7 +107,7 @@ impl Server {
 }
 
 impl Servers {
-    /// Those the application named, to be tried in order from the one at `first` on.
+    /// Creates the list from the configured URLs, which are tried in order starting at index `first`.
     pub(super) fn new(seeds: &[String], first: usize) -> Self {
         let mut servers: Vec<Server> = Vec::new();
         for seed in seeds {
@@ -123,8 +124,8 @@ impl Servers {
         self.all.is_empty()
     }
 
-    /// The next server to open a link to by `now`; `reached` says whether some server serves this
-    /// client already.
+    /// The next server that is due for a connection attempt. `reached` is whether the session has a primary
+    /// connection.
     pub(super) fn next_due(&mut self, now: Instant, reached: bool) -> Option<&mut Server> {
         let spare = self.needs_spare(reached);
         let due = |it: &Server| it.is_wanted(spare) && it.retry_at <= now;
@@ -159,32 +160,32 @@ impl Servers {
         }
     }
 
-    /// When the next server is to be tried.
+    /// When the next connection attempt is due.
     pub(super) fn next_retry(&self, reached: bool) -> Option<Instant> {
         let spare = self.needs_spare(reached);
         self.all.iter().filter(|it| it.is_wanted(spare)).map(|it| it.retry_at).min()
     }
 
-    /// Whether URLs are tried too of which nobody knows whose they are: where no server is reached, or
-    /// not each by the URL that the cluster names.
+    /// Whether to also try URLs that belong to no known member: when no server is connected, or connecting to a
+    /// member has failed.
     fn needs_spare(&self, reached: bool) -> bool {
         let lost = |it: &Server| it.is_wanted(false) && it.failures > 0;
         !reached || self.all.iter().any(lost)
     }
 
-    /// Where a link leads. There once, and not once for every use.
+    /// The server of a connection. Not inlined, to keep the browser client small.
     #[inline(never)]
     fn server_of(&mut self, link: LinkId) -> Option<&mut Server> {
         self.all.iter_mut().find(|it| it.link == Some(link))
     }
 
-    /// The place of a link's server: it stays for as long as no server has welcomed the client.
+    /// The index of a connection's server. It is stable until a server accepts the session.
     pub(super) fn position(&self, link: LinkId) -> Option<usize> {
         self.all.iter().position(|it| it.link == Some(link))
     }
 
-    /// The link to a server was lost or never came about. Returns how many in a row that is;
-    /// [`Servers::retry`] says when it is tried again.
+    /// Records a lost or failed connection, and returns the server's count of consecutive failures.
+    /// [`Servers::retry`] schedules the next attempt.
     pub(super) fn lost(&mut self, link: LinkId, was_steady: bool) -> u32 {
         let Some(server) = self.server_of(link) else {
             return 1;
@@ -196,34 +197,35 @@ impl Servers {
         server.failures
     }
 
-    /// The server of a link wants to be left alone until then.
+    /// Defers reconnecting to a connection's server until `until`, at that server's request.
     pub(super) fn keep_away(&mut self, link: LinkId, until: Instant) {
         if let Some(server) = self.server_of(link) {
             server.away_until = until;
         }
     }
 
-    /// The server of a link that is gone is tried again at this time, or when it can be.
+    /// Schedules a reconnect to a lost connection's server at `at`, or later if the server asked for that.
     pub(super) fn retry(&mut self, link: LinkId, at: Instant) {
         self.all.retain(|it| !(it.is_probe() && it.link == Some(link)));
         if let Some(server) = self.server_of(link) {
             if server.away_until > at {
-                server.failures = 0; // Nothing is wrong with its URL: no other is tried instead.
+                server.failures = 0; // The URL is not at fault, so do not fall back to others.
             }
             (server.link, server.retry_at) = (None, at.max(server.away_until));
         }
     }
 
-    /// No server is tried later than this: none serves, or the network may be another one.
+    /// Brings all reconnects forward to `at`, because no server is healthy or the network may have changed.
     pub(super) fn retry_all(&mut self, at: Instant) {
         for server in &mut self.all {
             server.retry_at = server.retry_at.min(at).max(server.away_until);
         }
     }
 
-    /// Takes in what the `Welcome` on a link says: whose link it is, and who else there is. Returns
-    /// links that are not wanted any more, never `primary`; `in_use` says whether a link is one that serves.
-    /// A URL that leads elsewhere than the cluster says is tried again at `later`.
+    /// Updates the list from the node id and members that a server reported on `link`.
+    ///
+    /// Returns the connections to close, which never include `primary`. `in_use` tells whether a connection is
+    /// ready. A URL that led to another server than the one that advertises it is retried at `later`.
     pub(super) fn learn(
         &mut self,
         link: LinkId,
@@ -244,7 +246,8 @@ impl Servers {
             let meant = self.all[at].node.filter(|meant| *meant != node && is_member(*meant));
             match self.all.iter().position(|it| it.node == Some(node)) {
                 Some(other) if meant.is_some() => {
-                    // As behind a load balancer: it would lead astray again and again.
+                    // The URL led to another member, as behind a load balancer. Delay the retry, which would
+                    // probably do the same.
                     self.all[at].link = None;
                     self.all[at].failures = self.all[at].failures.saturating_add(1);
                     self.all[at].retry_at = later;
@@ -271,7 +274,7 @@ impl Servers {
                     server.node = Some(member.node);
                     self.learned = self.learned.saturating_add(1);
                     if self.learned > MOST_LEARNED {
-                        server.retry_at = later; // Somebody names ever new ones.
+                        server.retry_at = later; // Throttle a server that keeps listing new members.
                     }
                     self.all.push(server);
                 }
@@ -282,7 +285,7 @@ impl Servers {
         }
         self.all.retain_mut(|it| {
             it.removed = it.link != Some(link) && !it.node.is_none_or(is_member);
-            // The primary link serves on until it ends by itself, or another takes its place.
+            // Keep a removed server's primary connection until it closes or is replaced.
             let is_primary = primary.is_some() && it.link == primary;
             let stays = !it.removed || is_primary || !it.seeds.is_empty();
             if !stays {
@@ -293,8 +296,8 @@ impl Servers {
         unwanted
     }
 
-    /// An entry turned out to be another name of the server of a second one. Returns the link that is
-    /// not wanted then.
+    /// Merges the entry `at` into `other`, after both turned out to be the same server. Returns the redundant
+    /// connection, if any.
     fn merge(
         &mut self,
         at: usize,
@@ -309,7 +312,7 @@ impl Servers {
         }
         let unwanted = known.take_link(it.link, in_use);
         if known.link == it.link {
-            // What works is tried first the next time too.
+            // Try the URL that worked first next time.
             let works = known.urls.iter().position(|url| *url == it.urls[0]);
             known.urls.rotate_left(works.unwrap_or(0));
         }
@@ -323,15 +326,15 @@ impl Server {
     }
 }
 
-/// How many members a gateway lists, however many there are.
+/// The number of members that a gateway lists, regardless of the total.
 const LISTED_GATEWAYS: usize = 3;
-/// The most probes that are pending at once.
+/// Maximum number of pending probes.
 const MAX_PROBES: usize = 3;
-/// How many members a session may learn of before further ones have to wait.
+/// The number of members that a session may discover before connections to further ones are delayed.
 const MOST_LEARNED: u32 = 32;
-/// How many members a `Welcome` may name; a cluster has at most seven.
+/// Maximum number of members read from a `Welcome`. A cluster has at most seven.
 const MOST_MEMBERS: usize = 8;
-/// How many names of one server are remembered.
+/// Maximum number of discovered URLs remembered per server.
 const MOST_URLS: usize = 8;
 
 #[cfg(test)]
@@ -353,14 +356,15 @@ mod tests {
         named.iter().map(member).collect()
     }
 
-    /// Opens a link to the next that is due.
+    /// Opens a connection to the next server that is due, and returns its URL.
     fn open(servers: &mut Servers, link: u64, now: u64, reached: bool) -> Option<String> {
         let server = servers.next_due(at(now), reached)?;
         server.link = Some(LinkId(link));
         Some(server.url().to_string())
     }
 
-    /// The server of a link has welcomed; all links up to this number serve, the first is the primary link.
+    /// Simulates a `Welcome` on connection `link`. All connections up to that number are ready, and 1 is the
+    /// primary.
     fn learn(servers: &mut Servers, link: u64, node: u32, named: &[(u32, &str)]) -> Vec<u64> {
         let primary = Some(LinkId(1));
         let serves = |it: LinkId| it.0 <= link;
@@ -415,7 +419,7 @@ mod tests {
         servers.retry_all(at(200));
         assert_eq!(servers.next_retry(true), Some(at(60_000)));
         assert_eq!(open(&mut servers, 3, 60_000, true), Some("b".into()));
-        // Later it is tried like any other.
+        // After the delay, the server is retried like any other.
         lose(&mut servers, 3, false, 60_100);
         assert_eq!(servers.next_retry(true), Some(at(0)), "the proxy, now that it may be lost");
     }
@@ -447,7 +451,7 @@ mod tests {
         assert_eq!(open(&mut servers, 4, 200, true), Some("proxy".into()));
         lose(&mut servers, 4, false, 300);
         assert_eq!(open(&mut servers, 5, 300, true), Some("b".into()));
-        // A new name is tried next.
+        // A newly advertised URL is tried next.
         learn(&mut servers, 1, 1, &[(1, "a"), (2, "b2")]);
         lose(&mut servers, 5, false, 400);
         assert_eq!(open(&mut servers, 6, 400, true), Some("b2".into()));
@@ -462,7 +466,7 @@ mod tests {
         assert!(learn(&mut servers, 1, 1, &[]).is_empty());
         assert_eq!(learn(&mut servers, 2, 1, &[]), [2]);
         assert_eq!(servers.all.len(), 2);
-        // The other one is being opened still: 4 leads there already.
+        // Server 3's own connection is still opening when the proxy's connection turns out to lead there.
         assert!(learn(&mut servers, 1, 1, &[(1, "a"), (3, "c")]).is_empty());
         let mut proxy = Server::new("proxy", true);
         proxy.link = Some(LinkId(2));
@@ -511,13 +515,13 @@ mod tests {
         let mut fourth = Server::new("d", false);
         (fourth.node, fourth.link) = (Some(NodeId(4)), Some(LinkId(4)));
         servers.all.push(fourth);
-        // All but that are removed.
+        // All members except server 4 are removed.
         assert_eq!(learn(&mut servers, 4, 4, &[(4, "d")]), [3]);
         assert_eq!(servers.all.len(), 3);
         lose(&mut servers, 1, true, 0);
         assert_eq!(open(&mut servers, 5, 0, true), None);
         assert_eq!(open(&mut servers, 5, 0, false), Some("a".into()));
-        // One that is a member again is wanted again.
+        // A server that rejoins the cluster is connected to again.
         lose(&mut servers, 5, false, 0);
         learn(&mut servers, 4, 4, &[(4, "d"), (1, "a")]);
         assert_eq!(open(&mut servers, 6, 0, true), Some("a".into()));
@@ -546,7 +550,7 @@ mod tests {
             learn(&mut servers, 1, 1, &[(1, &name)]);
             assert!(servers.all[0].has_url(&name), "the latest is known");
         }
-        // A seed that turns out to be another name of it is kept like the first.
+        // A configured URL that turns out to be an alias of the server is never evicted either.
         servers.all.push(Server::new("proxy", true));
         open(&mut servers, 2, 0, false);
         assert_eq!(learn(&mut servers, 2, 1, &[(1, "a")]), [2]);

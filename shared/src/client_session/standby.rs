@@ -39,7 +39,7 @@ impl Session {
                 ready.liveness.set_period(None);
                 ready.liveness.handle_asked(now);
                 self.ping(link);
-                // It may have died unnoticed, so one late response is enough to leave it.
+                // The standby connection may have died unnoticed, so one more late response is enough to leave it.
                 self.handle_late(link);
             }
         }

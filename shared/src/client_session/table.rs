@@ -1,15 +1,15 @@
-//! An ordered map that compiles to little: sorted chunks in a list.
+//! An ordered map with a small code size, stored as a list of sorted chunks.
 //!
-//! The browser client is weighed in kilobytes, and each use of the standard library's B-tree with
-//! another type costs nine of them. Keys here mostly come in ascending order and go from the front.
+//! Each instantiation of the standard `BTreeMap` adds nine kilobytes to the browser client. This map suits the
+//! session's keys, which are mostly inserted in ascending order and removed from the front.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 
-/// A map in order of its keys.
+/// A map that is sorted by key.
 #[derive(Clone, Debug)]
 pub struct Table<K, V> {
-    /// Chunks in order, none empty; keys ascend within each and from each to the next.
+    /// Non-empty chunks. Keys ascend within each chunk and from one chunk to the next.
     chunks: Vec<Vec<(K, V)>>,
     len: usize,
 }
@@ -20,7 +20,7 @@ impl<K, V> Default for Table<K, V> {
     }
 }
 
-/// Equal in content; how it lies in chunks is nobody's business.
+/// Compares the entries, regardless of how they are split into chunks.
 impl<K: Ord, V: PartialEq> PartialEq for Table<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
@@ -30,35 +30,35 @@ impl<K: Ord, V: PartialEq> PartialEq for Table<K, V> {
 impl<K: Ord, V: Eq> Eq for Table<K, V> {}
 
 impl<K: Ord, V> Table<K, V> {
-    /// How many entries there are.
+    /// The number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is none.
+    /// Whether the map has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The entries, in order.
+    /// Iterates over the entries in key order.
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         flatten(self.chunks.iter())
     }
 
-    /// The entries, in order.
+    /// Iterates over the entries in key order, with mutable values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         flatten(self.chunks.iter_mut()).map(|(key, value)| (&*key, value))
     }
 
-    /// The entry with the least key.
+    /// The entry with the smallest key.
     #[must_use]
     pub fn first(&self) -> Option<&(K, V)> {
         self.chunks.first()?.first()
     }
 
-    /// The value of a key.
+    /// Returns the value for a key.
     #[must_use]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
@@ -68,7 +68,7 @@ impl<K: Ord, V> Table<K, V> {
         Some(&self.chunks[chunk][at].1)
     }
 
-    /// The value of a key.
+    /// Returns the value for a key, mutably.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -77,7 +77,7 @@ impl<K: Ord, V> Table<K, V> {
         Some(&mut self.chunks[chunk][at].1)
     }
 
-    /// Puts a value in, and returns the one it replaces.
+    /// Inserts a value, and returns the one that it replaces.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.find(&key) {
             Ok((chunk, at)) => Some(std::mem::replace(&mut self.chunks[chunk][at].1, value)),
@@ -88,7 +88,7 @@ impl<K: Ord, V> Table<K, V> {
         }
     }
 
-    /// The value of a key, which is put in if there is none.
+    /// Returns the value for a key, after inserting `make()` if the key is absent.
     pub fn get_or_insert(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
         let (chunk, at) = match self.find(&key) {
             Ok(place) => place,
@@ -97,7 +97,7 @@ impl<K: Ord, V> Table<K, V> {
         &mut self.chunks[chunk][at].1
     }
 
-    /// Takes a value out.
+    /// Removes a key and returns its value.
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -106,7 +106,7 @@ impl<K: Ord, V> Table<K, V> {
         Some(self.take(chunk, at).1)
     }
 
-    /// Takes the entry with the least key out.
+    /// Removes and returns the entry with the smallest key.
     pub fn pop_first(&mut self) -> Option<(K, V)> {
         (!self.is_empty()).then(|| self.take(0, 0))
     }
@@ -120,7 +120,7 @@ impl<K: Ord, V> Table<K, V> {
         entry
     }
 
-    /// Where a key is, or where it would have to be put.
+    /// The chunk and index of a key, or `Err` with its insertion point.
     fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<(usize, usize), (usize, usize)>
     where
         K: Borrow<Q>,
@@ -131,12 +131,12 @@ impl<K: Ord, V> Table<K, V> {
         })
     }
 
-    /// Puts an entry where [`Table::find`] said. Returns where it is.
+    /// Inserts an entry at the point that [`Table::find`] returned, and returns its final position.
     fn put(&mut self, (mut chunk, mut at): (usize, usize), entry: (K, V)) -> (usize, usize) {
         self.len += 1;
         if self.chunks.get(chunk).is_none_or(|entries| entries.len() == CHUNK) {
             match self.chunks.get_mut(chunk) {
-                // Ascending keys fill one chunk after the other.
+                // Ascending keys start a new chunk instead of splitting, so chunks stay full.
                 Some(_) if at == CHUNK => (chunk, at) = (chunk + 1, 0),
                 Some(full) => {
                     let rest = full.split_off(CHUNK / 2);
@@ -170,8 +170,8 @@ fn flatten<C: IntoIterator<IntoIter: Default>>(
     })
 }
 
-/// Where in so many chunks the entry is that compares equal, or where one would have to be put. It
-/// knows no type of key or value, so that it is there once and not once for every kind of table.
+/// Finds the chunk and index of the entry that compares equal, or its insertion point. Not generic, so that all
+/// table types share its code.
 fn locate(
     chunks: usize,
     order: &dyn Fn(usize, usize) -> Ordering,
@@ -179,7 +179,7 @@ fn locate(
     match search(chunks, &|chunk| order(chunk, 0)) {
         Ok(chunk) => Ok((chunk, 0)),
         Err(0) => Err((0, 0)),
-        // The last chunk that begins before the key.
+        // Search the last chunk that starts before the key.
         Err(after) => {
             let chunk = after - 1;
             let place = search(CHUNK, &|at| order(chunk, at));
@@ -188,7 +188,7 @@ fn locate(
     }
 }
 
-/// Binary search among the numbers below `len`.
+/// Binary search over the indices `0..len`.
 fn search(len: usize, order: &dyn Fn(usize) -> Ordering) -> Result<usize, usize> {
     let (mut from, mut to) = (0, len);
     while from < to {
@@ -202,7 +202,7 @@ fn search(len: usize, order: &dyn Fn(usize) -> Ordering) -> Result<usize, usize>
     Err(from)
 }
 
-/// The most entries of a chunk: few enough to move them cheaply.
+/// Maximum entries per chunk, small enough that shifting them is cheap.
 const CHUNK: usize = 32;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Tests of the session: here a rig that feeds it and writes down what it says; the tests are in
-//! the files below, those against a model of a server in `model`.
+//! The test harness for the session, which feeds it input and records its output. The tests are in the submodules,
+//! and `model` runs the session against a simulated server.
 
 mod application_api;
 mod balancer;
@@ -27,31 +27,30 @@ use crate::wire::{
     ConnectUser, DisconnectUser, Filter, GetSequenceNumber, GetUserAddress, Ip, Request, Subscribe,
 };
 
-/// A session, a clock, and what the session said in a short form:
+/// A session with a fake clock. Its outputs are recorded in this notation:
 ///
-/// - `open 1 ws://a`, `close 1 1000`, `token 1`: links
-/// - `1< ConnectUser#3 {…}`: a message sent on link 1
-/// - `done 2 ok {…}`, `done 2 timeout`: calls
-/// - `state connected`, `+ann:tv@7`, `=ann:tv@8`, `-ann:tv@9 left`, and events by their names
+/// - `open 1 ws://a`, `close 1 1000`, `token 1`: connections
+/// - `1< ConnectUser#3 {…}`: a message sent on connection 1
+/// - `done 2 ok {…}`, `done 2 timeout`: completed calls
+/// - `state connected`, `+ann:tv@7`, `=ann:tv@8`, `-ann:tv@9 left`, and other events by name
 ///
-/// The `Ping` after each welcome, which measures the distance, is answered at once (it took no time)
-/// and left out, as is its number: the others count as if there were none. With `keep_pings` it is left
-/// to the test.
+/// The latency `Ping` after each `Welcome` is answered immediately and hidden, and later request ids are renumbered
+/// as if it had not been sent. With `keep_pings`, the test handles it instead.
 struct Rig {
     session: Session,
     now_ms: u64,
     said: Vec<Output>,
-    /// The ids of what was left out.
+    /// The request ids of the hidden pings.
     left_out: Vec<u64>,
     keep_pings: bool,
-    /// How many servers there are, for [`Rig::join`].
+    /// The number of servers in the cluster, for [`Rig::join`].
     size: u64,
-    /// Links and the ids of their `Hello`s.
+    /// Each connection with the request id of its `Hello`.
     hellos: Vec<(u64, u64)>,
 }
 
 impl Rig {
-    /// Delays without jitter (100 ms each), ids that begin at 1.
+    /// Creates a session with fixed 100 ms delays and request ids that start at 1.
     fn new(servers: &str) -> Self {
         Self::with(servers, Token::None)
     }
@@ -75,7 +74,7 @@ impl Rig {
         Self { session, now_ms: 0, said, left_out, keep_pings: false, size: 0, hellos }
     }
 
-    /// One that a server has welcomed, on link 1.
+    /// Creates a session that is connected on connection 1.
     fn connected() -> Self {
         let mut rig = Self::new("ws://a ws://b");
         rig.open(1);
@@ -84,8 +83,8 @@ impl Rig {
         rig
     }
 
-    /// One with links to `size` servers: 1 at `ws://a`, 2 at `ws://b` and so on. The first is its primary link,
-    /// which chance decides: some seed has it so. Ids are used up to `size`.
+    /// Creates a session that is connected to `size` servers: 1 at `ws://a`, 2 at `ws://b` and so on. It searches
+    /// for a seed that makes connection 1 the primary. Request ids up to `size` are already used.
     fn cluster(size: u64) -> Self {
         let is_primary = |rig: &Self| rig.primary() == Some(1);
         (0..).map(|seed| Self::cluster_by(seed, size)).find(is_primary).unwrap()
@@ -102,13 +101,13 @@ impl Rig {
         rig
     }
 
-    /// A server answers the `Hello` of a link, and names all of the cluster.
+    /// Answers a connection's `Hello` as server `node`, listing all members of the cluster.
     fn join(&mut self, link: u64, node: u64) {
         let members = members(1..=self.size);
         self.welcome(link, &format!(r#","node":{node},"members":[{members}]"#));
     }
 
-    /// The link that requests go to.
+    /// The number of the primary connection.
     fn primary(&self) -> Option<u64> {
         self.session.primary.map(|primary| primary.0)
     }
@@ -130,7 +129,7 @@ impl Rig {
         self.session.handle_closed(self.now(), LinkId(link), code);
     }
 
-    /// A reply: `reply(1, 5, "Pong", "{}")`.
+    /// Delivers a response, using the renumbered request id: `reply(1, 5, "Pong", "{}")`.
     fn reply(&mut self, link: u64, shown: u64, tag: &str, payload: &str) {
         let mut id = shown;
         for left_out in &self.left_out {
@@ -155,7 +154,7 @@ impl Rig {
         self.text(link, &format!(r#"{{"type":"{tag}","origin":"server/1","payload":{payload}}}"#));
     }
 
-    /// Answers the `Hello` of a link. What `more` says comes later in the object, and so counts.
+    /// Answers a connection's `Hello`. The JSON members in `more` are appended, and override the defaults.
     fn welcome(&mut self, link: u64, more: &str) {
         let hello = self.hellos.iter().rfind(|(it, _)| *it == link).unwrap().1;
         let payload = format!(
@@ -184,7 +183,7 @@ impl Rig {
         self.said.extend(std::iter::from_fn(|| self.session.poll()));
     }
 
-    /// Lets time pass, every deadline in time.
+    /// Advances the clock, firing every deadline on time.
     fn pass(&mut self, ms: u64) {
         let end = self.now_ms + ms;
         while let Some(due) = self.session.poll_timeout() {
@@ -202,7 +201,7 @@ impl Rig {
         self.now_ms = end;
     }
 
-    /// Lets time pass while the driver sleeps.
+    /// Advances the clock as if the driver slept, and fires the timer only at the end.
     fn sleep(&mut self, ms: u64) {
         self.now_ms += ms;
         self.session.handle_timeout(self.now());
@@ -240,8 +239,7 @@ impl Rig {
         self.session.subscribe(self.now(), filter.into(), None).1
     }
 
-    /// The numbers of the links and their URLs that are to be opened, of what was said since the last
-    /// time.
+    /// Drains the outputs, and returns the number and URL of each connection to open.
     fn opened(&mut self) -> Vec<(u64, String)> {
         let opened = |line: String| {
             let (link, url) = line.strip_prefix("open ")?.split_once(' ')?;
@@ -250,7 +248,7 @@ impl Rig {
         self.drain().into_iter().filter_map(opened).collect()
     }
 
-    /// Everything said since the last time.
+    /// Returns the outputs since the last call, in the short notation.
     fn drain(&mut self) -> Vec<String> {
         self.poll();
         let shown =
@@ -264,9 +262,9 @@ impl Rig {
     }
 }
 
-/// The seed with which the first of two servers is tried first.
+/// A seed with which the first of two servers is tried first.
 const SEED: u64 = 2;
-/// These servers as `Welcome` names them: 1 at `ws://a`, 2 at `ws://b` and so on.
+/// The JSON member list of a `Welcome` for these nodes: 1 at `ws://a`, 2 at `ws://b` and so on.
 fn members(nodes: impl IntoIterator<Item = u64>) -> String {
     let member = |node| {
         let letter = char::from(b'a' + (node as u8 - 1));

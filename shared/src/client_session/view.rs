@@ -1,5 +1,4 @@
-//! The users a subscription is about, as of one revision, and the differences between two such
-//! sets.
+//! The users that match a subscription at one revision, and the differences between two such snapshots.
 
 use std::cmp::Ordering;
 
@@ -8,7 +7,7 @@ use super::table::Table;
 use crate::id::{Device, Revision, Username};
 use crate::wire::{Address, Change, Presence, Reason, User};
 
-/// Who is there, in order of names; each one's devices in order of theirs.
+/// The online users of a subscription, sorted by name, each with its devices sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View(Table<Username, Vec<Address>>);
 
@@ -27,19 +26,19 @@ impl View {
         self.0.get(username).map(Vec::as_slice)
     }
 
-    /// How many users there are.
+    /// The number of online users.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether nobody is there.
+    /// Whether no user is online.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Adds what a part of an answer lists. A user that came before gets the further devices.
+    /// Adds the users of a snapshot. The devices of a user that appears more than once are merged.
     pub(super) fn extend(&mut self, users: Vec<User>) {
         for user in users.into_iter().filter(|user| !user.addresses.is_empty()) {
             let addresses = self.0.get_or_insert(user.username, Vec::new);
@@ -49,7 +48,7 @@ impl View {
         }
     }
 
-    /// Carries out a change.
+    /// Applies a presence event to the view.
     pub(super) fn apply(&mut self, kind: ChangeKind, change: &Change) {
         match kind {
             ChangeKind::Disconnected => {
@@ -72,8 +71,8 @@ impl View {
         }
     }
 
-    /// The changes that lead from this set to `new`, true at `revision`, in order of username and
-    /// device: who has come or changed, and who has gone.
+    /// The changes that turn this view into `new`, a snapshot at `revision`. Returns the joins and updates, then
+    /// the leaves, each sorted by username and device.
     pub(super) fn changes_to(&self, new: &Self, revision: Revision) -> (Changes, Changes) {
         let (mut changes, mut gone) = (Vec::new(), Vec::new());
         let none = Vec::new();
@@ -108,10 +107,10 @@ impl View {
     }
 }
 
-/// Changes, each with its kind.
+/// A list of presence events with their kinds.
 type Changes = Vec<(ChangeKind, Change)>;
 
-/// Walks two lists in order of devices and tells where they differ.
+/// Compares two address lists that are sorted by device, and reports each difference.
 fn merge(old: &[Address], new: &[Address], mut tell: impl FnMut(ChangeKind, &Address)) {
     let (mut old, mut new) = (old.iter().peekable(), new.iter().peekable());
     loop {
@@ -139,7 +138,7 @@ fn put(addresses: &mut Vec<Address>, address: Address) {
     }
 }
 
-/// A device of a user: what a change is about.
+/// The username and device that a presence event concerns.
 pub(super) type Key = (Username, Device);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The events of a watch.
+//! The events that a subscription delivers.
 
 use super::{ChangeKind, WatchChange};
 use crate::id::Revision;
@@ -25,7 +25,7 @@ impl WatchEvent {
         }
     }
 
-    /// The presence event or message, if this is one.
+    /// The presence event or message, or `None` for a deletion.
     #[must_use]
     pub fn into_change(self) -> Option<WatchChange> {
         match self {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use super::{Baseline, ChangeBuffer, Cursor, WatchEvent};
 use crate::id::Revision;
 
-/// Events that wait for the application.
+/// The events of a subscription that the application has not read yet.
 #[derive(Clone, Debug)]
 pub struct WatchQueue {
     /// Events between `since` and the first snapshot. They are never merged; the server's retention bounds them.

@@ -1,8 +1,8 @@
-//! The subscriptions: what each asked for, who is there, and up to which revision that is true.
+//! The state of each subscription (watch): its filter, its current users and their revision.
 //!
-//! A watch outlives links; on each it has another number. While it moves it is subscribed on two: each
-//! of them tells every change after where it began, in order, so whoever tells one first is believed.
-//! Owns no request and no link.
+//! A watch outlives connections, and has a separate subscription number on each. While it moves, it is subscribed
+//! on two connections. Both deliver every change in order, so duplicates are dropped by revision. This module sends
+//! no requests itself.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use crate::limits;
 use crate::meta::Data;
 use crate::wire::{Change, Filter, MessageDeleted, Part, Subscribe};
 
-/// By what a subscription is known: the number is of its link only.
+/// Identifies a server-side subscription. Its number is unique only within its connection.
 pub(super) type Number = (LinkId, SubscriptionId);
 
-/// All watches.
+/// All watches of the session.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     watches: Table<WatchId, Watch>,
@@ -30,52 +30,54 @@ pub(super) struct Watches {
 
 #[derive(Debug)]
 struct Watch {
-    /// What the application asked for.
+    /// The application's subscription request.
     wanted: Subscribe,
-    /// The call that waits for the first answer.
+    /// The call that waits for the first snapshot.
     call: Option<CallId>,
-    /// Its subscription.
+    /// The server-side subscription that currently feeds this watch.
     number: Option<Number>,
-    /// The link on which it was asked for, while that is not answered.
+    /// The connection on which a `Subscribe` request is pending.
     asked: Option<LinkId>,
-    /// A link whose server did not know any more what came after this revision. The one that the watch is
-    /// subscribed with does.
+    /// A connection whose server could not replay the events after this revision, while the current subscription
+    /// still delivers them.
     cannot_resume: Option<(LinkId, Revision)>,
     view: View,
     baseline: Baseline,
     progress: Progress,
-    /// Something that was said is missing before the next message.
+    /// Whether messages are missing before the next message.
     lost: bool,
-    /// Its inbox ended with the name, which is held again.
+    /// The watch must subscribe again: its inbox ended with a registration that has since been restored.
     renews: bool,
 }
 
-/// What comes of a granted subscription.
+/// The result of a successful `Subscribe`.
 #[derive(Debug)]
 pub(super) struct Subscribed {
-    /// What to tell.
+    /// The events to deliver to the application.
     pub(super) events: Vec<Output>,
-    /// The call that it ends.
+    /// The application's call to complete, if this was the first response.
     pub(super) call: Option<CallId>,
-    /// The subscription before, which is not needed any more.
+    /// The previous server-side subscription, which can be ended.
     pub(super) before: Option<Number>,
 }
 
-/// How far a watch has come.
+/// A watch's position in the event stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
-    /// It never had an answer.
+    /// The watch has not received a snapshot yet.
     New,
-    /// It resumes after this revision. The server replays events without a snapshot, so that is fetched first.
+    /// The watch resumes after this revision. The server replays events without a snapshot, so the snapshot is
+    /// fetched first.
     Resuming(Revision),
-    /// Its view is true at this revision.
+    /// The watch has received all events up to this revision.
     At(Revision),
-    /// Its view is of a cluster that has begun anew since, whose revisions mean nothing now.
+    /// The revision belongs to an earlier cluster incarnation, or is ahead of the cluster, so the watch cannot
+    /// resume from it.
     Outdated(Revision),
 }
 
 impl Watch {
-    /// After which revision changes can be asked for.
+    /// The revision to resume from, if the watch can resume.
     fn since(&self) -> Option<Revision> {
         match self.progress {
             Progress::At(revision) => Some(revision),
@@ -83,7 +85,7 @@ impl Watch {
         }
     }
 
-    /// Up to where the application was told everything, in whatever life of the cluster.
+    /// The revision up to which events were delivered, even if it is from an earlier cluster incarnation.
     fn revision(&self) -> Option<Revision> {
         match self.progress {
             Progress::New | Progress::Resuming(_) => None,
@@ -91,8 +93,8 @@ impl Watch {
         }
     }
 
-    /// Whether it is neither subscribed on the primary link nor about to be, and should be. Where it would
-    /// lose changes by moving, it stays with a server that serves well until its next change.
+    /// Whether the watch must be subscribed on the primary connection now. If moving would lose events, it stays on
+    /// a healthy server until its next change.
     fn is_misplaced(
         &self,
         primary: LinkId,
@@ -110,20 +112,21 @@ impl Watch {
         (link != Some(primary) || self.renews) && self.asked != Some(primary) && !stays
     }
 
-    /// What to ask for now. `holds` says whether the session holds a name, or is about to; as long as the name of an
-    /// inbox is not registered again, it is too early to ask.
+    /// The `Subscribe` request to send now, or `None` while the inbox's name is still being registered. `holds`
+    /// reports the registration state of a name.
     fn subscribe(&self, holds: impl Fn(&Username) -> Option<bool>) -> Option<Subscribe> {
         let mut subscribe = Subscribe { since: self.since(), ..self.wanted.clone() };
         match subscribe.inbox.as_ref().map(holds) {
             Some(Some(false)) => return None,
-            // The inbox ended with the name; the rest goes on. One that is asked for the first time is refused.
+            // The inbox's registration has ended, so continue without it. A first request keeps the inbox, and the
+            // server rejects it.
             Some(None) if self.call.is_none() && !subscribe.filter.is_empty() => {
                 subscribe.inbox = None;
             }
             _ => {}
         }
         if matches!(self.progress, Progress::Outdated(_)) {
-            // All that was said since the cluster began anew.
+            // Request as many of the new incarnation's messages as possible.
             subscribe.messages = subscribe.messages.map(|_| limits::MESSAGES);
         }
         if matches!(self.progress, Progress::Resuming(_)) {
@@ -184,7 +187,7 @@ impl Watch {
         events
     }
 
-    /// What happened, as the application is told it.
+    /// Converts a change from a server into an event for the application.
     fn tell(
         &mut self,
         watch: WatchId,
@@ -242,19 +245,20 @@ impl Watches {
         id
     }
 
-    /// Takes a watch out. Returns its subscription and the call that waits for it.
+    /// Removes a watch. Returns its server-side subscription and its pending call, if any.
     pub(super) fn remove(&mut self, id: WatchId) -> Option<(Option<Number>, Option<CallId>)> {
         let watch = self.watches.remove(&id)?;
         Some((watch.number, watch.call))
     }
 
-    /// Takes all watches out; returns those that had been granted.
+    /// Removes all watches, and returns those that the server had accepted.
     pub(super) fn clear(&mut self) -> Vec<WatchId> {
         let watches = std::mem::take(&mut self.watches);
         watches.iter().filter(|(_, watch)| watch.call.is_none()).map(|(id, _)| *id).collect()
     }
 
-    /// The watches that are to be subscribed on the primary link now, with what to ask for.
+    /// Returns the watches to subscribe on the primary connection now, with their requests, and marks them as
+    /// pending there.
     pub(super) fn take_misplaced(
         &mut self,
         primary: LinkId,
@@ -274,7 +278,7 @@ impl Watches {
         subscribe.collect()
     }
 
-    /// A link is gone, and its subscriptions with it.
+    /// Forgets the subscriptions and pending requests of a lost connection.
     pub(super) fn handle_link_lost(&mut self, link: LinkId) {
         for (_, watch) in self.watches.iter_mut() {
             watch.asked.take_if(|asked| *asked == link);
@@ -282,7 +286,7 @@ impl Watches {
         }
     }
 
-    /// The cluster lost its memory: its revisions begin anew.
+    /// Records a new cluster incarnation, in which earlier revisions are invalid.
     pub(super) fn handle_new_cluster(&mut self, cluster: &str) {
         self.cluster = cluster.into();
         for (_, watch) in self.watches.iter_mut() {
@@ -290,7 +294,7 @@ impl Watches {
         }
     }
 
-    /// What was asked for on `link` was answered, or will not be asked for again.
+    /// Records that the watch's `Subscribe` on `link` was answered or abandoned.
     pub(super) fn handle_answered(&mut self, id: WatchId, link: LinkId) {
         if let Some(watch) = self.watches.get_mut(&id) {
             watch.asked.take_if(|asked| *asked == link);
@@ -301,7 +305,7 @@ impl Watches {
         self.watches.get(&id).is_some()
     }
 
-    /// The link on which a watch is subscribed.
+    /// The connection on which a watch is subscribed.
     pub(super) fn place(&self, id: WatchId) -> Option<LinkId> {
         self.watches.get(&id)?.number.map(|number| number.0)
     }
@@ -317,7 +321,7 @@ impl Watches {
         })
     }
 
-    /// Takes in the snapshot for a watch that resumes from a cursor.
+    /// Stores the snapshot for a watch that resumes from a cursor.
     pub(super) fn handle_snapshot(&mut self, id: WatchId, answer: Part) {
         if let Some(watch) = self.watches.get_mut(&id)
             && let Progress::Resuming(since) = watch.progress
@@ -339,9 +343,10 @@ impl Watches {
         Some(self.watches.get(&id)?.baseline.clone())
     }
 
-    /// Takes in the complete answer to a `Subscribe`. Nothing if the watch is gone, or does not move:
-    /// where it is subscribed elsewhere and well served, `stays` is the revision that was asked for,
-    /// and it does not take a set for the changes after that.
+    /// Handles the complete response to a `Subscribe`. Returns `None` if the watch is gone or does not move.
+    ///
+    /// If the watch is already subscribed on another healthy connection, `stays` is the revision that it asked to
+    /// resume from. It then stays there rather than accept a snapshot in place of the later events.
     pub(super) fn handle_subscribed(
         &mut self,
         id: WatchId,
@@ -353,12 +358,12 @@ impl Watches {
         let watch = self.watches.get_mut(&id)?;
         let revision = answer.revision.unwrap_or_default();
         let goes_on = match watch.progress {
-            // Where the other subscription was ahead, what is told again is not carried out again.
+            // If the previous subscription was ahead, the duplicate events are dropped later.
             Progress::At(done) => answer.recovered == Some(true) || done >= revision,
             Progress::New | Progress::Resuming(_) | Progress::Outdated(_) => false,
         };
         if !goes_on && stays.is_some() && matches!(watch.progress, Progress::At(_)) {
-            // As at a server that has just begun anew. After the next change it knows as much.
+            // The server cannot resume, for example after a restart. It will be able to after the next change.
             watch.cannot_resume = stays.map(|since| (link, since));
             return None;
         }
@@ -368,7 +373,7 @@ impl Watches {
         Some(Subscribed { events, call: watch.call.take(), before })
     }
 
-    /// Takes in a push. Nothing if it is of no watch or was carried out before.
+    /// Handles a pushed change. Returns `None` if it belongs to no watch or is a duplicate.
     pub(super) fn handle_change(
         &mut self,
         link: LinkId,
@@ -394,7 +399,7 @@ impl Watches {
 
     /// Moves a subscription's watch to `revision`, unless the push is a duplicate or from an earlier incarnation.
     fn advance(&mut self, number: Number, revision: Revision) -> Option<(WatchId, &mut Watch)> {
-        // There are a few; an index would weigh more than looking at each.
+        // A linear search: there are few watches, and an index would cost more than it saves.
         let (id, watch) =
             self.watches.iter_mut().find(|(_, watch)| watch.number == Some(number))?;
         if revision <= watch.since()? {
@@ -404,7 +409,8 @@ impl Watches {
         Some((*id, watch))
     }
 
-    /// The session holds a name that it did not hold before: what is said to it is to be heard again.
+    /// Handles a newly registered name: watches with that inbox must subscribe again to receive its direct
+    /// messages.
     pub(super) fn handle_registered(&mut self, username: &Username) {
         for (_, watch) in self.watches.iter_mut() {
             watch.renews |= watch.number.is_some() && watch.wanted.inbox.as_ref() == Some(username);

@@ -1,16 +1,17 @@
-//! Which writes the cluster must still remember: from the oldest unanswered to the newest.
+//! The write window: the writes whose results the cluster must still remember, from the oldest unanswered one to
+//! the newest.
 
 use std::collections::VecDeque;
 
 use crate::id::RequestId;
 use crate::limits;
 
-/// The writes from the oldest unanswered to the newest, in order of their ids.
+/// The ids of the writes from the oldest unanswered one to the newest, each with whether it has completed.
 #[derive(Debug, Default)]
 pub(super) struct Window(VecDeque<(RequestId, bool)>);
 
 impl Window {
-    /// Whether another write may be sent: an older one would fall out of the cluster's memory.
+    /// Whether another write may be sent without making the cluster evict the result of an unanswered one.
     pub(super) fn has_room(&self) -> bool {
         self.0.len() < limits::WINDOW
     }
@@ -19,13 +20,13 @@ impl Window {
         self.0.len()
     }
 
-    /// Takes in a write with an id above all before.
+    /// Adds a write, whose id must be greater than all earlier ones.
     pub(super) fn open(&mut self, id: RequestId) {
         debug_assert!(self.0.back().is_none_or(|(last, _)| *last < id));
         self.0.push_back((id, false));
     }
 
-    /// The write has its outcome, or none will ever be asked for.
+    /// Marks a write as answered or abandoned, and advances the window.
     pub(super) fn complete(&mut self, id: RequestId) {
         if let Ok(at) = self.0.binary_search_by_key(&id, |(id, _)| *id) {
             self.0[at].1 = true;

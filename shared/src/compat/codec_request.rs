@@ -5,14 +5,14 @@ use super::message::{self, Error};
 use crate::id::{ClientId, RequestId};
 use crate::wire;
 
-/// A message of a client whose outer object is right.
+/// A client message with a valid envelope and an unparsed payload.
 #[derive(Debug)]
 pub struct Incoming<'a, K = message::RequestKind> {
-    /// What it asks.
+    /// The request type.
     pub kind: K,
-    /// Its number.
+    /// The request id.
     pub id: RequestId,
-    /// Who it says it is from; `None` where it says nothing.
+    /// The client id in the `origin` field, if present.
     pub origin: Option<ClientId>,
     /// For `SendMessage` and `Publish`: an earlier write of the session that must have a result first.
     pub after: Option<RequestId>,
@@ -23,19 +23,19 @@ pub struct Incoming<'a, K = message::RequestKind> {
     payload: &'a str,
 }
 
-/// A message that cannot be answered as asked.
+/// A client message whose envelope is invalid.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Rejected<K = message::RequestKind> {
-    /// Its number, where that could be read.
+    /// The request id, if it could be parsed.
     pub id: Option<RequestId>,
-    /// What it asked, where that could be read.
+    /// The request type, if it could be parsed.
     pub kind: Option<K>,
-    /// What is wrong with it.
+    /// The error to respond with.
     pub error: Error,
 }
 
 impl<'a> Incoming<'a> {
-    /// Reads the outer object of `text`.
+    /// Parses the envelope of the message `text`.
     ///
     /// # Errors
     /// [`Rejected`] with `malformed`, `unknown_type` or `invalid_argument`.

@@ -1,6 +1,7 @@
-//! The client session as released: [`crate::client_session`] behind exhaustive types.
+//! The released API of the client session: wraps [`crate::client_session`] in exhaustive types.
 //!
-//! Events that those types cannot express are skipped. They arrive only for options that the released requests lack.
+//! Events that those types cannot express are skipped. They arrive only for options that the released requests
+//! lack.
 
 mod convert;
 mod event;
@@ -27,12 +28,12 @@ use crate::time::Instant;
 #[derive(Debug)]
 pub struct Session {
     inner: current::Session,
-    /// The converted errors that `closed_because` and `refusal` lend out, until the next input.
+    /// Caches the converted errors that `closed_because` and `refusal` return by reference, until the next input.
     closed_because: OnceLock<Error>,
     refusal: OnceLock<Error>,
 }
 
-/// Inputs whose signatures have no released types.
+/// Generates forwarding methods for the session inputs that need no type conversion.
 macro_rules! inputs {
     ($($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
         #[doc = concat!("See [`current::Session::", stringify!($name), "`].")]
@@ -42,7 +43,7 @@ macro_rules! inputs {
     )*};
 }
 
-/// Getters whose signatures have no released types.
+/// Generates forwarding methods for the getters that need no type conversion.
 macro_rules! getters {
     ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
         #[doc = concat!("See [`current::Session::", stringify!($name), "`].")]
@@ -71,7 +72,8 @@ impl Session {
         self.subscribe_since(now, wanted.into(), None)
     }
 
-    /// Like [`Session::subscribe`], and first replays the events after `since`, or else after `wanted.since`.
+    /// Like [`Session::subscribe`], but first replays the events after `since`, or else after the request's own
+    /// `since` field.
     pub fn subscribe_since(
         &mut self,
         now: Instant,

@@ -1,4 +1,4 @@
-//! The released types behave as the current ones do.
+//! Checks that the released types behave like the current ones.
 
 use super::message::{self, api};
 use super::session::{Code, Config, Event, LinkId, Output, Polled, Session, WatchQueue};

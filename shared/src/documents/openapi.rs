@@ -161,7 +161,6 @@ fn status(known: &mut Known) -> Value {
     })
 }
 
-/// What `/v1/status` says beside the fields of `Status`.
 /// Builds the description of an authenticated route.
 struct Operation<'a> {
     known: &'a mut Known,

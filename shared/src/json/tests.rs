@@ -1,11 +1,11 @@
-//! What is read and written, against serde_json.
+//! Compares the JSON reader and writer with `serde_json`.
 
 use proptest::prelude::*;
 use serde_json::Value;
 
 use super::*;
 
-/// A value of whatever kind.
+/// Lets the tests read and write arbitrary JSON values.
 impl Json for Value {
     fn read(text: &str) -> Result<Self, Fault> {
         Ok(match text.as_bytes().first() {

@@ -1,34 +1,35 @@
-//! What is known of one sender's numbers: up to where nothing of it can come any more, and what lies
-//! beyond gaps.
+//! Tracks one sender's sequence numbers: the contiguous range that is accounted for, and the known ranges beyond
+//! gaps.
 //!
-//! It holds no messages and decides nothing about time: both are the parent's.
+//! The parent module holds the messages and handles timeouts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::time::Instant;
 
-/// One sender.
+/// The known sequence numbers of one sender.
 #[derive(Debug)]
 pub(super) struct Chain {
     pub(super) from: Arc<str>,
-    /// Every message up to here has come, was given up, or is not asked for.
+    /// Every message up to this number has arrived, was reported missing, or precedes the start.
     pub(super) through: u64,
-    /// What is known beyond a gap, in order; none touches another, nor `through`.
+    /// The known ranges beyond gaps, in order. They touch neither each other nor `through`.
     pieces: VecDeque<Piece>,
-    /// Whether others' messages wait until this sender has passed their number.
+    /// Whether other senders' messages wait until this sender has passed their number.
     pub(super) awaited: bool,
 }
 
-/// The sender has a message `previous`, and from there up to `number` nothing that has not come.
+/// A range without gaps: the sender has a message `previous`, and all its later messages up to `number` have
+/// arrived.
 #[derive(Debug)]
 pub(super) struct Piece {
     pub(super) previous: u64,
     pub(super) number: u64,
-    /// Since when the gap before it, or one further on, has been known: never later than that of
-    /// the piece behind it.
+    /// When the gap before this piece, or any later gap, was first detected. Never later than the next piece's
+    /// `since`.
     pub(super) since: Instant,
-    /// No message of it has come, only word of it.
+    /// Whether the piece is known only from notes, not from messages.
     pub(super) note: bool,
 }
 
@@ -37,36 +38,35 @@ impl Chain {
         Self { from, through, pieces: VecDeque::new(), awaited: true }
     }
 
-    /// How many gaps there are.
     pub(super) fn gaps(&self) -> usize {
         self.pieces.len()
     }
 
-    /// The first and the last number of each gap; the last one is a message for certain.
+    /// The first and last number of each gap. Only the last is certain to be a message of this sender.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (u64, u64)> {
         let ends = self.pieces.iter().map(|piece| piece.number);
         let starts = std::iter::once(self.through).chain(ends);
         starts.zip(&self.pieces).map(|(end, piece)| (end + 1, piece.previous))
     }
 
-    /// The last number of the first gap, and since when any gap has been known.
+    /// The last number of the first gap, and when the oldest gap was detected.
     pub(super) fn first_gap(&self) -> Option<(u64, Instant)> {
         self.pieces.front().map(|piece| (piece.previous, piece.since))
     }
 
-    /// Whether nothing new can bear this number.
+    /// Whether `number` is already accounted for, so that no new message can have it.
     pub(super) fn covers(&self, number: u64) -> bool {
         number <= self.through
             || self.pieces.iter().any(|known| known.previous < number && number <= known.number)
     }
 
-    /// Takes note of what was heard.
+    /// Records the range that a message or note covers, and merges it with adjacent ranges.
     pub(super) fn add(&mut self, mut piece: Piece) {
         if piece.previous <= self.through {
             self.raise(piece.number);
             return;
         }
-        // Of mere notes two are kept, the first and the last: who sends nothing else takes no room.
+        // Keep only the first and the last note-only piece, so that a sender of notes alone uses bounded memory.
         let mut notes = self.pieces.iter().enumerate().filter(|(_, known)| known.note);
         if piece.note
             && let Some((last, known)) = notes.nth(1)
@@ -79,7 +79,7 @@ impl Chain {
         }
         let from = self.pieces.partition_point(|known| known.number < piece.previous);
         while let Some(known) = self.pieces.get(from) {
-            // What comes later has waited for this gap too.
+            // Inherit the earlier detection time: later pieces have been waiting for this gap too.
             piece.since = piece.since.min(known.since);
             if known.previous > piece.number {
                 break;
@@ -92,7 +92,7 @@ impl Chain {
         self.pieces.insert(from, piece);
     }
 
-    /// Nothing up to this number is waited for.
+    /// Stops waiting for all numbers up to `number`.
     pub(super) fn raise(&mut self, number: u64) {
         self.through = self.through.max(number);
         while let Some(piece) = self.pieces.front().filter(|next| next.previous <= self.through) {
@@ -101,7 +101,7 @@ impl Chain {
         }
     }
 
-    /// Waits for the first gap no more, and says what it was.
+    /// Stops waiting for the first gap, and returns its first and last number.
     pub(super) fn give_up(&mut self) -> Option<(u64, u64)> {
         let piece = self.pieces.pop_front()?;
         let gap = (self.through + 1, piece.previous);

@@ -1,15 +1,16 @@
-//! Tests of the order: cases one by one, in short form; arbitrary arrivals are in `model`.
+//! Scripted tests of the reordering buffer. `model` has the property tests.
 
 mod model;
 
 use super::*;
 
-/// An order and a clock. Inputs and events in short form:
+/// An `Order` with a fake clock. Scripts use this notation:
 ///
-/// - `a5` or `a5<3`: sender `a` sends 5, its message before was 3 (0 if left out)
-/// - `a~9<5`: a note that `a` has nothing after 5 up to 9
-/// - `+a`, `-a`: joins, leaves; `wait`: the patience passes, almost all of it with `wait-`; `end`
-/// - events: `a5`, `late a5`, `missing a4..5`
+/// - `a5` or `a5<3`: sender `a` sends message 5, whose previous message was 3 (0 if omitted)
+/// - `a~9<5`: a note that `a` has no message after 5 up to 9
+/// - `+a`, `-a`: `a` joins or leaves
+/// - `wait`: the timeout passes; `wait-`: all but 1 µs of it passes; `end`: the input ends
+/// - expected events: `a5`, `late a5`, `missing a4..5`
 struct Rig {
     order: Order<String>,
     now: Instant,
@@ -68,7 +69,7 @@ impl Rig {
     }
 }
 
-/// Acts line by line: what is done, `=>`, the events then.
+/// Runs a script whose lines have the form `inputs => expected events`.
 fn check(begin: Option<u64>, script: &str) {
     check_with(Rig::new(begin), script);
 }
@@ -92,7 +93,7 @@ fn a_dense_stream_comes_in_order_at_once() {
     assert_eq!(rig.events(), "1, 2, 3");
     let gap = Gap { from: "".into(), first: 4, last: 4 };
     assert_eq!(rig.order.missing(), std::slice::from_ref(&gap));
-    // What is known to be nobody's is skipped.
+    // A note marks number 4 as unused, so it is skipped.
     rig.order.note(rig.now, Tag { from: "", previous: 3, number: 4 }).unwrap();
     assert_eq!(rig.events(), "5");
     assert_eq!(rig.order.missing(), []);
@@ -144,9 +145,9 @@ fn a_note_shows_that_the_last_message_is_lost() {
         "a3 => a3 \n a~9<5 => \n wait- => \n a~12<5 => \n wait => missing a4..5
          a5<3 => late a5 \n a14<5 => a14",
     );
-    // And drives out what is before it.
+    // The timeout of a gap that a note revealed also releases earlier messages.
     check(Some(1), "+b a~9<5 wait- => \n b4 => \n wait => b4, missing a1..5");
-    // Older notes, and notes of what has come, change nothing.
+    // Stale notes, and notes about received messages, have no effect.
     check(Some(1), "a3 a~9<3 a~4<0 a~7<3 => a3 \n a12<3 => a12 \n a~40<30 a~50<20 a30<12 => a30");
 }
 
@@ -184,7 +185,7 @@ fn beyond_the_capacity_the_oldest_gap_is_given_up() {
         rig.act(act).unwrap();
         assert_eq!(rig.events(), events, "{act}");
     }
-    // Nobody reads: no more is taken, and it is missed in the end.
+    // Without polling, the full buffer rejects a message, which later counts as missing.
     let mut rig = Rig::with(config);
     for act in ["a2", "a3<2", "a4<3"] {
         rig.act(act).unwrap();
@@ -207,7 +208,7 @@ fn many_senders_do_not_fill_the_memory() {
         rig.events();
     }
     assert_eq!(rig.order.chains.len(), SENDERS);
-    // One that was forgotten is nobody new: what it sent is not missed.
+    // When an evicted sender returns, its earlier messages are not reported missing.
     rig.act("a9000").unwrap();
     let again = Tag { from: "sender 1", previous: 1, number: 9001 };
     rig.order.push(rig.now, again, "sender 19001".to_owned()).unwrap();

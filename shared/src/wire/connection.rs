@@ -151,7 +151,7 @@ objects! {
         pub retry_after_ms: Option<u64>,
     }
 
-    /// What a client needs of `GoingAway`.
+    /// The field of `GoingAway` that clients read.
     #[non_exhaustive]
     pub struct Away {
         /// See [`GoingAway`].

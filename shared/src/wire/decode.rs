@@ -1,7 +1,6 @@
 //! Decodes a client's text frame into a request, or into the error to respond with.
 //!
-//! The order of the checks is part of the contract: JSON object, `type`, known type, `id`,
-//! `origin`, payload.
+//! Clients can rely on the order of the checks: JSON object, `type`, known type, `id`, `origin`, payload.
 
 use std::ops::RangeInclusive;
 
@@ -14,15 +13,15 @@ use crate::json::{Fault, Field as _, Json as _, Object};
 use crate::limits;
 use crate::meta::InvalidMeta;
 
-/// A message of a client whose outer object is right.
+/// A client message with a valid envelope and an unparsed payload.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Incoming<'a> {
-    /// What it asks.
+    /// The request type.
     pub kind: RequestKind,
-    /// Its number.
+    /// The request id.
     pub id: RequestId,
-    /// Who it says it is from; `None` where it says nothing.
+    /// The client id in the `origin` field, if present.
     pub origin: Option<ClientId>,
     /// For `SendMessage` and `Publish`: an earlier write of the session that must have a result first.
     pub after: Option<RequestId>,
@@ -33,20 +32,20 @@ pub struct Incoming<'a> {
     pub(crate) payload: &'a str,
 }
 
-/// A message that cannot be answered as asked.
+/// A client message whose envelope is invalid.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rejected {
-    /// Its number, where that could be read.
+    /// The request id, if it could be parsed.
     pub id: Option<RequestId>,
-    /// What it asked, where that could be read.
+    /// The request type, if it could be parsed.
     pub kind: Option<RequestKind>,
-    /// What is wrong with it.
+    /// The error to respond with.
     pub error: Error,
 }
 
 impl<'a> Incoming<'a> {
-    /// Reads the envelope of a request.
+    /// Parses the envelope of a request.
     ///
     /// # Errors
     /// [`Rejected`] with `malformed`, `unknown_type` or `invalid_argument`.
@@ -62,7 +61,7 @@ impl<'a> Incoming<'a> {
         decode(self.kind, self.payload)
     }
 
-    /// `kind_of` decides which request types are known.
+    /// Like `parse`, but `kind_of` decides which request types are known.
     pub(crate) fn parse_with(
         text: &'a str,
         kind_of: impl Fn(&str) -> Option<RequestKind>,
@@ -143,7 +142,7 @@ pub fn normalize(mut request: Request) -> Result<Request, Error> {
     if let Request::GetUserAddress(GetUserAddress { usernames })
     | Request::Subscribe(Subscribe { filter: Filter::Usernames(usernames), .. }) = &mut request
     {
-        // Names given twice are answered once; the order of the answer is that of the names.
+        // A duplicate name gets one result, and results are sorted by name.
         usernames.sort_unstable();
         usernames.dedup();
     }
@@ -181,7 +180,7 @@ fn client_of(origin: &str) -> Result<ClientId, Fault> {
     ClientId::new(id).map_err(|why| Fault::new(&format!("has a client id that {why}")))
 }
 
-/// What a client sent, as far as it helps to be told of it.
+/// Truncates client input for quoting in an error message.
 fn shortened(text: &str) -> String {
     match text.char_indices().nth(TOLD_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),

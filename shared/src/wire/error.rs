@@ -21,13 +21,13 @@ objects! {
 }
 
 impl Error {
-    /// An error that names no field.
+    /// Creates an error that is not tied to a field.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let retry = code.is_retryable();
         Self { code, message: message.into(), retry, field: None, retry_after_ms: None }
     }
 
-    /// A fault in `field` of a payload.
+    /// Creates an `invalid_argument` error for a payload field.
     pub fn in_field(field: impl Into<String>, message: impl Into<String>) -> Self {
         let error = Self::new(ErrorCode::InvalidArgument, message);
         Self { field: Some(field.into()), ..error }

@@ -48,7 +48,7 @@ impl Filter {
         }
     }
 
-    /// Reads `usernames`, `prefix` or `all`.
+    /// Parses a filter from the `usernames`, `prefix` or `all` field.
     pub(crate) fn find_by_name(object: &Object<'_>) -> Result<Self, Fault> {
         let usernames = Field::find(object, "usernames")?;
         let prefix = Field::find(object, "prefix")?;

@@ -158,19 +158,19 @@ impl Publish {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Target {
-    /// The history of exactly this room, in the field `room`.
+    /// The history of one room, without nested rooms. It is encoded in the field `room`.
     Room(RoomName),
 }
 
 impl Target {
-    /// The room, if the target is one.
+    /// The room, if the target is a room.
     #[must_use]
     pub const fn room(&self) -> Option<&RoomName> {
         let Self::Room(room) = self;
         Some(room)
     }
 
-    /// The target's name.
+    /// The name of the target, such as the room name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         let Self::Room(room) = self;

@@ -154,7 +154,7 @@ objects! {
 }
 
 impl ConnectUser {
-    /// What is to be kept, for a client that is seen at `observed`.
+    /// The registration to store, with `Ip::Observed` replaced by the client's address `observed`.
     #[must_use]
     pub fn presence(self, observed: IpAddr) -> (Username, Device, Presence) {
         let ip = self.ip.map(|ip| match ip {

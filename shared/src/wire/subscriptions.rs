@@ -147,7 +147,7 @@ impl From<Filter> for Subscribe {
     }
 }
 
-/// As with [`Address`](super::Address).
+/// Gives direct access to the presence fields, such as `change.ip`, as [`Address`](super::Address) does.
 impl Deref for Change {
     type Target = Presence;
 

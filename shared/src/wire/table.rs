@@ -1,7 +1,7 @@
 //! The macros that derive encoding, decoding, constructors and schemas from the declarations of wire types.
 
-/// A group of fields, each read and written under its name. An `Option` is left out where there is nothing, or is
-/// `null` if that stands behind it.
+/// Defines a struct whose fields are read and written as JSON members of the same name. `None` is omitted, or
+/// written as `null` if the field's type is followed by `| null`.
 macro_rules! fields {
     (
         $(#[doc = $about:tt])*
@@ -20,19 +20,19 @@ macro_rules! fields {
         }
 
         impl $name {
-            /// The names of the fields.
+            /// The JSON names of the struct's fields.
             pub const FIELDS: &[&str] = &[$(stringify!($field)),*];
 
-            /// Reads them from the members of an object, which may have others.
+            /// Reads the struct's fields from a JSON object, ignoring unknown members.
             ///
             /// # Errors
-            /// [`Fault`](crate::json::Fault) says which is missing or wrong.
+            /// [`Fault`](crate::json::Fault) names the missing or invalid field.
             #[allow(unused_variables, reason = "some have no fields")]
             pub fn from_members(object: &$crate::json::Object<'_>) -> Result<Self, $crate::json::Fault> {
                 Ok(Self { $($field: $crate::json::Field::find(object, stringify!($field))?,)* })
             }
 
-            /// Adds them to the members of an object.
+            /// Writes the struct's fields as members of a JSON object.
             #[allow(unused_variables, reason = "some have no fields")]
             pub fn add_members(&self, object: &mut $crate::json::Members<'_>) {
                 $(
@@ -45,7 +45,7 @@ macro_rules! fields {
         }
 
         with_schema! { impl $name {
-            /// Adds them to the schema of an object.
+            /// Adds the struct's fields to the schema of an object.
             #[allow(dead_code, reason = "some objects are only decoded by clients")]
             pub(crate) fn describe_fields(object: &mut $crate::schema::Fields<'_>) {
                 object.about(concat!($($about),*));
@@ -68,8 +68,8 @@ macro_rules! with_schema {
     };
 }
 
-/// JSON objects: payloads and their parts. A `#[non_exhaustive]` one gets setters, and `new` unless the list starts
-/// with `without_new`.
+/// Defines structs that are encoded as JSON objects: payloads and their parts. A `#[non_exhaustive]` struct gets
+/// setters, and `new` unless the list starts with `without_new`.
 macro_rules! objects {
     (without_new $($(#[$($about:tt)*])* pub struct $name:ident { $($fields:tt)* })*) => {$(
         fields! { $(#[$($about)*])* pub struct $name { $($fields)* } }
@@ -101,14 +101,14 @@ macro_rules! objects {
     };
 }
 
-/// Keeps the items if the last attribute is `#[non_exhaustive]`.
+/// Emits the items after `=>` only if the last attribute is `#[non_exhaustive]`.
 macro_rules! if_extensible {
     (#[non_exhaustive] => $($items:tt)*) => { $($items)* };
     (#[$($other:tt)*] $($rest:tt)*) => { if_extensible! { $($rest)* } };
     (=> $($items:tt)*) => {};
 }
 
-/// `new`, whose parameters are the fields that are not an `Option`, in their order.
+/// Generates `new`, whose parameters are the fields that are not an `Option`, in declaration order.
 macro_rules! constructor {
     ($name:ident [$($required:tt)*] [$($optional:tt)*]
         $(#[$what:meta])* pub $field:ident: Option<$type:ty> $(| null)?, $($rest:tt)*
@@ -122,7 +122,7 @@ macro_rules! constructor {
     };
     ($name:ident [$($field:ident: $type:ty,)*] [$($optional:ident)*]) => {
         impl $name {
-            /// Takes the required fields, and leaves the optional ones empty.
+            /// Creates a value from the required fields, with all optional fields set to `None`.
             #[must_use]
             #[allow(clippy::too_many_arguments, clippy::new_without_default, reason = "generated")]
             pub const fn new($($field: $type),*) -> Self {
@@ -132,7 +132,7 @@ macro_rules! constructor {
     };
 }
 
-/// A setter for each field, with the field's name.
+/// Generates a setter for each field, with the field's name.
 macro_rules! setters {
     ($name:ident $($(#[$what:meta])* pub $field:ident: $type:ty $(| null)?,)*) => {
         impl $name {$(
@@ -147,7 +147,8 @@ macro_rules! setters {
     };
 }
 
-/// Fields that are one of some words. What a newer server may say beside them is read as the word behind `else`.
+/// Defines an enum that is encoded as a JSON string. Unknown strings, which a newer server may send, are read as
+/// the variant after `else`, if there is one.
 macro_rules! words {
     (
         $(#[doc = $about:tt])*
@@ -182,13 +183,13 @@ macro_rules! words {
             /// All values, in the order of their declaration.
             pub const ALL: $all_type = $all;
 
-            /// The word for it.
+            /// The value's name in JSON.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
 
-            /// What this is the word for.
+            /// Parses a value from its name in JSON.
             #[must_use]
             pub fn from_word(word: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|known| known.as_str() == word) $(.or(Some(Self::$other)))?
@@ -217,7 +218,8 @@ macro_rules! words {
     };
 }
 
-/// For applications: what has a form in JSON has it for serde_json too.
+/// Implements serde's traits through this crate's JSON codec, so that applications can use the types with
+/// `serde_json`.
 macro_rules! by_serde {
     ($($name:ident),*) => {$(
         impl serde::Serialize for $name {
@@ -234,17 +236,17 @@ macro_rules! by_serde {
     )*};
 }
 
-/// `RequestKind` and `Request`, from each request's type, payload and response type.
+/// Generates `RequestKind` and `Request` from each request's type, payload and response type.
 macro_rules! request_types {
     ([$($open:ident)?] $($(#[doc = $what:tt])* $kind:ident $(($payload:ty))? => $reply:expr,)*) => {
         words! {
-            /// What a client may ask.
+            /// The type of a client's request.
             $(#[$open])?
             pub enum RequestKind { $($(#[doc = $what])* $kind = stringify!($kind),)* }
         }
 
         impl RequestKind {
-            /// The type of the reply.
+            /// The message type of a successful response.
             #[must_use]
             pub const fn reply(self) -> &'static str {
                 match self { $(Self::$kind => $reply,)* }
@@ -267,13 +269,13 @@ macro_rules! request_types {
         }
 
         impl Request {
-            /// What it asks.
+            /// The type of this request.
             #[must_use]
             pub const fn kind(&self) -> RequestKind {
                 match self { $(Self::$kind { .. } => RequestKind::$kind,)* }
             }
 
-            /// Reads the payload of a request of this kind.
+            /// Parses the payload of a request of type `kind`, without validating it.
             pub(crate) fn read_unchecked(kind: RequestKind, payload: &str) -> Result<Self, $crate::json::Fault> {
                 let object = $crate::json::Object::read(payload)?;
                 Ok(match kind {
@@ -281,7 +283,7 @@ macro_rules! request_types {
                 })
             }
 
-            /// Appends its payload.
+            /// Appends the request's payload as JSON.
             pub(crate) fn write(&self, out: &mut String) {
                 $($(if let Self::$kind(payload) = self {
                     return <$payload as $crate::json::Json>::write(payload, out);
@@ -305,7 +307,7 @@ macro_rules! requests {
         request_types! { [non_exhaustive] $($(#[doc = $what])* $kind $(($payload))? => tag::$reply,)* }
 
         impl RequestKind {
-            /// Whether the request changes replicated state, and so is remembered for retries.
+            /// Whether the request changes replicated state, so that its result is stored for retries.
             #[must_use]
             pub const fn is_write(self) -> bool {
                 match self { $(Self::$kind => !concat!($(stringify!($variant))?).is_empty(),)* }
@@ -319,7 +321,7 @@ macro_rules! requests {
         }
 
         impl Request {
-            /// Reads a payload and checks it.
+            /// Parses and validates a request's payload.
             ///
             /// # Errors
             /// `invalid_argument` or `too_large`, with the invalid field.
@@ -364,7 +366,7 @@ macro_rules! requests {
         )?)*}
 
         impl WriteReply {
-            /// The type of the message.
+            /// The message type of this response.
             #[must_use]
             pub const fn tag(&self) -> &'static str {
                 match self { $($(Self::$variant(_) => tag::$reply,)?)* }
@@ -378,7 +380,7 @@ macro_rules! requests {
     };
 }
 
-/// The optional features of the protocol.
+/// Defines the constants for the protocol's optional features.
 macro_rules! features {
     ($($(#[doc = $what:tt])* $name:ident = $word:literal,)*) => {
         /// The values of `Welcome.features`.
@@ -391,16 +393,16 @@ macro_rules! features {
     };
 }
 
-/// What servers send: answers, which have the number of their request, and pushes, which have none. Each with its type
-/// and the groups of fields that its payload has.
+/// The table of server messages: responses, which repeat their request's id, and pushes, which have no id. A row
+/// has the message type and the groups of fields in its payload.
 macro_rules! sent {
     ($($(#[doc = $what:tt])* $tag:ident = $word:literal: $sort:ident($($payload:ident)&+),)*) => {
-        /// Types of what servers send.
+        /// The `type` values of server messages.
         pub mod tag {
             $($(#[doc = $what])* pub const $tag: &str = $word;)*
         }
 
-        /// The schemas of all that servers send.
+        /// The schemas of all server messages.
         #[cfg(feature = "schema")]
         pub(crate) fn sent_schemas(known: &mut $crate::schema::Known) -> Vec<$crate::schema::Message> {
             vec![$(known.message(

@@ -1,4 +1,4 @@
-//! The rules of requests that their field types do not express. Clients and servers both apply them.
+//! Validates the rules for requests that their field types do not express. Clients and servers both apply them.
 
 use super::{
     ConnectUser, Error, ErrorCode, Filter, GetMessages, GetRooms, GetSequenceNumber,
@@ -82,7 +82,7 @@ fn too_large(field: &str, what: &str) -> Error {
     Error { code: ErrorCode::TooLarge, ..Error::in_field(field, what) }
 }
 
-/// The number of items that `limit` asks for.
+/// The page size for `limit`, or the default if it is absent.
 ///
 /// # Errors
 /// `invalid_argument` if the limit is out of range.

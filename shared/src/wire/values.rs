@@ -10,8 +10,8 @@ use crate::id::{Device, Revision, Username};
 use crate::json::{Fault, Field, Json, Members, Object};
 use crate::meta::Meta;
 
-/// A page passes addresses on as they are written. The server reads them; to do so here as well would add three
-/// kilobytes to what a page loads.
+/// The browser client passes IP addresses through as text, and the server validates them. Parsing them here too
+/// would add three kilobytes to the download.
 #[cfg(target_arch = "wasm32")]
 pub(crate) type IpAddr = crate::meta::Data;
 
@@ -32,14 +32,14 @@ fields! {
 
 #[cfg(not(target_arch = "wasm32"))]
 impl Presence {
-    /// Where it is reached.
+    /// The device's socket address, if it has both an IP address and a port.
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(self.ip?, self.port?))
     }
 }
 
-/// Reached there, and nothing more is known.
+/// Creates a presence with only an address.
 #[cfg(not(target_arch = "wasm32"))]
 impl From<SocketAddr> for Presence {
     fn from(address: SocketAddr) -> Self {
@@ -96,7 +96,7 @@ objects! {
     pub struct Empty {}
 }
 
-/// So that what is told has the names of the contract here too: `address.ip`.
+/// Gives direct access to the presence fields under their wire names, such as `address.ip`.
 impl Deref for Address {
     type Target = Presence;
 
@@ -105,17 +105,17 @@ impl Deref for Address {
     }
 }
 
-/// The address in a `ConnectUser`.
+/// The IP address in a `ConnectUser` request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(not(target_arch = "wasm32"), derive(Copy))]
 pub enum Ip {
-    /// The one the server sees the client at.
+    /// The client's address as seen by the server.
     Observed,
-    /// This one.
+    /// An explicit IP address.
     Literal(IpAddr),
 }
 
-/// What [`Ip::Observed`] is on the wire.
+/// The wire value of [`Ip::Observed`].
 pub const OBSERVED: &str = "observed";
 
 #[cfg(not(target_family = "wasm"))]
@@ -167,13 +167,13 @@ by_serde!(Reason);
 words! {
     /// A server's role in its cluster.
     pub enum Role {
-        /// It orders the writes.
+        /// The server is the leader, and orders the writes.
         Leader = "leader",
-        /// It follows a leader.
+        /// The server follows a leader.
         Follower = "follower",
-        /// It is running for election.
+        /// The server is running for election.
         Candidate = "candidate",
-        /// It holds no state and waits to be admitted.
+        /// The server has no state and waits to be admitted.
         Blank = "blank",
     }
 }

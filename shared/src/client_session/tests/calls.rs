@@ -1,4 +1,4 @@
-//! Requests: order, retries, the window, time limits.
+//! Tests of requests: ordering, retries, the write window and timeouts.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn requests_in_flight_go_again_in_order_before_anything_newer() {
         r#"2< GetSequenceNumber#4 {"count":1}"#,
         r#"2< GetSequenceNumber#6 {"count":1}"#,
     ]);
-    // A second copy of an answer changes nothing.
+    // A duplicate response is ignored.
     rig.reply(2, 4, "SequenceNumber", r#"{"first":2,"count":1}"#);
     rig.reply(2, 4, "SequenceNumber", r#"{"first":2,"count":1}"#);
     rig.expect(&[r#"done 3 ok {"first":2,"count":1}"#]);
@@ -64,7 +64,7 @@ fn a_call_that_is_only_refused_ends_with_the_refusal() {
     rig.refuse(1, 2, "no_quorum", true);
     rig.pass(100);
     rig.expect(&["done 1 no_quorum"]);
-    // No copy of it can have been applied: it is forgotten.
+    // Every attempt was refused, so the write was not applied and is not retried.
     rig.pass(4000);
     rig.expect(&[]);
 }
@@ -79,7 +79,7 @@ fn a_sent_write_is_settled_after_its_call_gave_up() {
     rig.drain();
     rig.pass(1);
     rig.expect(&["done 1 timeout"]);
-    // On a link that stands it is not sent twice.
+    // The write is not resent on a connection that is still open.
     rig.pass(100);
     rig.expect(&[]);
     rig.lose(1, 1006);
@@ -207,7 +207,7 @@ fn an_answer_of_another_type_is_a_fault_of_the_server() {
     rig.drain();
     rig.reply(1, 2, "Pong", "{}");
     rig.expect(&["done 1 internal"]);
-    // The rest of an answer whose beginning was told elsewhere is no answer at all.
+    // A continuation part without a first part on the same connection is ignored.
     rig.reply(1, 3, "Users", r#"{"users":[],"more":false}"#);
     rig.expect(&[]);
     rig.reply(1, 3, "Connected", "{}");

@@ -1,11 +1,11 @@
-//! Requests and watches over links to several servers: late, refused, lost, moved.
+//! Tests of requests across several servers: late responses, refusals, lost connections and failover.
 
 use super::*;
 
 const COUNT: &str = r#" {"count":1}"#;
 
-/// A cluster whose primary link has answered quickly, so that 250 ms is late there. Ids are used up to
-/// `size` + 3.
+/// A cluster whose primary has responded quickly, so that its response timeout is 250 ms. Request ids up to
+/// `size` + 3 are already used.
 fn quick(size: u64) -> Rig {
     let mut rig = Rig::cluster(size);
     for at in 1..=3 {
@@ -16,7 +16,7 @@ fn quick(size: u64) -> Rig {
     rig
 }
 
-/// The primary link is late twice, and left.
+/// Makes two responses of the primary late, so that the session fails over.
 fn freeze_primary(rig: &mut Rig) {
     rig.lookup("a");
     rig.pass(300);
@@ -24,7 +24,7 @@ fn freeze_primary(rig: &mut Rig) {
     rig.pass(250);
 }
 
-/// The number and the link of the one request of this kind that was sent since the last time.
+/// The connection and request id of the only request of this type since the last drain.
 #[track_caller]
 fn sent(rig: &mut Rig, kind: &str) -> (u64, u64) {
     let said = rig.drain();
@@ -44,13 +44,13 @@ fn what_is_late_is_asked_elsewhere_under_the_same_id() {
     rig.expect(&[&format!("1< GetSequenceNumber#4{COUNT}")]);
     rig.pass(999);
     rig.expect(&[]);
-    rig.pass(1); // Nothing is known of this server's times yet.
+    rig.pass(1); // Without samples, the response timeout is 1 s.
     rig.expect(&[&format!("2< GetSequenceNumber#4{COUNT}")]);
     rig.pass(1000);
     rig.expect(&[&format!("3< GetSequenceNumber#4{COUNT}")]);
     rig.reply(3, 4, "SequenceNumber", r#"{"first":1,"count":1}"#);
     rig.expect(&[r#"done 1 ok {"first":1,"count":1}"#]);
-    // The others answer too.
+    // The other servers' late responses are ignored.
     rig.reply(1, 4, "SequenceNumber", r#"{"first":1,"count":1}"#);
     rig.refuse(2, 4, "no_quorum", true);
     rig.pass(400);
@@ -85,7 +85,7 @@ fn what_is_late_is_measured_by_what_is_usual() {
     rig.expect(&[&format!("2< {lookup}")]);
     rig.reply(2, 6, "UserAddress", "{}");
     rig.drain();
-    // The first server is slow from now on, but it answers: soon it is waited for.
+    // The first server becomes slow but keeps responding, so its response timeout soon adapts.
     rig.pass(100);
     rig.reply(1, 6, "UserAddress", "{}");
     let mut copies = Vec::new();
@@ -112,7 +112,7 @@ fn a_primary_that_is_late_twice_is_left_with_all_that_waits_there() {
     rig.drain();
     rig.pass(1);
     rig.expect(&[&format!("2< GetSequenceNumber#6{COUNT}")]);
-    rig.pass(200); // Late within the same moment.
+    rig.pass(200); // The second response is late right after the first, so both count as one.
     assert!(rig.drain()[0].starts_with("2< ConnectUser#7"));
     assert_eq!(rig.primary(), Some(1));
     rig.sequence();
@@ -158,7 +158,7 @@ fn a_demoted_server_is_one_again_after_its_pong() {
     rig.reply(2, 6, "UserAddress", "{}");
     rig.reply(2, 7, "UserAddress", "{}");
     rig.drain();
-    // Until then it is worse than one without a quorum.
+    // Until its `Pong`, the silent server ranks below one without a quorum.
     rig.sequence();
     rig.drain();
     rig.reply(1, 6, "UserAddress", "{}");
@@ -170,7 +170,7 @@ fn a_demoted_server_is_one_again_after_its_pong() {
     assert_eq!(rig.primary(), Some(1), "it serves, and the other one does not");
 }
 
-/// Those that were stopped for a while get their clients back.
+/// A server that was stalled for a while gets its share of clients back.
 #[test]
 fn a_demoted_server_gets_its_share_again() {
     let mut back = 0;
@@ -190,7 +190,7 @@ fn a_demoted_server_gets_its_share_again() {
             rig.reply(link, 5, "UserAddress", "{}");
         }
         rig.pass(1000);
-        // It goes on and answers everything in order.
+        // The stalled server resumes and answers everything in order.
         rig.reply(primary, 4, "UserAddress", "{}");
         rig.reply(primary, 5, "UserAddress", "{}");
         rig.reply(primary, ping, "Pong", "{}");
@@ -206,7 +206,7 @@ fn the_last_server_is_waited_for() {
     rig.drain();
     assert_eq!(rig.primary(), Some(1));
     rig.pass(3000);
-    rig.expect(&[]); // One `Ping` is enough, and copies on one link would be of no use.
+    rig.expect(&[]); // One `Ping` is enough, and resending on the same connection would not help.
     rig.reply(1, 5, "UserAddress", "{}");
     rig.expect(&["done 4 ok {}"]);
 }
@@ -236,7 +236,7 @@ fn without_a_quorum_each_server_is_asked_at_once_then_comes_a_pause() {
     rig.expect(&[]);
     rig.pass(1);
     rig.expect(&[&format!("{third}< GetSequenceNumber#4{COUNT}")]);
-    // After the pause each may be asked anew.
+    // After the retry delay, every server may be tried again.
     rig.refuse(third, 4, "no_quorum", true);
     assert_eq!(rig.drain().len(), 1);
     assert_eq!(rig.primary(), Some(third), "the others are no better");
@@ -262,12 +262,12 @@ fn of_two_copies_both_may_be_refused() {
     rig.pass(250);
     rig.drain();
     rig.refuse(1, 6, "no_quorum", true);
-    rig.expect(&["failover ws://a ws://b: no quorum"]); // The other copy may be answered.
+    rig.expect(&["failover ws://a ws://b: no quorum"]); // The attempt on the other server may still succeed.
     rig.refuse(2, 6, "no_quorum", true);
-    rig.expect(&[]); // Both have said so.
+    rig.expect(&[]); // Both servers have refused, so the retry waits.
     rig.pass(100);
     rig.expect(&[&format!("2< GetSequenceNumber#6{COUNT}")]);
-    // One copy is refused, the other one is applied.
+    // One attempt is refused, and the other succeeds.
     rig.pass(250);
     rig.expect(&[&format!("1< GetSequenceNumber#6{COUNT}")]);
     rig.refuse(1, 6, "overloaded", true);
@@ -294,7 +294,7 @@ fn what_was_under_way_on_a_lost_link_moves_at_once() {
             rig.lose(1, 1006);
             0
         };
-        // Of the first there is a copy already; what paused goes at once too.
+        // The first request is already pending on connection 2. The one in its retry delay is sent immediately too.
         let said = rig.drain();
         let starts =
             ["failover ws://a ws://b: ", "2< GetUserAddress#7 ", "2< ConnectUser#8 "].into_iter();
@@ -373,7 +373,7 @@ fn parts_of_two_answers_are_not_mixed() {
     assert!(!rig.drain().iter().any(|line| line.starts_with("done")));
     rig.reply(1, 6, "Users", &part("a3", false));
     expect_users(&mut rig, &["a1", "a2", "a3"]);
-    // An answer in one piece overtakes one that comes in parts.
+    // A single-part response wins over a multi-part response that is still arriving.
     rig.lookup("x");
     rig.pass(1000);
     rig.reply(1, 7, "UserAddress", &part("a1", true));
@@ -404,7 +404,7 @@ fn an_answer_that_breaks_off_is_asked_for_again() {
     rig.lookup("x");
     rig.pass(250);
     rig.reply(1, 6, "UserAddress", &part("a1", true));
-    // The other answer is let pass, all of it.
+    // The second server's response is discarded completely.
     rig.reply(2, 6, "UserAddress", &part("b1", true));
     rig.reply(2, 6, "Users", &part("b2", false));
     rig.drain();

@@ -1,5 +1,5 @@
-//! Whatever comes in whatever order, as long as it has the shape of a message: a session that has not ended
-//! has a timer, no timer spins, nothing that servers say is a panic, and it ends when it is closed.
+//! Fuzzes the session with well-formed messages in random order. An open session must always have a timer, no timer
+//! may spin, no server input may cause a panic, and `close` must end the session.
 
 use super::*;
 
@@ -32,7 +32,7 @@ struct Garbage {
     rig: Rig,
     random: Random,
     links: Vec<u64>,
-    /// The link, the number and the type of each request.
+    /// The connection, id and type of each sent request.
     sent: Vec<(u64, u64, String)>,
     outputs: usize,
 }
@@ -85,7 +85,7 @@ impl Garbage {
         }
     }
 
-    /// To one of the last few.
+    /// Supplies a token to, opens or closes one of the most recent connections.
     fn happen_to_a_link(&mut self, kind: u64) {
         let Some(last) = self.links.len().checked_sub(6.min(self.links.len()).max(1)) else {
             return;
@@ -101,7 +101,7 @@ impl Garbage {
         }
     }
 
-    /// One of the last few requests, and perhaps something that nobody asked for.
+    /// Responds to one of the most recent requests, and sometimes also sends a push.
     fn answer(&mut self) {
         let Some(last) = self.sent.len().checked_sub(8.min(self.sent.len()).max(1)) else {
             return;
@@ -178,5 +178,5 @@ fn one_of<T: Clone>(random: &mut Random, all: &[T]) -> T {
     all[random.below(all.len() as u64) as usize].clone()
 }
 
-/// What else an answer to `Subscribe` may say.
+/// Optional extra fields of a `Subscribed` response.
 const MORE: [&str; 4] = ["", r#","recovered":true"#, r#","recovered":false"#, r#","more":true"#];

@@ -1,4 +1,4 @@
-//! Opening, greeting, losing and moving links; liveness; the end.
+//! Tests of connections: opening, handshake, loss, heartbeats and closing.
 
 use super::*;
 use crate::close::CloseCode;
@@ -41,7 +41,7 @@ fn tries_servers_in_turn_then_members() {
     rig.lose(3, 1006);
     rig.expect(&["open 4 ws://b"]);
     rig.open(4);
-    // `ws://b` is another name of `ws://a`.
+    // `ws://b` is an alias of `ws://a`.
     rig.welcome(4, r#","members":[{"node":1,"url":"ws://a"},{"node":3,"url":"ws://c"}]"#);
     rig.expect(&[
         r#"4< Hello#1 {"members":true,"versions":[1]}"#,
@@ -67,7 +67,7 @@ fn seeds_are_tried_a_little_apart_until_one_serves() {
     rig.open(2);
     rig.welcome(2, r#","node":2,"members":[{"node":2,"url":"ws://b"}]"#);
     rig.drain();
-    // Nothing more is tried; what is under way goes on, and may be one more.
+    // No further URL is tried. The pending attempt continues, and may reach another server.
     rig.pass(3000);
     rig.expect(&[]);
     rig.open(1);
@@ -94,7 +94,7 @@ fn a_server_that_says_nothing_is_given_up() {
     rig.drain();
     rig.pass(1);
     assert_eq!(rig.drain()[0], "close 2 1000");
-    // What it says afterwards is of a link that is no more.
+    // Later events of the closed connection are ignored.
     rig.welcome(2, "");
     rig.lose(2, 1006);
     rig.expect(&[]);
@@ -152,7 +152,7 @@ fn a_token_is_asked_for_before_each_link() {
     rig.expect(&[r#"1< Hello#1 {"members":true,"token":"one","versions":[1]}"#]);
     rig.welcome(1, "");
     rig.drain();
-    // A token that expired on a link that stood may be replaced by another.
+    // A token that expires on an established connection is replaced with a new one.
     rig.lose(1, 4100);
     rig.pass(100);
     rig.expect(&["state disconnected", "token 2", "state connecting"]);
@@ -301,7 +301,7 @@ fn closing_says_goodbye_and_ends() {
     rig.expect(&["done 1 closed"]);
     rig.session.close(rig.now());
     rig.expect(&[]);
-    // While a link is being opened there is nobody to say goodbye to.
+    // Without an established connection, the session closes immediately.
     let mut rig = Rig::new("ws://a");
     rig.sequence();
     rig.session.close(rig.now());
@@ -324,7 +324,7 @@ fn the_status_needs_no_welcome() {
     rig.lookup("ann");
     rig.drain();
     rig.open(1);
-    // The lookup waits: it may need a leader, as the welcome does.
+    // The lookup waits, because it may need a leader, as the `Welcome` does.
     let hello = r#"1< Hello#1 {"members":true,"versions":[1]}"#;
     rig.expect(&[hello, "1< GetStatus#2 {}"]);
     rig.reply(1, 2, "Status", r#"{"leader":null}"#);
@@ -356,14 +356,14 @@ fn why_nobody_welcomes_is_what_waiting_calls_are_told() {
     rig.drain();
     rig.pass(10_000);
     assert!(rig.drain().contains(&"done 1 no_quorum".to_owned()));
-    // By now that server did not answer either: nobody is there who says so.
+    // The server has stopped responding since, so its refusal no longer applies.
     assert_eq!(rig.session.refusal(), None);
     rig.lookup("ann");
     rig.pass(10_000);
     assert!(rig.drain().contains(&"done 2 unreachable".to_owned()));
 }
 
-/// Its answer may say what is wrong: that the primary link is missing, and that there is no quorum.
+/// The status from such a server can explain the outage, for example that there is no quorum.
 #[test]
 fn the_status_is_asked_of_who_waits_for_a_welcome_where_the_others_are_silent() {
     let mut rig = Rig::cluster(2);
@@ -374,7 +374,7 @@ fn the_status_is_asked_of_who_waits_for_a_welcome_where_the_others_are_silent() 
         rig.pass(1000);
     }
     rig.drain();
-    // While it greets.
+    // The call is made while the connection is in its handshake.
     rig.open(3);
     rig.session.call(rig.now(), Request::GetStatus);
     rig.pass(1000);
@@ -386,7 +386,7 @@ fn the_status_is_asked_of_who_waits_for_a_welcome_where_the_others_are_silent() 
     rig.reply(3, 7, "Status", "{}");
     rig.expect(&["done 3 ok {}"]);
     rig.refuse(3, 6, "no_quorum", true);
-    // Before it does.
+    // The call is made before the connection opens.
     rig.session.call(rig.now(), Request::GetStatus);
     rig.pass(100);
     rig.drain();
@@ -408,7 +408,7 @@ fn another_token_is_asked_for_before_one_runs_out() {
     rig.expect(&[]);
     rig.pass(1);
     rig.expect(&["token 1"]);
-    // The application has none yet: the link stands, and it is asked again.
+    // The token callback fails: the connection stays open, and the callback is retried.
     rig.session.handle_token(rig.now(), LinkId(1), Err("none".into()));
     rig.pass(5000);
     rig.expect(&["token 1"]);

@@ -1,11 +1,12 @@
-//! Messages: heard once, in their place among changes; said once, by who is registered.
+//! Tests of messages: each is received once and in order with presence events, and sent once by a registered
+//! sender.
 
 use super::registrations::{OTHER_SESSION, holding, reconnect};
 use super::*;
 use crate::meta::Data;
 use crate::wire::{Filter, SendMessage};
 
-/// What `name` said, as `Subscribed` lists it and, with a subscription, as it is pushed.
+/// The JSON of a message from `name`, as `Subscribed` lists it. A push also has a subscription number.
 pub(super) fn said(name: &str, data: &str, revision: u64) -> String {
     format!(
         r#"{{"username":"{name}","device":"d","data":{data},"revision":{revision},"sent_at_ms":7}}"#
@@ -16,7 +17,7 @@ pub(super) fn pushed(subscription: u64, name: &str, data: &str, revision: u64) -
     said(name, data, revision).replacen('{', &format!(r#"{{"subscription":{subscription},"#), 1)
 }
 
-/// Watches names that begin with `a`, beginning with the last 5 messages, and what is said to `ann`.
+/// Subscribes to the prefix `a`, with 5 history messages and the direct messages for `ann`.
 fn watch(rig: &mut Rig) {
     let filter = Filter::Prefix(Prefix::new("a").unwrap());
     let inbox = Some(Username::new("ann").unwrap());
@@ -64,7 +65,7 @@ fn messages_have_their_place_among_changes() {
         "-a1:d@7",
     ]);
 
-    // What was missed comes as what is kept of it, before those go who said it.
+    // After a gap, the retained messages are delivered before the leave events of their senders.
     rig.push(1, "UserConnected", r#"{"subscription":9,"username":"a4","device":"d","revision":8}"#);
     reconnect(&mut rig, 1, r#","resumed":true"#);
     assert_eq!(
@@ -101,7 +102,7 @@ fn an_inbox_waits_until_its_name_is_registered_again() {
     rig.expect(&["renewed ann", subscribe]);
     rig.reply(2, 6, "Subscribed", r#"{"subscription":1,"revision":5,"recovered":true}"#);
 
-    // It ends with the name, and the rest of the subscription goes on.
+    // The inbox ends with its registration, and the rest of the subscription continues.
     rig.disconnect("ann");
     rig.reply(2, 7, "Disconnected", "{}");
     reconnect(&mut rig, 2, r#","session":6,"resumed":true"#);

@@ -1,8 +1,8 @@
-//! The session against a model of a cluster of three servers, which stop, freeze, lose their quorum
-//! and leave, over a network that drops, delays and repeats.
+//! Runs the session against a simulated three-server cluster. Servers stop, freeze, lose their quorum and shut
+//! down, and the network drops, delays and duplicates messages.
 //!
-//! The model answers as the contract says and judges on the way: every id is applied once, no
-//! write is older than the window allows. At the end all heals and all must agree.
+//! The model follows docs/reference/websocket-protocol.md, and checks that each request id is applied once and that
+//! no write is older than the window allows. At the end all faults heal, and client and cluster must agree.
 
 mod cluster;
 mod network;
@@ -20,7 +20,7 @@ proptest! {
         World::new(seed, Trouble::Everywhere).run();
     }
 
-    /// As long as one server that serves can be reached, no call fails for want of an answer.
+    /// While one healthy server is reachable, no call fails for lack of a response.
     #[test]
     fn one_good_server_is_enough(seed in any::<u64>()) {
         World::new(seed, Trouble::ElsewhereOnly).run();

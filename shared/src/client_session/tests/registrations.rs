@@ -1,8 +1,8 @@
-//! Registrations: when the session begins anew, takeovers, late outcomes and the end.
+//! Tests of registrations: session restarts, takeovers, late results and closing.
 
 use super::*;
 
-/// A rig that holds `names`, with ids used up to 1 + their number.
+/// A connected session that has registered `names`. Request ids up to `names.len() + 1` are already used.
 pub(super) fn holding(names: &[&str]) -> Rig {
     let mut rig = Rig::connected();
     for name in names {
@@ -44,7 +44,7 @@ fn a_new_life_registers_again_under_new_ids() {
     assert_eq!(rig.drain()[2..], [format!("2< ConnectUser#6 {ANN}")]);
     rig.reply(2, 6, "Connected", "{}");
     rig.expect(&["renewed ann"]);
-    // A cluster that began anew has a new session too, whatever it says of itself.
+    // A new cluster incarnation implies a new session, even if the `Welcome` claims to resume the old one.
     reconnect(&mut rig, 2, r#","session":6,"resumed":true,"cluster":"d""#);
     assert_eq!(rig.drain().last(), Some(&format!("3< ConnectUser#8 {ANN}")));
     rig.reply(3, 8, "Connected", "{}");
@@ -58,7 +58,7 @@ fn an_unanswered_registration_is_retried_then_made_again() {
     rig.drain();
     reconnect(&mut rig, 1, OTHER_SESSION);
     assert_eq!(rig.drain()[2..], [format!("2< ConnectUser#2 {ANN}")]);
-    // The retry repeats the first outcome, which ended with the session.
+    // The retry returns the first attempt's result, but that registration ended with the old session.
     rig.reply(2, 2, "Connected", "{}");
     rig.expect(&["done 1 ok {}", &format!("2< ConnectUser#4 {ANN}")]);
     rig.reply(2, 4, "Connected", "{}");
@@ -146,7 +146,7 @@ fn closing_takes_back_what_is_held() {
     rig.drain();
     rig.session.close(rig.now());
     rig.expect(&["done 2 closed", r#"1< DisconnectUser#4 {"device":"default","username":"ann"}"#]);
-    // Bob's registration is under way: it is taken back too.
+    // Bob's registration was in flight, so it is removed too once it succeeds.
     rig.reply(1, 3, "Connected", "{}");
     rig.expect(&[r#"1< DisconnectUser#5 {"device":"default","username":"bob"}"#]);
     rig.reply(1, 4, "Disconnected", "{}");

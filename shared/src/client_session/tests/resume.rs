@@ -65,7 +65,7 @@ fn a_replay_is_complete_and_leaves_the_current_users_unchanged() {
         assert_eq!(read(&mut rig, &mut queue), ["\"a1:d@6 6 c:6", "\"a1:d@7 7 c:7", "-a1:d@8 c:8"]);
         assert_eq!(rig.session.view(WatchId(1)).unwrap().0.len(), 1);
         assert_eq!(queue.recovered(), Some(true));
-        // Live events do overflow.
+        // Unlike replayed events, live events can overflow the queue.
         for revision in 11..=13 {
             rig.push(1, "Message", &pushed(2, "a1", "0", revision));
         }

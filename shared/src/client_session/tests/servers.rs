@@ -1,4 +1,4 @@
-//! Links to all servers: which are opened and closed, which of them is the primary link.
+//! Tests of connections to several servers: which are opened and closed, and which becomes the primary.
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn there_is_a_link_to_every_member() {
     rig.expect(&[r#"3< Hello#2 {"members":true,"session":5,"versions":[1]}"#]);
     rig.join(3, 3);
     assert!(rig.opened().is_empty(), "they are known");
-    // One that joins later is named by the next `Welcome`.
+    // A server that joins later is discovered from the next `Welcome`.
     rig.size = 4;
     rig.open(2);
     rig.drain();
@@ -47,7 +47,7 @@ fn seeds_nobody_knows_are_tried_where_a_member_fails() {
     assert_eq!(rig.opened(), [(2, "ws://b".to_owned())]);
     rig.pass(900);
     rig.expect(&[]);
-    // The cluster names the second by a URL that does not work from here.
+    // The second server's advertised URL is unreachable from this client.
     rig.lose(2, 1006);
     rig.expect(&["open 3 ws://proxy"]);
     rig.open(3);
@@ -98,7 +98,7 @@ fn two_names_of_one_server_make_one_link() {
     rig.expect(&["close 2 1000"]);
     rig.pass(1000);
     rig.expect(&[]);
-    // Both names are tried.
+    // Both URLs of the server are tried in turn.
     rig.lose(1, 1006);
     rig.pass(100);
     assert_eq!(rig.opened(), [(3, "ws://localhost".to_owned())]);
@@ -113,7 +113,7 @@ fn the_link_that_serves_is_kept_of_two_to_one_server() {
     rig.pass(250);
     rig.open(2);
     rig.drain();
-    // The link to `ws://a` is being opened still.
+    // The connection to `ws://a` is still opening.
     rig.welcome(2, r#","members":[{"node":1,"url":"ws://a"}]"#);
     rig.expect(&["state connected"]);
     rig.open(1);
@@ -143,7 +143,7 @@ fn a_second_link_to_one_server_tells_of_a_new_life_too() {
     assert!(said[1].starts_with("1< ConnectUser#4"), "{said:?}");
 }
 
-/// Every server is named by one URL, behind which a load balancer chooses.
+/// All servers advertise the same URL, which leads to a load balancer.
 #[test]
 fn a_url_that_leads_elsewhere_is_not_tried_without_end() {
     let all = r#","members":[{"node":1,"url":"ws://lb"},{"node":2,"url":"ws://lb"},
@@ -167,7 +167,7 @@ fn a_url_that_leads_elsewhere_is_not_tried_without_end() {
         links.len()
     };
     assert!(until(&mut rig, 1000, &[1]) < 25, "two, ten times a second");
-    // Chance leads to each in the end, and then there is nothing more to try.
+    // The load balancer eventually picks every server, and then the attempts stop.
     assert!(until(&mut rig, 2000, &[1, 2, 3]) < 45);
     assert_eq!(rig.session.ready_links().count(), 3);
     assert_eq!(until(&mut rig, 1000, &[1]), 0);
@@ -185,7 +185,7 @@ fn a_url_may_lead_to_a_server_that_has_no_link_yet() {
     let (b, c) = (at("ws://b"), at("ws://c"));
     rig.open(c);
     rig.drain();
-    // `ws://c` leads to server 2, whose own link is being opened: that one is not needed.
+    // `ws://c` leads to server 2, so the connection that is still opening to that server is redundant.
     rig.join(c, 2);
     rig.expect(&[&format!("close {b} 1000")]);
     rig.pass(100);
@@ -204,12 +204,12 @@ fn a_removed_member_has_no_link() {
     rig.expect(&["close 3 1000"]);
     rig.pass(1000);
     assert!(rig.opened().is_empty());
-    // The primary link stays until it ends by itself.
+    // The primary connection stays open even after its server is removed.
     rig.lose(4, 1006);
     rig.pass(100);
     rig.open(5);
     rig.drain();
-    rig.keep_pings = true; // It must not become the primary by chance.
+    rig.keep_pings = true; // Without a latency sample, the new connection cannot become the primary.
     rig.welcome(5, &format!(r#","node":2,"members":[{}]"#, members([2])));
     rig.expect(&["5< Ping#6 {}"]);
     assert_eq!(rig.primary(), Some(1));
@@ -235,7 +235,7 @@ fn a_token_may_be_refused_while_another_server_serves() {
     rig.reply(1, 5, "UserAddress", "{}");
     assert_eq!(rig.drain()[1], "done 1 ok {}");
     assert_eq!(rig.session.state(), State::Connected);
-    // The last one counts.
+    // A rejection on the last connection closes the session.
     rig.lose(1, 4100);
     assert_eq!(rig.primary(), Some(2));
     rig.lose(2, 4100);
@@ -276,7 +276,7 @@ fn a_server_of_another_cluster_does_not_take_over() {
     rig.welcome(4, OTHER);
     rig.expect(&["close 4 1000", "1< Ping#7 {}"]);
     rig.welcome(5, OTHER);
-    rig.expect(&["close 5 1000"]); // It has been asked.
+    rig.expect(&["close 5 1000"]); // The primary has already been pinged.
     rig.session.handle_alive(rig.now(), LinkId(1));
     rig.pass(3000);
     assert_eq!((rig.primary(), rig.session.state()), (Some(1), State::Connected));
@@ -293,7 +293,7 @@ fn a_cluster_that_lost_its_memory_is_told_of_everything_again() {
     rig.drain();
     rig.welcome(4, OTHER);
     rig.expect(&["close 4 1000", "1< Ping#6 {}", "3< Ping#7 {}"]);
-    // The primary link does not answer, and of the third nobody has heard that it restarted.
+    // The primary does not respond, and the third server's connection closes.
     rig.lose(3, 1006);
     rig.pass(1000);
     assert_eq!(rig.primary(), None);
@@ -322,7 +322,7 @@ fn a_takeover_that_every_link_tells_is_told_once() {
     rig.push(1, "SessionReplaced", ann);
     rig.push(2, "SessionReplaced", ann);
     rig.expect(&["replaced ann"]);
-    // The fourth was being opened then. What it tells is news.
+    // Connection 4 was still opening during the earlier takeovers, so its push is a new one.
     rig.open(4);
     rig.join(4, 3);
     rig.drain();
@@ -333,7 +333,7 @@ fn a_takeover_that_every_link_tells_is_told_once() {
     rig.expect(&[]);
 }
 
-/// How often each link is the primary link, for many seeds.
+/// Counts how often each connection becomes the primary, over many seeds.
 fn primaries(make: impl Fn(u64) -> Rig) -> [u32; 3] {
     let mut primaries = [0; 3];
     for seed in 0..900 {
@@ -347,7 +347,7 @@ fn assert_even(primaries: [u32; 3]) {
     assert!(primaries.iter().all(|count| (240..=360).contains(count)), "{primaries:?}");
 }
 
-/// A rig with three links whose pings are answered after so many milliseconds each.
+/// A session with three connections whose pings are answered after the given delays.
 fn at_distances(seed: u64, distances_ms: [u64; 3]) -> Rig {
     let mut rig = Rig::seeded("ws://a", Token::None, seed);
     rig.size = 3;
@@ -401,7 +401,7 @@ fn a_server_that_comes_back_gets_its_share() {
     }));
 }
 
-/// One that was met in a busy moment, as one is that comes back to many clients at once.
+/// The first latency sample is inflated, as when many clients return to a restarted server at once.
 #[test]
 fn a_server_that_seemed_far_gets_its_share_once_it_does_not() {
     let mut moved = 0;
@@ -417,7 +417,7 @@ fn a_server_that_seemed_far_gets_its_share_once_it_does_not() {
         rig.pass(400);
         answer_ping(&mut rig, link);
         assert_ne!(rig.primary(), Some(link), "it is far");
-        // From time to time each is asked whether it is there.
+        // The periodic heartbeat takes a new latency sample.
         rig.pass(4999);
         for other in (1..=3).filter(|other| *other != away) {
             rig.session.handle_alive(rig.now(), LinkId(other));
@@ -437,7 +437,7 @@ fn a_server_that_seemed_far_gets_its_share_once_it_does_not() {
     assert!((240..=360).contains(&moved), "{moved}");
 }
 
-/// As it was for each whose primary link was met in a busy moment: a server that comes back would get all of them.
+/// Otherwise a returning server would attract every client whose primary was measured under momentary load.
 #[test]
 fn a_primary_that_seemed_far_is_looked_at_again() {
     let mut moved = 0;
@@ -460,7 +460,7 @@ fn a_primary_that_seemed_far_is_looked_at_again() {
     assert!((360..=540).contains(&moved), "{moved}");
 }
 
-/// Answers the last `Ping` on a link.
+/// Answers the latest `Ping` on a connection.
 fn answer_ping(rig: &mut Rig, link: u64) {
     let said = rig.drain();
     let ping = said.iter().rev().find_map(|line| line.strip_prefix(&format!("{link}< Ping#")));
@@ -468,7 +468,7 @@ fn answer_ping(rig: &mut Rig, link: u64) {
     rig.reply(link, id.parse().unwrap(), "Pong", "{}");
 }
 
-/// Of those whose server dies, and of those for whom it was one of several links.
+/// Covers both clients that used the lost server as their primary and those that did not.
 #[test]
 fn clients_come_back_to_a_server_one_by_one() {
     let mut seconds = [0; 5];

@@ -1,4 +1,4 @@
-//! Subscriptions over links, recoveries and lives of the cluster.
+//! Tests of subscriptions across reconnects, failovers and cluster incarnations.
 
 use super::*;
 
@@ -28,7 +28,7 @@ fn subscribed(subscription: u64, revision: u64, users: &[String], more: &str) ->
     format!(r#"{{"subscription":{subscription},"revision":{revision},"users":[{users}]{more}}}"#)
 }
 
-/// A rig with a watch that saw a1@3 and a2@4 and stands at revision 5, on link 1.
+/// A session with a subscription on connection 1, at revision 5, with the users a1@3 and a2@4.
 fn watching() -> (Rig, WatchId) {
     let mut rig = Rig::connected();
     let watch = rig.watch("a");
@@ -46,7 +46,7 @@ fn reconnect(rig: &mut Rig, more: &str) {
     rig.drain();
     rig.welcome(2, more);
     rig.poll();
-    rig.said.drain(..2); // It is connected, at another server.
+    rig.said.drain(..2); // Skip the state and failover events.
 }
 
 #[track_caller]
@@ -104,7 +104,7 @@ fn another_life_of_the_cluster_is_not_asked_since() {
     reconnect(&mut rig, r#","cluster":"d""#);
     rig.expect(&[r#"2< Subscribe#4 {"prefix":"a"}"#]);
     check_view(&rig, watch, 5, "a1@3 a2@4");
-    // Lost before it was answered: the revision is of no use on the next link either.
+    // The connection is lost before the response. The old revision is not sent on the next connection either.
     rig.lose(2, 1006);
     rig.pass(100);
     rig.open(3);
@@ -217,7 +217,7 @@ fn a_change_that_cannot_be_read_leaves_no_gap() {
     rig.expect(&["close 1 1000", "open 2 ws://b", "state connecting"]);
 }
 
-/// A cluster with a watch that stands at revision 5 on link 1. Ids are used up to `size` + 1.
+/// A cluster with a subscription at revision 5 on connection 1. Request ids up to `size` + 1 are already used.
 fn watching_in(size: u64) -> (Rig, WatchId) {
     let mut rig = Rig::cluster(size);
     let watch = rig.watch("a");
@@ -227,11 +227,12 @@ fn watching_in(size: u64) -> (Rig, WatchId) {
     (rig, watch)
 }
 
-/// The primary link has no quorum, another one has: returns the link to that. One id is used.
+/// Makes the primary return `no_quorum`, so that the session moves to one of `to`, and returns the new primary.
+/// Uses one request id.
 fn move_primary(rig: &mut Rig, to: &[u64]) -> u64 {
     let (from, id) = (rig.primary().unwrap(), rig.session.next_request);
     for link in to {
-        rig.reply_to(*link, 1, "Status", "{}"); // A late answer, which shows that it serves.
+        rig.reply_to(*link, 1, "Status", "{}"); // A stray response marks the connection as healthy.
     }
     rig.sequence();
     let refusal = r#"{"code":"no_quorum","message":"m","retry":true}"#;
@@ -257,7 +258,7 @@ fn a_watch_moves_with_the_primary_and_tells_everything_once() {
     rig.expect(&["+a3:d@6"]);
     rig.reply(2, 5, "Subscribed", &subscribed(9, 7, &[], r#","recovered":true"#));
     rig.expect(&[r#"1< Unsubscribe#6 {"subscription":9}"#]);
-    // From here on the second tells; it has the same number there.
+    // From here on, only connection 2 delivers events. The subscription has the same number on both.
     rig.push(1, "UserDisconnected", &gone(9, "a1", 7));
     rig.push(2, "UserConnected", &change(9, "a3", 6));
     rig.push(2, "UserDisconnected", &gone(9, "a1", 7));
@@ -282,7 +283,7 @@ fn a_new_primary_that_is_behind_tells_nothing_twice() {
     rig.push(2, "UserUpdated", &change(1, "a2", 9));
     rig.expect(&["=a2:d@9"]);
     check_view(&rig, watch, 9, "a2@9 a3@6");
-    // Where it is ahead, the differences are told.
+    // If the new primary is ahead, the differences are delivered.
     move_primary(&mut rig, &[1]);
     rig.push(2, "UserConnected", &change(1, "a4", 10));
     rig.drain();
@@ -342,7 +343,7 @@ fn a_primary_that_comes_back_still_has_the_watch() {
     rig.expect(&[r#"2< Unsubscribe#7 {"subscription":4}"#]);
     rig.push(1, "UserConnected", &change(9, "a3", 6));
     rig.expect(&["+a3:d@6"]);
-    // It was given back: the next time it is asked for anew.
+    // The unused subscription was ended, so the next move subscribes again.
     move_primary(&mut rig, &[2]);
     rig.expect(&[r#"2< Subscribe#9 {"prefix":"a","since":6}"#]);
     rig.lose(1, 1006);
@@ -379,7 +380,7 @@ fn the_first_answer_may_come_from_an_old_primary() {
     rig.expect(&["+a2:d@6"]);
     let users = [user("a1", 3), user("a2", 6), user("a3", 7)];
     rig.reply(2, 5, "Subscribed", &subscribed(1, 7, &users, ""));
-    // That leaves out what was told since; it is asked for what came after.
+    // A snapshot would skip the events since revision 6, so the session subscribes again with `since`.
     rig.expect(&[
         r#"2< Unsubscribe#6 {"subscription":1}"#,
         r#"2< Subscribe#7 {"prefix":"a","since":6}"#,
@@ -390,12 +391,12 @@ fn the_first_answer_may_come_from_an_old_primary() {
     check_view(&rig, watch, 7, "a1@3 a2@6 a3@7");
 }
 
-/// A watch on link 1 that the new primary link, link 2, knows nothing of, as it has just begun anew. Seven ids are
-/// used.
+/// A subscription that stays on connection 1, because the new primary, connection 2, has just restarted and cannot
+/// resume it. Uses seven request ids.
 fn staying() -> (Rig, WatchId) {
     let (mut rig, watch) = watching_in(2);
     move_primary(&mut rig, &[2]);
-    rig.reply_to(1, 1, "Status", "{}"); // It serves again.
+    rig.reply_to(1, 1, "Status", "{}"); // Connection 1 is healthy again.
     rig.expect(&[r#"2< Subscribe#5 {"prefix":"a","since":5}"#]);
     let users = [user("a1", 3), user("a2", 4), user("a3", 6)];
     rig.reply(2, 5, "Subscribed", &subscribed(1, 7, &users, r#","recovered":false"#));
@@ -434,7 +435,7 @@ fn a_watch_that_stays_leaves_with_its_link() {
 #[test]
 fn a_watch_that_stays_leaves_a_server_that_is_silent() {
     let (mut rig, _) = staying();
-    // Twice nobody answers on the primary link, and the copies of it elsewhere are late as well.
+    // Requests are repeatedly late on the primary, and so are their retries on the other connection.
     for _ in 0..3 {
         rig.lookup("x");
         rig.session.handle_alive(rig.now(), LinkId(1));
@@ -447,7 +448,7 @@ fn a_watch_that_stays_leaves_a_server_that_is_silent() {
     assert!(again > 0, "{said:?}");
 }
 
-/// Whatever a server says, it is not asked without end.
+/// No response of a server may cause an endless loop of requests.
 #[test]
 fn an_answer_that_says_nothing_of_what_was_missed_is_not_asked_for_again_and_again() {
     let (mut rig, _) = watching_in(2);
@@ -475,7 +476,7 @@ fn a_watch_leaves_a_primary_that_is_silent() {
     rig.reply(2, 7, "Subscribed", &subscribed(1, 5, &[], r#","recovered":true"#));
     rig.push(2, "UserConnected", &change(1, "a3", 6));
     assert_eq!(rig.drain(), [r#"1< Unsubscribe#8 {"subscription":9}"#, "+a3:d@6"]);
-    // What the silent one has told meanwhile comes late.
+    // The silent server's duplicate event arrives late and is ignored.
     rig.push(1, "UserConnected", &change(9, "a3", 6));
     rig.expect(&[]);
     check_view(&rig, watch, 6, "a1@3 a2@4 a3@6");

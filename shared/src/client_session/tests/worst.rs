@@ -1,5 +1,4 @@
-//! At their worst: servers that freeze, lie or lose their memory at the same time. Each of these was found
-//! by somebody who looked for it.
+//! Regression tests for worst cases: servers that freeze, send false data or lose their state, in combination.
 
 use super::*;
 
@@ -19,7 +18,8 @@ fn subscribed(subscription: u64, revision: u64, users: &[String], more: &str) ->
     format!(r#"{{"subscription":{subscription},"revision":{revision},"users":[{users}]{more}}}"#)
 }
 
-/// Which server answers at all: every `Hello`, `Ping` and request on links to it, at once.
+/// Immediately answers every `Hello`, `Ping` and lookup sent to a server that is `alive`, and returns the session's
+/// events.
 fn answer_all(
     rig: &mut Rig,
     alive: impl Fn(&str) -> Option<u64>,
@@ -70,7 +70,8 @@ fn answer_all(
     }
 }
 
-/// One server is frozen and known to be; the other one closes its link and is back at once. There is a hurry then.
+/// One server is known to be frozen. The other closes its connection but is available again at once, so the
+/// reconnect must not use the long backoff.
 #[test]
 fn a_frozen_server_does_not_count_as_one_that_serves() {
     let (mut failed, mut slow, mut latest) = (0, 0, 0);
@@ -80,7 +81,7 @@ fn a_frozen_server_does_not_count_as_one_that_serves() {
         let mut urls = vec![(1, "ws://a".to_owned()), (2, "ws://b".to_owned())];
         let mut opened = 0;
         let primary = rig.primary().unwrap();
-        // The primary link freezes; it is left for the other one after two late answers.
+        // The primary freezes, and the session fails over after two late responses.
         let good = 3 - primary;
         let good_url = urls[good as usize - 1].1.clone();
         let alive = |url: &str| (url == good_url).then_some(good);
@@ -95,7 +96,7 @@ fn a_frozen_server_does_not_count_as_one_that_serves() {
         answer_all(&mut rig, alive, &mut urls, &mut opened);
         assert_eq!(rig.primary(), Some(good));
         assert!(!rig.session.serves_well(LinkId(primary)));
-        // The good one closes its link (a proxy's idle limit, a slow reader, a restart) and is there again.
+        // The healthy server closes its connection (idle timeout, slow reader or restart) and accepts a new one.
         let from = rig.now_ms;
         rig.lose(good, 4000);
         rig.lookup("y");
@@ -110,14 +111,14 @@ fn a_frozen_server_does_not_count_as_one_that_serves() {
         slow += u32::from(took > 1000);
         latest = latest.max(took);
     }
-    // One second is the patience with the frozen one, before and after.
+    // Allow one second for the response timeout on the frozen server.
     assert!(
         failed == 0 && latest < 1100,
         "{failed} of 300 calls failed, {slow} took over 1 s, the slowest {latest} ms"
     );
 }
 
-/// The other one says `no_quorum`, as in a minority.
+/// The only remaining server returns `no_quorum`, as in a minority partition.
 #[test]
 fn a_server_without_quorum_does_not_count_as_one_that_serves() {
     let mut late = 0;
@@ -138,7 +139,7 @@ fn a_server_without_quorum_does_not_count_as_one_that_serves() {
     assert_eq!(late, 0, "of 200 not tried within 200 ms, though nobody else serves");
 }
 
-/// The good link was lost first, what is left turns out to be frozen.
+/// The healthy connection is lost first, and the remaining server then turns out to be frozen.
 #[test]
 fn what_was_put_off_is_hastened_when_the_rest_turns_out_to_be_silent() {
     let mut late = 0;
@@ -146,13 +147,13 @@ fn what_was_put_off_is_hastened_when_the_rest_turns_out_to_be_silent() {
         let mut rig = Rig::cluster_by(seed, 2);
         rig.session.backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
         rig.lose(1, 1006);
-        // Now 2 is silent, twice.
+        // Two late responses mark connection 2 as silent.
         rig.lookup("x");
         rig.pass(1000);
         rig.lookup("x");
         rig.pass(1000);
         if !rig.opened().is_empty() {
-            continue; // by chance before that
+            continue; // the random backoff has already ended
         }
         assert!(!rig.session.is_served());
         rig.pass(200);
@@ -161,13 +162,13 @@ fn what_was_put_off_is_hastened_when_the_rest_turns_out_to_be_silent() {
     assert_eq!(late, 0, "of 200 not hastened");
 }
 
-/// The status is asked of two that both wait for their welcome, and the first is silent.
+/// `GetStatus` is called while two connections await their `Welcome`, and the first is frozen.
 #[test]
 fn a_status_that_is_late_has_a_timer_without_a_primary() {
     let mut rig = Rig::new("ws://a ws://b");
     rig.open(1);
     rig.pass(250);
-    rig.open(2); // Neither welcomes: there is no quorum. The first is frozen.
+    rig.open(2); // Neither server sends a `Welcome`, since there is no quorum. The first is also frozen.
     rig.drain();
     rig.session.call(rig.now(), Request::GetStatus);
     rig.expect(&["1< GetStatus#3 {}"]);
@@ -194,7 +195,7 @@ fn a_next_id_beyond_what_servers_take_does_not_end_the_session() {
     assert!(rig.session.next_request <= limits::REQUEST_ID, "{}", rig.session.next_request);
 }
 
-/// Where a watch stays there is no quorum any more, and so no change.
+/// The server on which a subscription stayed loses its quorum, and so delivers no further changes.
 #[test]
 fn a_watch_that_stays_leaves_a_server_without_quorum() {
     let mut rig = Rig::cluster(2);
@@ -204,13 +205,13 @@ fn a_watch_that_stays_leaves_a_server_without_quorum() {
     rig.refuse(1, 4, "no_quorum", true);
     assert_eq!(rig.primary(), Some(2));
     rig.reply(2, 4, "SequenceNumber", "{}");
-    rig.reply_to(1, 1, "Status", "{}"); // It serves again.
+    rig.reply_to(1, 1, "Status", "{}"); // Connection 1 is healthy again.
     rig.drain();
     let users = [user("a1", 3), user("a3", 6)];
     rig.reply(2, 5, "Subscribed", &subscribed(1, 7, &users, r#","recovered":false"#));
     rig.expect(&[r#"2< Unsubscribe#6 {"subscription":1}"#]);
     rig.reply(2, 6, "Unsubscribed", "{}");
-    // A copy of something late goes there; the answer: it has no quorum (and no changes to tell).
+    // A late lookup is retried on connection 1, which reveals that its server has no quorum.
     rig.lookup("x");
     rig.pass(250);
     rig.refuse(1, 7, "no_quorum", true);
@@ -224,7 +225,7 @@ fn a_watch_that_stays_leaves_a_server_without_quorum() {
     assert!(said.iter().any(|line| line.starts_with("2< Subscribe#")), "{said:?}");
 }
 
-/// One `Ping` is answered by an `Error`; the next ones count.
+/// One `Ping` is answered with an `Error`. Later pongs must still be processed.
 #[test]
 fn a_ping_that_got_no_pong_does_not_end_all_measuring() {
     let mut rig = Rig::cluster(2);
@@ -255,7 +256,7 @@ fn a_ping_that_got_no_pong_does_not_end_all_measuring() {
     assert!(rig.session.serves_well(LinkId(1)), "{answered} pongs, and still demoted");
 }
 
-/// A server names another member in each `Welcome`.
+/// Each `Welcome` lists a new member, which could cause an endless chain of connections.
 #[test]
 fn new_members_are_not_opened_without_a_pause() {
     let mut rig = Rig::cluster(3);
@@ -278,7 +279,7 @@ fn new_members_are_not_opened_without_a_pause() {
     assert!(count < 50, "{count} links opened within 0 ms");
 }
 
-/// Three servers disagree about who is a member; no time passes.
+/// Three servers disagree about the membership, while the clock stands still.
 #[test]
 fn members_that_disagree_do_not_make_links_blink() {
     let mut rig = Rig::seeded("ws://z", Token::None, 1);
@@ -309,14 +310,14 @@ fn members_that_disagree_do_not_make_links_blink() {
     assert!(count < 50, "{count} links opened within 0 ms");
 }
 
-/// A watch ends whose link is silent, while others are well: no call fails for that.
+/// Unsubscribing succeeds although the subscription's connection is silent and only the others are healthy.
 #[test]
 fn the_end_of_a_watch_does_not_wait_for_a_silent_server() {
     let mut rig = Rig::cluster(3);
     let watch = rig.watch("a");
     rig.reply(1, 4, "Subscribed", &subscribed(9, 5, &[user("a1", 3)], ""));
     rig.drain();
-    // Link 1 freezes; all others answer at once whatever they are asked.
+    // Connection 1 freezes, and the others respond immediately.
     rig.session.unsubscribe(rig.now(), watch);
     let mut urls: Vec<_> =
         (1..=3).map(|it| (it, format!("ws://{}", ["a", "b", "c"][it as usize - 1]))).collect();
@@ -333,7 +334,8 @@ fn the_end_of_a_watch_does_not_wait_for_a_silent_server() {
     assert!(events.contains(&"done 2 ok {}".to_owned()), "{events:?}");
 }
 
-/// How often the primary link changes within ten minutes with round trips of 2 to 60 ms, three servers alike.
+/// Counts how often the primary changes in ten minutes, among three servers whose round-trip times all come from
+/// `rtt`.
 fn primary_moves(seed: u64, rtt: impl Fn(&mut Random) -> u64) -> u32 {
     let mut random = Random::new(seed ^ 77);
     let mut rig = Rig::seeded("ws://a", Token::None, seed);
@@ -386,7 +388,7 @@ fn primary_links_that_are_alike_do_not_flap() {
     assert!(even.iter().chain(&wifi).all(|moves| *moves <= 15), "in 10 minutes: {even:?} {wifi:?}");
 }
 
-/// The cluster lost its memory (all servers restarted); one link ends, the two others hang.
+/// All servers restart with empty state. One connection closes, and the other two hang.
 #[test]
 fn a_cluster_that_began_anew_is_found_soon() {
     let mut times = Vec::new();
@@ -413,6 +415,6 @@ fn a_cluster_that_began_anew_is_found_soon() {
         times.push(found.unwrap());
     }
     times.sort_unstable();
-    // The first link is tried again in 5 s at the latest; then the others are asked, and given a second.
+    // The closed connection is retried within 5 s. The others are then pinged, and time out after a second.
     assert!(times[199] <= 6500, "half within {} ms, all within {} ms", times[100], times[199]);
 }

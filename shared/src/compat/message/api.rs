@@ -24,17 +24,17 @@ use crate::json::{Fault, Json};
 
 /// The values of `Welcome.features`.
 pub mod feature {
-    /// `Publish`.
+    /// Support for the `Publish` request.
     pub const PUBLISH: &str = "publish";
-    /// `event` and `store` in `SendMessage`.
+    /// Support for `event` and `store` in `SendMessage`.
     pub const MESSAGE_OPTIONS: &str = "message_options";
-    /// `room`, `user`, `presence` and `deletions` in `Subscribe`.
+    /// Support for `room`, `user`, `presence` and `deletions` in `Subscribe`.
     pub const SUBSCRIBE_OPTIONS: &str = "subscribe_options";
-    /// `GetMessages`.
+    /// Support for the `GetMessages` request.
     pub const HISTORY: &str = "history";
-    /// `GetRooms`.
+    /// Support for the `GetRooms` request.
     pub const ROOMS: &str = "rooms";
-    /// `DeleteMessage`.
+    /// Support for the `DeleteMessage` request.
     pub const DELETE: &str = "delete";
     /// Every feature of this version.
     pub const ALL: [&str; 6] =

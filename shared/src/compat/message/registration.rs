@@ -80,7 +80,7 @@ objects! {
 }
 
 impl ConnectUser {
-    /// What is to be kept, for a client that is seen at `observed`.
+    /// The registration to store, with `Ip::Observed` replaced by the client's address `observed`.
     #[must_use]
     pub fn presence(self, observed: IpAddr) -> (Username, Device, Presence) {
         let ip = self.ip.map(|ip| match ip {
@@ -92,7 +92,7 @@ impl ConnectUser {
     }
 }
 
-/// As with [`Address`](super::Address).
+/// Gives direct access to the presence fields, such as `change.ip`, as [`Address`](super::Address) does.
 impl Deref for Change {
     type Target = Presence;
 

@@ -1,5 +1,5 @@
-//! What servers send: answers, `Error` and `Status` apart, and what concerns a link or its session. What they tell of
-//! registrations is [`super::registration`]'s.
+//! The released payloads of responses and of pushes about a connection or session. Presence events are in
+//! [`super::registration`]; `Error` and `Status` have their own modules.
 
 use super::{Change, Endpoint, User};
 use crate::id::{
@@ -172,11 +172,11 @@ objects! {
         pub more: bool,
     }
 
-    /// Of `Welcome`: what decides how the session goes on.
+    /// The fields of `Welcome` that the client session reads.
     pub struct Greeting {
         /// The sending server.
         pub node: NodeId,
-        /// This life of the cluster.
+        /// The cluster incarnation.
         pub cluster: String,
         /// The session incarnation.
         pub session: SessionNumber,
@@ -190,21 +190,21 @@ objects! {
         pub token_expires_in_ms: Option<u64>,
     }
 
-    /// A part of a large answer: `Subscribed` and `UserAddress` alike, and the `Users` after them. A user whose
-    /// addresses did not fit one part appears in the next one again, with the rest of them.
+    /// A part of a large response as clients decode it: `Subscribed`, `UserAddress` or a following `Users`. A user
+    /// whose addresses did not fit in one part is repeated in the next with the remaining addresses.
     #[derive(Default)]
     pub struct Part {
-        /// The number of the subscription, in `Subscribed`.
+        /// The subscription id, in `Subscribed`.
         pub subscription: Option<SubscriptionId>,
-        /// What it is true at, in the first part.
+        /// The revision of the snapshot, in the first part.
         pub revision: Option<Revision>,
         /// Whether the changes after `since` follow, in `Subscribed`.
         pub recovered: Option<bool>,
-        /// Who is there.
+        /// The users that are online.
         pub users: Vec<User>,
-        /// Who is not, in `UserAddress`.
+        /// The usernames that are offline, in `UserAddress`.
         pub unknown: Vec<Username>,
-        /// What was said, in `Subscribed`.
+        /// The message history, in `Subscribed`.
         pub messages: Vec<Change>,
         /// Whether messages sent after `since` have been evicted from the history.
         pub messages_lost: bool,
@@ -212,9 +212,9 @@ objects! {
         pub more: bool,
     }
 
-    /// Of the same: whether another part follows.
+    /// Only the `more` field of a part of a large response.
     pub struct More {
-        /// Whether it does.
+        /// Whether another part follows.
         pub more: bool,
     }
 
@@ -236,7 +236,7 @@ objects! {
         pub revision: Revision,
     }
 
-    /// What a client needs of `GoingAway`.
+    /// The field of `GoingAway` that clients read.
     pub struct Away {
         /// See [`GoingAway`].
         pub retry_after_ms: Option<u64>,

@@ -1,4 +1,4 @@
-//! What clients ask: the table of requests, and their payloads.
+//! The released table of requests, and their payloads.
 
 use crate::id::{Device, Prefix, Revision, SessionNumber, SubscriptionId, Username};
 use crate::json::{Fault, Field, Members, Object};
@@ -34,7 +34,7 @@ request_types! {
 }
 
 impl RequestKind {
-    /// Whether it changes replicated state, and so is remembered for retries.
+    /// Whether the request changes replicated state, so that its result is stored for retries.
     #[must_use]
     pub const fn is_write(self) -> bool {
         matches!(
@@ -124,10 +124,10 @@ objects! {
 }
 
 impl Request {
-    /// Reads a payload and checks it.
+    /// Parses and validates a request's payload.
     ///
     /// # Errors
-    /// `invalid_argument` with the field at fault, or `too_large` for `meta`.
+    /// `invalid_argument` with the invalid field, or `too_large` for `meta`.
     pub fn read(kind: RequestKind, payload: &str) -> Result<Self, Error> {
         Self::read_unchecked(kind, payload)?.checked()
     }
@@ -138,32 +138,32 @@ impl Request {
     }
 }
 
-/// Who is there from now on, and nothing of what they say.
+/// Subscribes to the current users and later presence events, without messages.
 impl From<Filter> for Subscribe {
     fn from(filter: Filter) -> Self {
         Self { filter, since: None, messages: None, inbox: None }
     }
 }
 
-/// Whom a subscription is about.
+/// Selects the users of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Filter {
-    /// These users, 1 … 1000 names; none beside an inbox that is wanted alone.
+    /// The users with these names, 1 to 1000; empty for a subscription to an inbox only.
     Usernames(Vec<Username>),
-    /// Users whose name begins with this.
+    /// Users whose name has this prefix.
     Prefix(Prefix),
-    /// Everyone.
+    /// All users.
     All,
 }
 
 impl Filter {
-    /// Whether it is about nobody: an inbox is wanted alone.
+    /// Whether the filter selects no user, as in a subscription to an inbox only.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         matches!(self, Self::Usernames(names) if names.is_empty())
     }
 
-    /// Whether it is about `username`.
+    /// Whether the filter selects `username`.
     #[must_use]
     pub fn matches(&self, username: &Username) -> bool {
         match self {
@@ -174,7 +174,7 @@ impl Filter {
     }
 }
 
-/// It is one of three fields of its message.
+/// A filter is encoded as one of the fields `usernames`, `prefix` and `all`.
 impl Field for Filter {
     fn find(object: &Object<'_>, _: &str) -> Result<Self, Fault> {
         Ok(match wire::Filter::find_by_name(object)? {

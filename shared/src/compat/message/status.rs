@@ -1,4 +1,4 @@
-//! `Status`: how one server sees itself and the cluster.
+//! The released `Status` payload: a server's view of itself and the cluster.
 
 use super::{MemberState, Role};
 use crate::id::{NodeId, Revision};

@@ -7,7 +7,7 @@ use crate::client_session as current;
 use crate::compat::convert::{join_change, split_change};
 use crate::compat::message::{ErrorCode, api};
 
-/// The released form of an output, if it has one.
+/// Converts a session output to its released type, if it has one.
 pub(super) fn polled(output: current::Output) -> Option<Polled> {
     Some(Polled::Output(match output {
         current::Output::Token { link } => Output::Token { link },
@@ -45,7 +45,7 @@ fn event(event: current::Event) -> Option<Event> {
 }
 
 impl WatchEvent {
-    /// The released form of an event, if it has one.
+    /// Converts a subscription event to its released type, if it has one.
     #[must_use]
     pub fn from_current(event: current::WatchEvent) -> Option<Self> {
         Some(match event {

@@ -11,145 +11,146 @@ use crate::time::Instant;
 /// What the driver must do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Get a token and hand it to [`super::Session::handle_token`].
+    /// Fetch a token and pass it to [`super::Session::handle_token`].
     Token {
-        /// The link it is for.
+        /// The connection that needs the token.
         link: LinkId,
     },
-    /// Find another client id and hand it to [`super::Session::rename`]: somebody else has this one.
+    /// Choose a new client id and pass it to [`super::Session::rename`], because the current id belongs to another
+    /// principal.
     Rename,
     /// Open a WebSocket.
     Open {
-        /// Its name from now on.
+        /// The id with which to report this connection's events.
         link: LinkId,
-        /// Where.
+        /// The server's URL.
         url: Arc<str>,
     },
     /// Send a text message.
     Send {
-        /// On this link.
+        /// The connection to send on.
         link: LinkId,
-        /// The message.
+        /// The message text.
         text: String,
     },
-    /// Close a WebSocket; nothing more will be said of it, nor need be.
+    /// Close a WebSocket. The session no longer uses it, and the driver need not report its events.
     Close {
-        /// Which.
+        /// The connection to close.
         link: LinkId,
-        /// The close code, 1000 or 3000 … 4999.
+        /// The close code: 1000, or 3000 to 4999.
         code: u16,
     },
-    /// Tell the application.
+    /// Deliver an event to the application.
     Event(Event),
 }
 
-/// What the application may want to know.
+/// An event for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The session entered another state.
+    /// The connection state changed.
     State {
-        /// The present one.
+        /// The new state.
         state: State,
-        /// The one before.
+        /// The previous state.
         previous: State,
-        /// When it tries again, in [`State::Disconnected`].
+        /// The time of the next connection attempt, in [`State::Disconnected`].
         retry_at: Option<Instant>,
     },
-    /// A call came to its end. It happens once per call.
+    /// A call completed. This event occurs once per call.
     Done {
-        /// Which.
+        /// The call that completed.
         call: CallId,
-        /// The reply's payload as JSON text, or why there is none.
+        /// The response's payload as JSON text, or the error.
         result: Result<String, Error>,
     },
-    /// Who is there changed, or somebody said something.
+    /// A subscription received a presence event or a message.
     Change {
-        /// For whom to know.
+        /// The subscription that received the event.
         watch: WatchId,
-        /// How.
+        /// The presence event or message.
         change: WatchChange,
     },
-    /// The changes in between were lost and the present set was compared with the last one: the
-    /// [`Event::Change`]s that follow are the differences.
+    /// A subscription missed events and received a new snapshot. The [`Event::Change`]s that follow are its
+    /// differences from the previous state.
     Resync {
-        /// Of which watch.
+        /// The subscription that missed events.
         watch: WatchId,
     },
-    /// The cluster refuses a subscription it once granted: no change of it will come.
+    /// A subscription ended because the server rejected it or the session closed. No further changes follow.
     WatchEnded {
-        /// Which.
+        /// The subscription that ended.
         watch: WatchId,
-        /// Why.
+        /// Why the subscription ended.
         error: Error,
     },
-    /// The session lives on at another server.
+    /// The session switched to another server after a failure.
     Failover {
-        /// The URL of the server before.
+        /// The URL of the previous server.
         from: Arc<str>,
-        /// The URL of the present one.
+        /// The URL of the new server.
         to: Arc<str>,
-        /// What happened to the link before, in a few words.
+        /// A short description of why the previous server was left.
         reason: String,
     },
-    /// Another session of the same principal took a registration over: it is held no more.
+    /// Another session of the same principal took over a registration, so this session no longer holds it.
     SessionReplaced {
-        /// Whose.
+        /// The username of the registration.
         username: Username,
-        /// Of which device.
+        /// The device of the registration.
         device: Device,
     },
-    /// A registration ended with its session, or was in doubt, and was made again.
+    /// A registration expired with its session, or its state was uncertain, and it was restored.
     RegistrationRenewed {
-        /// Whose.
+        /// The username of the registration.
         username: Username,
-        /// Of which device.
+        /// The device of the registration.
         device: Device,
     },
-    /// A registration ended with its session, and the cluster refused to take it again.
+    /// A registration expired with its session, and the server refused to restore it.
     RegistrationLost {
-        /// Whose.
+        /// The username of the registration.
         username: Username,
-        /// Of which device.
+        /// The device of the registration.
         device: Device,
-        /// The refusal.
+        /// The error with which the server refused the registration.
         error: Error,
     },
 }
 
-/// A change, and what kind of one.
+/// A presence event or a message of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchChange {
-    /// What happened.
+    /// The type of the event.
     pub kind: ChangeKind,
-    /// To whom. `subscription` is the number of the watch.
+    /// The user, device and details of the event. Its `subscription` field is the number of the watch.
     pub change: Change,
-    /// The server that told, as in a message.
+    /// The server that delivered the event, such as `server/2`.
     pub origin: Arc<str>,
-    /// It was said before the watch began.
+    /// Whether this is a message from the history, sent before the subscription started.
     pub history: bool,
-    /// Something that was said between the last message and this one is missing.
+    /// Whether messages are missing between the previous message and this one.
     pub lost: bool,
 }
 
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    /// Why, for programs.
+    /// The machine-readable error code.
     pub code: Code,
-    /// Why, for people.
+    /// The human-readable description.
     pub message: String,
-    /// The field of the request at fault.
+    /// The argument or request field that caused the error, if any.
     pub field: Option<String>,
 }
 
 impl Error {
-    /// A failure with this code.
+    /// Creates an error with a code and a message.
     #[must_use]
     pub fn new(code: Code, message: &str) -> Self {
         Self { code, message: message.to_owned(), field: None }
     }
 
-    /// A fault in `field` of what the application asked for.
+    /// Creates an `invalid_argument` error for the argument `field`.
     #[must_use]
     pub fn invalid(field: &str, message: String) -> Self {
         Self {
@@ -160,7 +161,7 @@ impl Error {
     }
 }
 
-/// As the cluster says it.
+/// Converts a server's error response.
 impl From<message::Error> for Error {
     fn from(error: message::Error) -> Self {
         Self { code: Code::Refused(error.code), message: error.message, field: error.field }
@@ -177,12 +178,12 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// What kind of failure it was: the cluster's answer, or that there was none.
+/// The code of a failed call: an error code of the protocol, or the reason why no response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Code {
-    /// The cluster said no.
+    /// The request was rejected, by the server or by the client's own checks.
     Refused(ErrorCode),
-    /// The request was sent and no answer came in time; a write may have been applied.
+    /// The request was sent, but no response arrived in time. A write may have been applied.
     Timeout,
     /// The session is closed.
     Closed,
@@ -191,7 +192,7 @@ pub enum Code {
 }
 
 impl Code {
-    /// The code as text, as the contract writes it.
+    /// The code's documented name, such as `timeout` or `username_taken`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

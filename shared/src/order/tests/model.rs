@@ -1,5 +1,4 @@
-//! The order against arbitrary senders and an arbitrary network, with the guarantees as they are
-//! documented.
+//! Property tests of the documented ordering guarantees, with random senders, delays, losses and duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,17 +6,17 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What the network does with a message: milliseconds it travels, how often it arrives.
+/// The fate of one message on the network: its delays in milliseconds, and how many copies arrive.
 #[derive(Clone, Debug)]
 struct Trip {
     sender: u8,
-    /// Numbers that others take before this one.
+    /// How many sequence numbers other users take before this message.
     skipped: u64,
-    /// Milliseconds since the message before.
+    /// Milliseconds since the previous message was sent.
     after: u64,
     travels: [u64; 2],
     copies: usize,
-    /// Also says then that it has nothing more, which arrives after so long.
+    /// If set, every sender also sends a note at this point, which arrives after this many milliseconds.
     note: Option<u64>,
 }
 
@@ -41,9 +40,9 @@ enum Arrival {
     Note(u8, u64, u64),
 }
 
-/// All that was sent, and when what arrives.
+/// All sent messages, and the arrival times of messages and notes.
 struct World {
-    /// Number, and sender with the number of the message before.
+    /// Maps each sequence number to its sender and that sender's previous number.
     sent: BTreeMap<u64, (u8, u64)>,
     arrivals: Vec<(u64, Arrival)>,
 }
@@ -73,10 +72,10 @@ impl World {
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// What came out, each with its time.
+/// The events that the buffer produced, each with its time in milliseconds.
 type Told = Vec<(u64, Event<u64>)>;
 
-/// Lets everything arrive, fires each timer, and checks what must hold at any time.
+/// Feeds all arrivals to a buffer, fires its timers, and checks its invariants at each step.
 fn run(world: &World, config: &Config, join: bool) -> Result<Told, TestCaseError> {
     let mut order = Order::new(config.clone());
     for name in NAMES.iter().filter(|_| join) {
@@ -114,7 +113,7 @@ fn run(world: &World, config: &Config, join: bool) -> Result<Told, TestCaseError
     Ok(told)
 }
 
-/// What must hold whatever happens.
+/// Checks the guarantees that hold for any network behaviour.
 fn judge(world: &World, config: &Config, told: &Told) -> Result<(), TestCaseError> {
     let patience = u64::try_from(config.patience.as_millis()).expect("short");
     let mut came = BTreeMap::new();
@@ -132,7 +131,7 @@ fn judge(world: &World, config: &Config, told: &Told) -> Result<(), TestCaseErro
                 last = *number;
                 prop_assert!(seen.insert(*number), "{number} twice");
                 prop_assert!(*time <= came[number] + patience, "{number} waited too long");
-                // What is before it of its sender was given or reported.
+                // The sender's previous message was delivered or reported missing.
                 let (sender, previous) = world.sent[number];
                 prop_assert_eq!(&**from, NAMES[usize::from(sender)]);
                 let begun =
@@ -172,7 +171,7 @@ fn judge(world: &World, config: &Config, told: &Told) -> Result<(), TestCaseErro
     nothing_is_swallowed(world, config, told, &seen, &lost)
 }
 
-/// Everything that came was given, and what did not come and could be known of was reported.
+/// Checks that every message that arrived was delivered, and that every detectable loss was reported.
 fn nothing_is_swallowed(
     world: &World,
     config: &Config,
@@ -188,7 +187,7 @@ fn nothing_is_swallowed(
         first.unwrap_or(u64::MAX)
     });
     for (number, (sender, previous)) in world.sent.range(begin..) {
-        // Nothing that came is swallowed.
+        // A message is delivered exactly if it arrived.
         let given = seen.contains(number);
         let this = |(_, arrival): &(u64, Arrival)| match arrival {
             Arrival::Message(_, _, it) => it == number,
@@ -196,7 +195,7 @@ fn nothing_is_swallowed(
         };
         let came = world.arrivals.iter().any(this);
         prop_assert_eq!(given, came, "{} was swallowed", number);
-        // No loss that could be known goes unreported: something later was heard of its sender.
+        // A loss is detectable, and must be reported, if a later message or note of its sender arrived.
         let later = world.arrivals.iter().any(|(_, arrival)| match arrival {
             Arrival::Message(from, before, _) | Arrival::Note(from, before, _) => {
                 from == sender && before >= number

@@ -1,11 +1,11 @@
-//! Every fault a message can have, and the error the contract gives it.
+//! Tests the error that each kind of invalid request produces.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::id::Username;
 
-/// What `text` is answered with: the code, the field and the id.
+/// Decodes `text` and returns the error code, the invalid field and the request id.
 fn check(text: &str) -> (Option<ErrorCode>, Option<String>, Option<u64>) {
     let incoming = match Incoming::parse(text) {
         Ok(incoming) => incoming,

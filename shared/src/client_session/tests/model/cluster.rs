@@ -1,24 +1,24 @@
-//! A cluster as one client sees it: directory, sessions, remembered outcomes, history.
+//! A model of the cluster state that one client sees: directory, session, write results and history.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-/// Everything the cluster knows. Only one client talks to it; `Other` stands for all the rest.
+/// The state of the simulated cluster. It has one real client, and `Other` stands for all other clients.
 #[derive(Default)]
 pub(super) struct Cluster {
-    /// How often it lost its memory.
+    /// How often the cluster has lost its state.
     pub(super) restarts: u64,
     pub(super) session: u64,
     pub(super) alive: bool,
     pub(super) revision: u64,
     sequence: u64,
-    /// Who holds a name, and where.
+    /// The owner and port of each registered name.
     pub(super) directory: BTreeMap<String, Entry>,
-    /// Changes after `forgotten`.
+    /// The changes after the revision `forgotten`.
     history: Vec<(u64, &'static str, Value)>,
     forgotten: u64,
-    /// The directory at each revision at which it changed, for servers that lag behind.
+    /// The directory at each revision, for servers that lag behind.
     snapshots: BTreeMap<u64, BTreeMap<String, Entry>>,
     outcomes: BTreeMap<u64, (&'static str, Value)>,
 }
@@ -37,12 +37,12 @@ pub(super) struct Entry {
 }
 
 impl Cluster {
-    /// Every server lost its memory.
+    /// Restarts all servers with empty state.
     pub(super) fn restart(&mut self) {
         *self = Self { restarts: self.restarts + 1, ..Self::default() };
     }
 
-    /// The session of the client ends, and its registrations with it.
+    /// Expires the client's session and its registrations.
     pub(super) fn expire(&mut self) {
         self.alive = false;
         let names: Vec<String> = self.directory.keys().cloned().collect();
@@ -53,7 +53,7 @@ impl Cluster {
         }
     }
 
-    /// The answer of a server to `Hello`.
+    /// The `Welcome` payload that a server returns for a `Hello`.
     pub(super) fn hello(&mut self, node: usize, named: Option<u64>) -> Value {
         let resumed = self.alive && named == Some(self.session);
         if !self.alive {
@@ -76,7 +76,7 @@ impl Cluster {
         self.session += 1;
     }
 
-    /// Applies a write once, and repeats its outcome otherwise.
+    /// Applies a write, or returns the recorded result if its id was applied before.
     pub(super) fn write(&mut self, id: u64, tag: &str, payload: &Value) -> (&'static str, Value) {
         if let Some((tag, payload)) = self.outcomes.get(&id) {
             return (*tag, payload.clone());
@@ -149,13 +149,13 @@ impl Cluster {
         self.snapshots.insert(self.revision, self.directory.clone());
     }
 
-    /// Changes up to now can no longer be recovered.
+    /// Evicts the whole history, so that subscriptions cannot resume from earlier revisions.
     pub(super) fn forget(&mut self) {
         self.forgotten = self.revision;
         self.history.clear();
     }
 
-    /// Changes after a revision, if all of them are still known.
+    /// The changes after a revision, if all of them are still retained.
     pub(super) fn since(&self, since: u64) -> Option<&[(u64, &'static str, Value)]> {
         let known = since >= self.forgotten && since <= self.revision;
         known.then(|| &self.history[self.history.partition_point(|change| change.0 <= since)..])
@@ -165,7 +165,7 @@ impl Cluster {
         self.users_at(self.revision, names)
     }
 
-    /// Who was there at a revision.
+    /// The matching users that were online at a revision.
     pub(super) fn users_at(&self, at: u64, names: &dyn Fn(&str) -> bool) -> Vec<Value> {
         let none = BTreeMap::new();
         let directory = self.snapshots.get(&at).unwrap_or(&none);

@@ -1,4 +1,4 @@
-//! The servers of the model and the links to them: what is on its way, and what hinders it.
+//! The simulated servers and connections: their faults, and the messages in transit.
 
 use std::collections::VecDeque;
 
@@ -6,18 +6,18 @@ use serde_json::{Value, json};
 
 use crate::client_session::LinkId;
 
-/// A server, and until when something is wrong with it.
+/// A simulated server, with the end times of its current faults in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Server {
-    /// It cannot be reached.
+    /// Until this time, the server is unreachable.
     pub(super) down_until: u64,
-    /// It takes everything and says nothing.
+    /// Until this time, the server accepts data but sends nothing.
     pub(super) frozen_until: u64,
-    /// It has no quorum.
+    /// Until this time, the server has no quorum.
     pub(super) cut_off_until: u64,
-    /// It began anew at this revision.
+    /// The revision at which the server last restarted. It cannot replay earlier events.
     pub(super) base: u64,
-    /// Until when it hears of no change, and up to which it has heard.
+    /// Until this time, the server lags and knows only the changes up to the revision `seen`.
     pub(super) lag_until: u64,
     pub(super) seen: u64,
 }
@@ -28,18 +28,18 @@ impl Server {
     }
 }
 
-/// A link that the session has opened.
+/// A connection that the session has opened.
 pub(super) struct Link {
     pub(super) id: LinkId,
-    /// The server's number, from 0.
+    /// The server's index, starting at 0.
     pub(super) server: usize,
     pub(super) open: bool,
-    /// Nothing gets through any more, and nobody has noticed.
+    /// The connection silently drops all data, and neither side has been notified.
     pub(super) dead: bool,
-    /// Texts with the time they arrive, in order.
+    /// The messages in transit to the server, in order, each with its arrival time.
     pub(super) up: VecDeque<(u64, String)>,
     pub(super) down: VecDeque<(u64, String)>,
-    /// What each subscription of this link is about, and up to which revision it was served.
+    /// The filter of each subscription on this connection, and the revision up to which it was served.
     pub(super) subscriptions: Vec<Option<(Value, u64)>>,
 }
 
@@ -49,12 +49,12 @@ impl Link {
         Self { id, server, open: false, dead: false, up, down, subscriptions }
     }
 
-    /// What has arrived at the server by now.
+    /// Takes the next message that has reached the server by now.
     pub(super) fn arrived_up(&mut self, now_ms: u64) -> Option<String> {
         arrived(&mut self.up, now_ms)
     }
 
-    /// What has arrived at the client by now.
+    /// Takes the next message that has reached the client by now.
     pub(super) fn arrived_down(&mut self, now_ms: u64) -> Option<String> {
         arrived(&mut self.down, now_ms)
     }
@@ -63,7 +63,7 @@ impl Link {
         self.down.push_back((at, message.to_string()));
     }
 
-    /// The next subscription, and its number.
+    /// Allocates the next subscription number.
     pub(super) fn new_subscription(&mut self) -> usize {
         self.subscriptions.push(None);
         self.subscriptions.len()
@@ -75,7 +75,7 @@ fn arrived(queue: &mut VecDeque<(u64, String)>, now_ms: u64) -> Option<String> {
     due.then(|| queue.pop_front().unwrap().1)
 }
 
-/// A message of a server.
+/// Builds the JSON of a server's message.
 pub(super) fn message(tag: &str, server: usize, id: Option<u64>, payload: &Value) -> Value {
     let origin = format!("server/{}", server + 1);
     match id {

@@ -1,5 +1,5 @@
-//! One run: an application that asks at random, a network that fails at random, and the judgement
-//! at the end.
+//! One simulation run: an application makes random calls over a randomly failing network, and the final state is
+//! checked.
 
 use std::collections::BTreeMap;
 
@@ -18,32 +18,32 @@ pub(super) struct World {
     servers: [Server; 3],
     links: BTreeMap<LinkId, Link>,
     kind: Trouble,
-    /// Chance in 1000 that something goes wrong, each time something could.
+    /// The probability of a fault at each opportunity, in thousandths.
     trouble: u64,
     app: App,
 }
 
-/// Where something may go wrong.
+/// Where faults are injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
-    /// Anywhere: servers, links, the cluster's memory, the driver.
+    /// In servers, connections, the cluster's state and the driver's timers.
     Everywhere,
-    /// With two servers of three and the links to them.
+    /// Only in two of the three servers and their connections.
     ElsewhereOnly,
 }
 
-/// The server with which nothing goes wrong, where there is one.
+/// The index of the server that stays healthy with `Trouble::ElsewhereOnly`.
 const GOOD: usize = 2;
 
-/// What the application knows from answers and events alone.
+/// The application's view, built only from call results and events.
 #[derive(Default)]
 struct App {
     calls: BTreeMap<CallId, Ask>,
-    /// What it believes to hold, by port.
+    /// Whether the application believes that it holds each name, and with which port.
     holds: BTreeMap<String, Belief>,
-    /// Each watch's set, kept by carrying out changes.
+    /// Each subscription's filter and users, maintained by applying its changes.
     watches: BTreeMap<WatchId, (Filter, Option<BTreeMap<String, u64>>)>,
-    /// Of each watch: the revision of the last change, and up to which the sets were compared.
+    /// For each subscription: the revision of its last change, and the revision of its last resync.
     revisions: BTreeMap<WatchId, (u64, u64)>,
 }
 
@@ -152,7 +152,7 @@ impl World {
     fn fault_of_a_server(&mut self) {
         let good = u64::from(self.kind == Trouble::ElsewhereOnly);
         if good == 1 && self.random.below(8) == 0 {
-            // Its link ends; it is there again at once.
+            // The healthy server closes its connection, but accepts a new one immediately.
             let links: Vec<LinkId> =
                 self.links.values().filter(|it| it.server == GOOD).map(|it| it.id).collect();
             return links.into_iter().for_each(|link| self.cut(link, 4000));
@@ -235,7 +235,7 @@ impl World {
         }
     }
 
-    /// A link ends. What was on its way may still reach the server.
+    /// Closes a connection. Writes that were in transit may still reach the server.
     fn cut(&mut self, link: LinkId, code: u16) {
         let Some(mut it) = self.links.remove(&link) else {
             return;
@@ -252,7 +252,7 @@ impl World {
         self.session.handle_closed(self.now(), link, code);
     }
 
-    /// Lets a little time pass: outputs, the network, timers.
+    /// Advances time by a few milliseconds, processing outputs, network deliveries and timers.
     fn advance(&mut self) {
         self.carry_out();
         self.now_ms += 1 + self.random.below(20);
@@ -295,7 +295,7 @@ impl World {
     }
 
     fn delay(&mut self, server: usize) -> u64 {
-        // Now and then something takes longer than a call may.
+        // Occasionally a delay exceeds the call timeout.
         if self.bad_luck() && !self.is_good(server) {
             self.random.below(4000)
         } else {
@@ -310,7 +310,7 @@ impl World {
         }
     }
 
-    /// Lets one thing happen on a link, if there is one to happen.
+    /// Processes one pending event on a connection. Returns whether there was one.
     fn deliver_one(&mut self, link: LinkId) -> bool {
         let now_ms = self.now_ms;
         let Some(it) = self.links.get_mut(&link) else {
@@ -389,13 +389,14 @@ impl World {
         };
         let reply = message(tag, server, Some(id), &payload);
         self.say(link, &reply);
-        // A retry and the first copy may both be answered; "not applied" is said of one copy only.
+        // Duplicate the response, as when both a retry and the first attempt are answered. A retryable error
+        // applies to one attempt only.
         if reply["payload"]["retry"] != json!(true) && self.bad_luck() {
             self.say(link, &reply);
         }
     }
 
-    /// Up to which revision a server has heard of changes.
+    /// The latest revision that a server has applied.
     fn seen(&self, server: usize) -> u64 {
         let (it, newest) = (&self.servers[server], self.cluster.revision);
         if it.lag_until > self.now_ms { it.seen.min(newest) } else { newest }
@@ -437,7 +438,7 @@ impl World {
         }
     }
 
-    /// Pushes what each subscription of a link has not been told yet.
+    /// Pushes the changes that each subscription of a connection has not received yet.
     fn serve_changes(&mut self, link: LinkId) {
         let Some(server) = self.links.get(&link).map(|it| it.server) else {
             return;
@@ -472,7 +473,8 @@ impl World {
             self.say(link, &push);
         }
         if forgotten {
-            // A real server has queued them by then; one that cannot serve on ends the link.
+            // A real server would have queued the evicted changes already, and closes the connection if it cannot
+            // continue.
             self.cut(link, 4000);
         }
     }
@@ -512,7 +514,7 @@ impl World {
             Event::WatchEnded { .. } | Event::SessionReplaced { .. } => {
                 unreachable!("the model never does that")
             }
-            // The differences that follow, up to this revision, are in order of names.
+            // The differences that follow, up to this revision, are sorted by name instead of revision.
             Event::Resync { watch } => {
                 let (_, revision) = self.session.view(watch).unwrap();
                 self.app.revisions.insert(watch, (0, revision.0));
@@ -533,7 +535,7 @@ impl World {
             (Ask::Connect(name, port), None) => {
                 self.app.holds.insert(name, Belief::Holds(port));
             }
-            // What could not be ended at once is ended later.
+            // Even if the call failed, the session removes the registration later.
             (Ask::Disconnect(name), _) => {
                 self.app.holds.insert(name, Belief::HoldsNot);
             }

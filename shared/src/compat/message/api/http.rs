@@ -29,7 +29,7 @@ objects! {
 
     /// A request to revoke a subject's tokens.
     pub struct Revoke {
-        /// The subject.
+        /// The subject whose tokens are revoked.
         pub sub: Subject,
         /// How long the tokens are refused, in seconds; defaults to 30 days.
         pub ttl_s: Option<u64>,

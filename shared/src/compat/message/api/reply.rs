@@ -104,7 +104,7 @@ objects! {
 
     /// A room that has members.
     pub struct Room {
-        /// The room.
+        /// The room's name.
         pub room: RoomName,
         /// The number of usernames in the room, without nested rooms.
         pub members: u64,
@@ -119,7 +119,7 @@ objects! {
 
     /// Payload of `MessageDeleted`, in addition to `subscription`.
     pub struct MessageDeleted {
-        /// The room.
+        /// The room that contained the message.
         pub room: RoomName,
         /// The revision of the deleted message.
         pub deleted: Revision,

@@ -94,7 +94,7 @@ objects! {
 
     /// Payload of `GetMessages`.
     pub struct GetMessages {
-        /// The room.
+        /// The room whose history is read.
         pub room: RoomName,
         /// Return only messages below this revision.
         pub before: Option<Revision>,
@@ -115,7 +115,7 @@ objects! {
 
     /// Payload of `DeleteMessage`.
     pub struct DeleteMessage {
-        /// The room.
+        /// The room that contains the message.
         pub room: RoomName,
         /// The revision of the message.
         pub revision: Revision,
@@ -138,7 +138,7 @@ impl RequestKind {
         )
     }
 
-    /// The same kind in the base protocol, if it exists there.
+    /// The same request type in the previous release's table, if it exists there.
     #[must_use]
     pub fn released(self) -> Option<message::RequestKind> {
         message::RequestKind::ALL.get(self as usize).copied()
@@ -153,7 +153,7 @@ impl From<message::RequestKind> for RequestKind {
 }
 
 impl Request {
-    /// Reads a payload and checks it.
+    /// Parses and validates a request's payload.
     ///
     /// # Errors
     /// `invalid_argument` or `too_large`, with the invalid field.
@@ -197,7 +197,7 @@ impl Request {
     }
 }
 
-/// The number of items that `limit` asks for.
+/// The page size for `limit`, or the default if it is absent.
 ///
 /// # Errors
 /// `invalid_argument` if the limit is out of range.
