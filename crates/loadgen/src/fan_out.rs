@@ -1,8 +1,9 @@
-//! Fan-out: one publisher, and every other link a subscriber. Measured is the way from when the publisher sends
-//! something to when each subscriber has it.
+//! The fan-out benchmark: one connection publishes and all others subscribe. It measures the latency from sending a
+//! message to its arrival at each subscriber.
 //!
-//! The loop is closed: what was sent is under way until all subscribers have it, so that a server that cannot keep up
-//! gets less instead of ever longer queues. Subscribers get everything once and in order, so they only have to count.
+//! The loop is closed: a message is in flight until all subscribers have received it, so a slow server gets less
+//! load instead of growing queues. Subscribers receive each message once and in order, so they identify messages by
+//! counting.
 
 use std::io;
 use std::sync::Arc;
@@ -17,22 +18,22 @@ use crate::link::{Heard, Link, Protocol, Stream};
 use crate::outcome::{Outcome, Recorder};
 use crate::requests::run_for;
 
-/// How a fan-out is measured.
+/// The parameters of a fan-out benchmark.
 #[derive(Clone, Copy, Debug)]
 pub struct FanOut {
-    /// What may be under way at the same time.
+    /// The maximum number of messages in flight.
     pub in_flight: usize,
-    /// When the publisher may send a number of things, after the start at the earliest.
+    /// Maps a message number to its earliest send time, relative to the start of the run.
     pub earliest: fn(u64) -> Duration,
-    /// How long to measure.
+    /// The duration of the run.
     pub time: Duration,
 }
 
-/// Measures with one link that publishes, by its protocol's requests, and links that are subscribed. Whatever comes to
-/// the publisher answers the oldest of what it sent.
+/// Measures fan-out from one publisher to connections that are already subscribed. Each response or push that the
+/// publisher receives counts as the response to its oldest outstanding request.
 ///
 /// # Errors
-/// If a link is lost.
+/// A connection is lost.
 pub async fn fan_out<S: Stream, P: Protocol>(
     publisher: (Link<S>, P),
     subscribers: Vec<(Link<S>, P)>,
@@ -52,14 +53,15 @@ pub async fn fan_out<S: Stream, P: Protocol>(
     Ok(recorder.outcome())
 }
 
-/// What is under way, seen by the publisher and all subscribers.
+/// The messages in flight, shared by the publisher and all subscribers.
 struct Flight {
     start: Instant,
     subscribers: u64,
-    /// By number modulo their count: when it was sent, in nanoseconds after `start`, and how many have it. The oldest is
-    /// always done first, so its place is free when it is taken again.
+    /// A ring buffer indexed by message number: the send time in nanoseconds after `start`, and the number of
+    /// subscribers that have received the message. Messages complete in order, so a slot is free by the time it is
+    /// reused.
     places: Vec<(AtomicU64, AtomicU64)>,
-    /// One permit for everything that may be sent.
+    /// One permit for each further message that may be in flight.
     free: Semaphore,
 }
 
@@ -73,7 +75,7 @@ impl Flight {
         }
     }
 
-    /// Waits until this number may be sent.
+    /// Waits until the message with this number is due and the in-flight limit allows sending it.
     async fn may_send(&self, plan: FanOut, number: u64) {
         if !self.is_due(plan, number) {
             sleep_until((self.start + (plan.earliest)(number)).into()).await;
@@ -91,7 +93,7 @@ impl Flight {
         sent.store(self.nanos(Instant::now()), Ordering::Release);
     }
 
-    /// A subscriber has got it by now; returns how long its way was.
+    /// Records that one subscriber received the message at `now`, and returns the latency.
     fn arrived(&self, number: u64, now: Instant) -> Duration {
         let (sent, arrived) = self.place(number);
         let way = self.nanos(now).saturating_sub(sent.load(Ordering::Acquire));
@@ -157,7 +159,7 @@ async fn publish<S: Stream, P: Protocol>(
                 flight.sent(number);
                 link.request(&mut protocol);
                 (number, unanswered) = (number + 1, unanswered + 1);
-                // What else may leave now leaves with it.
+                // Add any further messages that are due to the same write.
                 let may = unanswered < plan.in_flight && flight.is_due(plan, number);
                 match flight.free.try_acquire() {
                     Ok(permit) if may => permit.forget(),

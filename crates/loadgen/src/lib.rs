@@ -1,8 +1,8 @@
-//! Load for servers: requests on many links in a closed loop, and what came of them.
+//! A closed-loop load generator: sends requests on many connections and records latencies and errors.
 //!
-//! The loop is the same for every protocol and knows none: a [`Protocol`] writes requests into a buffer and finds
-//! replies among the bytes that come, with as little reading as it takes. So whatever is measured pays the same for
-//! being measured, and [`Outcome`] says how much that was. Who is asked for what is the caller's.
+//! The loop is protocol-independent. A [`Protocol`] writes requests into a buffer and finds responses in the
+//! received bytes with minimal parsing. Every server under test therefore has the same measurement overhead, which
+//! [`Outcome`] reports. The caller chooses the servers and the requests.
 //!
 //! This crate is internal to Rollcall and has no stable API.
 

@@ -1,83 +1,84 @@
-//! A connection with what waits to be sent and what has not been looked at, and what is spoken on it.
+//! A connection with send and receive buffers, and the trait for the protocols that run on it.
 
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// Whatever bytes go through: TCP, or TLS over it.
+/// A byte stream: plain TCP or TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for S {}
 
-/// What is said on a link and how answers are told from all else.
+/// Encodes requests and distinguishes responses from other incoming messages.
 pub trait Protocol: Send + 'static {
-    /// Appends the next request, which gets this number: 1, 2, … on each link. `false` if there is none any more.
+    /// Appends the request with this number (1, 2, … on each connection). Returns `false` if no requests are left.
     fn request(&mut self, number: u64, to_send: &mut Vec<u8>) -> bool;
 
-    /// Called when the requests that leave together are all in `to_send`.
+    /// Called once all requests of one write are in `to_send`.
     fn complete(&mut self, _to_send: &mut Vec<u8>) {}
 
-    /// Looks at the beginning of what came: how long the first message is, and what it means. `None` if it is not
-    /// whole yet. What must be said at once goes to `to_send`.
+    /// Parses the first message in the received bytes and returns its length and kind, or `None` if it is
+    /// incomplete. Immediate replies, such as pongs, are appended to `to_send`.
     ///
     /// # Errors
-    /// What the server sent that ends the link.
+    /// The server sent a message that ends the connection.
     fn hear(&mut self, came: &[u8], to_send: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>>;
 }
 
-/// What a message is to who makes load.
+/// The kind of an incoming message, as far as the load generator cares.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// The answer to the request of this number, or to the oldest one; with the error's name where it failed.
+    /// The response to the request with this number, or to the oldest request if `number` is `None`. `error` names
+    /// the error if the request failed.
     Answer { number: Option<u64>, error: Option<String> },
-    /// What a subscriber waits for.
+    /// A message delivered to a subscriber.
     Push,
-    /// Something that nobody waits for.
+    /// Any other message, which the load generator ignores.
     Other,
 }
 
 impl Heard {
-    /// The oldest request was done.
+    /// A successful response to the oldest outstanding request.
     pub const DONE: Self = Self::Answer { number: None, error: None };
 }
 
-/// A connection.
+/// A connection with send and receive buffers.
 #[derive(Debug)]
 pub struct Link<S> {
     stream: S,
-    /// The number of the last request.
+    /// The number of the most recent request.
     last: u64,
     came: Vec<u8>,
     pub(crate) to_send: Vec<u8>,
 }
 
 impl<S: Stream> Link<S> {
-    /// On a connection of which nothing was read.
+    /// Wraps a stream from which nothing has been read yet.
     pub const fn new(stream: S) -> Self {
         Self { stream, last: 0, came: Vec::new(), to_send: Vec::new() }
     }
 
-    /// The number of the next request.
+    /// Allocates the next request number.
     pub const fn next_number(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
-    /// Puts the next request behind what waits to be sent, and returns its number.
+    /// Appends the next request to the send buffer and returns its number.
     pub(crate) fn request(&mut self, protocol: &mut impl Protocol) -> Option<u64> {
         let number = self.next_number();
         protocol.request(number, &mut self.to_send).then_some(number)
     }
 
-    /// Sends these bytes, for protocols that begin with some.
+    /// Sends raw bytes, such as a protocol's handshake.
     ///
     /// # Errors
-    /// If the connection is lost.
+    /// The connection is lost.
     pub async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.to_send.extend_from_slice(bytes);
         self.flush().await
     }
 
-    /// Sends all that waits, in one piece.
+    /// Sends the whole send buffer in one write.
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
         if self.to_send.is_empty() {
             return Ok(());
@@ -87,7 +88,7 @@ impl<S: Stream> Link<S> {
         self.stream.flush().await
     }
 
-    /// Waits until something comes. May be cancelled.
+    /// Waits until more bytes arrive. Cancel-safe.
     pub(crate) async fn receive(&mut self) -> io::Result<()> {
         self.came.reserve(READ_BYTES);
         match self.stream.read_buf(&mut self.came).await? {
@@ -96,7 +97,7 @@ impl<S: Stream> Link<S> {
         }
     }
 
-    /// Takes the whole messages among what came.
+    /// Removes all complete messages from the receive buffer and passes them to `each`.
     pub(crate) fn take(
         &mut self,
         protocol: &mut impl Protocol,
@@ -111,10 +112,10 @@ impl<S: Stream> Link<S> {
         Ok(())
     }
 
-    /// Waits for the first message that means something: the answer to what was sent before.
+    /// Waits for the next response or push, skipping all other messages.
     ///
     /// # Errors
-    /// If the connection is lost, or the protocol says so.
+    /// The connection is lost, or the protocol reports an error.
     pub async fn first(&mut self, protocol: &mut impl Protocol) -> io::Result<Heard> {
         loop {
             while let Some((length, heard)) = protocol.hear(&self.came, &mut self.to_send)? {
@@ -129,5 +130,5 @@ impl<S: Stream> Link<S> {
     }
 }
 
-/// Room for what is read at once: enough for all answers to what is under way on a link.
+/// Buffer space reserved for each read: enough for the responses to all requests in flight on a connection.
 const READ_BYTES: usize = 16 * 1024;

@@ -1,4 +1,4 @@
-//! What came of a run: how long answers took and what went wrong, on all links together, and what work it made.
+//! The results of a load run: latencies and errors across all connections, and the CPU time used.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -8,44 +8,44 @@ use hdrhistogram::Histogram;
 
 use crate::processor::worked;
 
-/// What a run found.
+/// The results of a load run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// How long it was.
+    /// The duration of the run.
     pub time: Duration,
-    /// Nanoseconds that each request took which was answered well, or each delivery.
+    /// The latency of each successful request or delivery, in nanoseconds.
     pub latency: Histogram<u64>,
-    /// How often each error came.
+    /// The number of occurrences of each error.
     pub errors: BTreeMap<String, u64>,
-    /// How long processors have worked for this process and for the servers, where the system tells it.
+    /// The CPU time used by this process and by the servers, if the operating system reports it.
     pub worked_here: Option<Duration>,
     pub worked_servers: Option<Duration>,
 }
 
 impl Outcome {
-    /// Requests answered well, or deliveries.
+    /// The number of successful requests or deliveries.
     #[must_use]
     pub fn done(&self) -> u64 {
         self.latency.len()
     }
 
-    /// How many were done each second.
+    /// Successful requests or deliveries per second.
     #[must_use]
     pub fn per_second(&self) -> f64 {
         self.done() as f64 / self.time.as_secs_f64()
     }
 
-    /// So many of all, 0 to 1, took no longer than this.
+    /// The latency at a quantile between 0 and 1.
     #[must_use]
     pub fn quantile(&self, share: f64) -> Duration {
         Duration::from_nanos(self.latency.value_at_quantile(share))
     }
 }
 
-/// Collects what comes on all links, from when it is made.
+/// Collects latencies and errors from all connections, starting when it is created.
 #[derive(Debug)]
 pub struct Recorder {
-    /// Links share them by their number, so that they seldom wait for each other.
+    /// Connections are spread over the shards by index, to reduce lock contention.
     shards: Vec<Mutex<Shard>>,
     servers: Vec<u32>,
     begun: Instant,
@@ -59,7 +59,7 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
-    /// An answer or a delivery came, this long after it was asked for.
+    /// Records the latency of a response or delivery, or counts its error.
     pub(crate) fn record(&mut self, took: Duration, error: Option<String>) {
         match error {
             Some(error) => *self.errors.entry(error).or_default() += 1,
@@ -69,7 +69,7 @@ impl Shard {
 }
 
 impl Recorder {
-    /// Begins now, and looks at the work of these processes too.
+    /// Starts recording, including the CPU time of the server processes with these ids.
     #[must_use]
     pub fn new(servers: &[u32]) -> Self {
         let shard = || Mutex::new(Shard { latency: histogram(), errors: BTreeMap::new() });
@@ -81,19 +81,19 @@ impl Recorder {
         }
     }
 
-    /// Where what comes on a link is recorded.
+    /// Locks the shard that records the results of this connection.
     pub(crate) fn of(&self, link: usize) -> MutexGuard<'_, Shard> {
         self.shards[link % SHARDS].lock().expect("no holder of a shard panics")
     }
 
-    /// How many answers there are.
+    /// The number of responses recorded, including errors.
     pub(crate) fn count(&self) -> u64 {
         let count =
             |shard: MutexGuard<'_, Shard>| shard.latency.len() + shard.errors.values().sum::<u64>();
         (0..SHARDS).map(|shard| count(self.of(shard))).sum()
     }
 
-    /// The sum of it all until now.
+    /// Merges everything recorded so far into one result.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         let time = self.begun.elapsed();
@@ -110,7 +110,7 @@ impl Recorder {
     }
 }
 
-/// How long processors have worked for this process and for these.
+/// The CPU time of this process, and the total CPU time of the server processes.
 fn work(servers: &[u32]) -> [Option<Duration>; 2] {
     let all = servers.iter().map(|pid| worked(*pid)).sum::<Option<Duration>>();
     [worked(std::process::id()), all.filter(|_| !servers.is_empty())]
@@ -124,7 +124,7 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Longer ones count as this.
+/// Higher latencies are recorded as this value.
 const LATENCY_MAX_NANOS: u64 = 60_000_000_000;
 const SHARDS: usize = 16;
 
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(outcome.quantile(0.5).as_micros() / 10, 100);
         assert_eq!(outcome.quantile(1.0).as_micros() / 100, 500);
         assert_eq!(outcome.errors["overloaded"], 1);
-        // One is asked after the other, and this process has worked in between.
+        // The two CPU times are sampled one after the other, so they may differ although the process is the same.
         assert!(outcome.worked_here.is_some() && outcome.worked_servers.is_some());
         assert_eq!(Recorder::new(&[]).outcome().worked_servers, None);
     }

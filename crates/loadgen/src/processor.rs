@@ -1,22 +1,23 @@
-//! How long processors have worked for a process, and which processes listen at a port of this machine: as Linux tells
-//! it. Elsewhere nothing is known.
+//! Reads a process's CPU time and finds the processes that listen on local ports. It uses Linux's `/proc`, and
+//! returns `None` on other systems.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long processors have worked for a process, in steps of 10 ms; none for one that is not there.
+/// The CPU time of a process, with a resolution of 10 ms, or `None` if the process does not exist.
 #[must_use]
 pub fn worked(pid: u32) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // After the name, which may hold anything: the 14th and 15th field of all, in ticks of 10 ms.
+    // Fields 14 and 15 are user and system time in 10 ms ticks. Skip the process name first, which may contain any
+    // character.
     let mut fields = stat.rsplit(") ").next()?.split_whitespace().skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();
     Some(Duration::from_millis(10 * (ticks()? + ticks()?)))
 }
 
-/// The processes that listen at these ports, each once; none unless all are found.
+/// The ids of the processes that listen on these ports, deduplicated, or `None` if any port has no known listener.
 #[must_use]
 pub fn listening(ports: &[u16]) -> Option<Vec<u32>> {
     let mut found = Vec::new();
@@ -28,21 +29,21 @@ pub fn listening(ports: &[u16]) -> Option<Vec<u32>> {
     Some(found)
 }
 
-/// The number of each socket that listens at this port.
+/// The inode numbers of the sockets that listen on this port.
 fn listeners(port: u16) -> Vec<u64> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).ok());
     let tables = tables.into_iter().flatten().collect::<String>();
     tables.lines().filter_map(|line| listener(line, port)).collect()
 }
 
-/// The same, if this line of the table of sockets is about such a one.
+/// The socket's inode number, if this line of `/proc/net/tcp` describes a listener on `port`.
 fn listener(line: &str, port: u16) -> Option<u64> {
     let fields: Vec<_> = line.split_whitespace().collect();
     let here = fields.get(1)?.ends_with(&format!(":{port:04X}")) && *fields.get(3)? == "0A";
     if here { fields.get(9)?.parse().ok() } else { None }
 }
 
-/// The process that has this socket open, among those that we may look at.
+/// The process that has this socket open, among the processes that this user may inspect.
 fn owner(socket: u64) -> Option<u32> {
     let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
     let has = |pid: &u32| {

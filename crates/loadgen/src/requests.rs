@@ -1,5 +1,5 @@
-//! The closed loop: as many requests under way on each link as allowed, and a new one for each answer. What comes in
-//! one wake-up is taken at once, and what that allows to send leaves in one write.
+//! The closed request loop: keeps a fixed number of requests in flight on each connection. All responses of one
+//! wake-up are processed together, and the requests that replace them are sent in one write.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,10 +12,10 @@ use tokio::time::timeout;
 use crate::link::{Heard, Link, Protocol, Stream};
 use crate::outcome::{Outcome, Recorder};
 
-/// Asks on all links for so long, and looks at the work of these servers.
+/// Sends requests on all connections for `time`, and measures the CPU time of the `servers` processes.
 ///
 /// # Errors
-/// If a link is lost.
+/// A connection is lost.
 pub async fn ask_for<S: Stream, P: Protocol>(
     links: Vec<(Link<S>, P)>,
     in_flight: usize,
@@ -28,10 +28,10 @@ pub async fn ask_for<S: Stream, P: Protocol>(
     Ok(recorder.outcome())
 }
 
-/// Asks on all links until they have no more requests and all are answered.
+/// Sends requests on all connections until none are left and all have a response.
 ///
 /// # Errors
-/// If a link is lost, or nothing is answered for 10 s.
+/// A connection is lost, or no response arrives for 10 s.
 pub async fn ask_all<S: Stream, P: Protocol>(
     links: Vec<(Link<S>, P)>,
     in_flight: usize,
@@ -75,7 +75,7 @@ async fn ask<S: Stream, P: Protocol>(
     index: usize,
 ) -> io::Result<()> {
     let mut waiting: VecDeque<(u64, Instant)> = VecDeque::with_capacity(in_flight);
-    // One reading of the clock for what came together and for what leaves then.
+    // The clock is read once per batch of responses, and that time also stamps the requests sent next.
     let mut now = Instant::now();
     loop {
         while waiting.len() < in_flight
@@ -93,7 +93,7 @@ async fn ask<S: Stream, P: Protocol>(
         let mut answers = recorder.of(index);
         link.take(protocol, |heard| {
             let Heard::Answer { number, error } = heard else { return };
-            // Answers come in any order, mostly in that of the requests.
+            // Responses may arrive in any order, but usually follow the order of the requests.
             let is_it = |(waiting, _): &(u64, Instant)| number.is_none_or(|it| it == *waiting);
             if let Some((_, sent)) =
                 waiting.iter().position(is_it).and_then(|at| waiting.remove(at))
@@ -104,7 +104,7 @@ async fn ask<S: Stream, P: Protocol>(
     }
 }
 
-/// Lets tasks run for so long; one that fails ends it.
+/// Runs the tasks for at most `time`, and returns early if one fails.
 pub(crate) async fn run_for<T: 'static>(
     time: Duration,
     running: &mut JoinSet<io::Result<T>>,
@@ -118,7 +118,7 @@ pub(crate) async fn run_for<T: 'static>(
     timeout(time, all).await.unwrap_or(Ok(()))
 }
 
-/// The outcome of a task; a panic goes on here.
+/// Returns a task's result, propagating its panic if it panicked.
 fn joined<T>(ended: Result<io::Result<T>, JoinError>) -> io::Result<T> {
     match ended.map_err(JoinError::try_into_panic) {
         Ok(outcome) => outcome,
@@ -127,7 +127,7 @@ fn joined<T>(ended: Result<io::Result<T>, JoinError>) -> io::Result<T> {
     }
 }
 
-/// How long servers may leave all requests unanswered while nothing is measured.
+/// How long `ask_all` waits without any response before it fails.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
@@ -136,7 +136,8 @@ mod tests {
 
     use super::*;
 
-    /// So many requests of one byte, their number; the answer is the same byte.
+    /// A test protocol that sends this many one-byte requests. Each request is its own number, and the server
+    /// echoes it.
     struct Bytes(u64);
 
     impl Protocol for Bytes {
@@ -155,7 +156,7 @@ mod tests {
         }
     }
 
-    /// Answers what came together the last one first, and says how much that was at most.
+    /// Echoes each batch of requests in reverse order, and returns the size of the largest batch.
     async fn answer(mut server: DuplexStream) -> usize {
         let (mut came, mut most) = ([0; 64], 0);
         while let Ok(count @ 1..) = server.read(&mut came).await {

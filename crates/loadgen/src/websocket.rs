@@ -1,4 +1,4 @@
-//! WebSocket as load needs it: each message is one frame, read where it lies.
+//! A minimal WebSocket client for load generation. Each message is one frame, parsed in place.
 
 use std::io::{self, Cursor};
 
@@ -10,10 +10,10 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Control, Data, OpC
 
 use crate::link::{Heard, Link, Protocol, Stream};
 
-/// Makes a WebSocket of a connection.
+/// Performs the WebSocket handshake on a connection.
 ///
 /// # Errors
-/// Of kind `Other` where the server does not want to; else the connection was lost.
+/// The error kind is `Other` if the server refuses the upgrade. Other kinds mean that the connection was lost.
 pub async fn upgrade<S: Stream>(stream: S, request: Request) -> io::Result<Link<S>> {
     let (head, _) = generate_request(request).map_err(io::Error::other)?;
     let mut link = Link::new(stream);
@@ -43,10 +43,10 @@ impl Protocol for Upgrade {
     }
 }
 
-/// Sends a text and waits for the next one that comes.
+/// Sends a text message and returns the next message received.
 ///
 /// # Errors
-/// If the link is lost or closed.
+/// The connection is lost or closed.
 pub async fn ask<S: Stream>(link: &mut Link<S>, text: &str) -> io::Result<String> {
     let mut answer = WebSocket::new(Answer(String::new()));
     write_frame(OpCode::Data(Data::Text), text.as_bytes(), &mut link.to_send);
@@ -68,7 +68,7 @@ impl Protocol for Answer {
     }
 }
 
-/// Speaks a protocol of messages over WebSocket: it is shown one whole message at a time.
+/// Runs a message protocol over WebSocket, passing it one complete message at a time.
 #[derive(Debug)]
 pub struct WebSocket<P> {
     messages: P,
@@ -76,7 +76,7 @@ pub struct WebSocket<P> {
 }
 
 impl<P> WebSocket<P> {
-    /// Of this protocol of messages.
+    /// Wraps a message protocol in WebSocket framing.
     pub const fn new(messages: P) -> Self {
         Self { messages, message: Vec::new() }
     }
@@ -116,15 +116,15 @@ impl<P: Protocol> Protocol for WebSocket<P> {
                 Heard::Other
             }
             OpCode::Control(Control::Close) => return Err(closed(message)),
-            // Of a message in several frames the first one says which it is.
+            // Continuation frames are ignored: the first frame of a fragmented message determines its kind.
             _ => Heard::Other,
         };
         Ok(Some((came.len() - body.len() + message.len(), heard)))
     }
 }
 
-/// Appends a frame. Its mask changes nothing: there is no proxy here that could be misled, and the server has the same
-/// work with it as with any other.
+/// Appends a frame with an all-zero mask. There is no proxy that masking would protect, and unmasking costs the
+/// server the same as with any other mask.
 fn write_frame(opcode: OpCode, message: &[u8], to_send: &mut Vec<u8>) {
     let header = FrameHeader { opcode, mask: Some([0; 4]), ..FrameHeader::default() };
     header.format(message.len() as u64, to_send).expect("a Vec takes all that is written");

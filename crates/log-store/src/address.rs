@@ -31,7 +31,7 @@ pub struct Address {
     pub(crate) has_fixed_defaults: bool,
 }
 
-/// The kind of store.
+/// The kind of log store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Keeper {
     Etcd,
@@ -181,7 +181,7 @@ pub struct InvalidAddress(Problem);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Problem {
     Syntax(&'static str),
-    /// The position in the query, from 1.
+    /// The parameter's position in the query string, starting at 1.
     UnknownParameter(usize),
 }
 

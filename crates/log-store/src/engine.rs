@@ -1,4 +1,4 @@
-//! What whoever keeps a log has to be able to do: etcd or PostgreSQL.
+//! The traits that a log store (etcd or PostgreSQL) must implement.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,14 +12,14 @@ use tokio::sync::{mpsc::Sender, watch};
 
 use crate::{interface::Event, reached::Reached};
 
-/// Why work does not get through, by its kind.
+/// The current store error for each kind of operation that is failing.
 pub(crate) type Troubles = watch::Sender<BTreeMap<&'static str, String>>;
 
-/// Who keeps the log of one directory.
+/// The store that holds the log of one directory.
 pub(crate) trait Engine: Clone + Debug {
     type Client: Client;
 
-    /// Speaks with it for one kind of work, which never waits for another one.
+    /// Creates a store client for one kind of operation, so that different kinds never block each other.
     fn client(&self, work: &'static str) -> Self::Client;
 
     fn troubles(&self) -> &Troubles;
@@ -27,19 +27,21 @@ pub(crate) trait Engine: Clone + Debug {
     fn reached(&self) -> &Reached;
 }
 
-/// What can be asked for. It goes on until it is done, whatever breaks, unless something else is said.
+/// The operations on a log store. Unless documented otherwise, each retries until it succeeds.
 pub(crate) trait Client {
-    /// Appends a batch, perhaps twice.
+    /// Appends a batch. A retry may append it twice.
     async fn append(&mut self, batch: Bytes);
 
-    /// A position that no batch is behind which is there now; 0 where there is none.
+    /// Returns a position at or after every batch currently in the log, or 0 if there is none.
     async fn newest(&mut self) -> u64;
 
-    /// Tells what comes after a position, without a gap and each entry once. Returns where that has been trimmed.
+    /// Sends the entries after a position to `events`, each once and without gaps. Returns if the next entry has
+    /// been trimmed.
     async fn tell(&mut self, after: u64, events: &Sender<Event>);
 
-    /// Takes a place for as long as its lease, which is known as soon as there may be one. Returns its number, this one if
-    /// it is free, and the position of the entry. Nothing, where it has to be tried again.
+    /// Acquires a node id under a new lease, preferring `node` if it is free. Sets `lease` as soon as the lease may
+    /// exist in the store. Returns the node id and the position of the join entry, or `None` if the caller must
+    /// retry.
     async fn join(
         &mut self,
         about: &[u8],
@@ -48,14 +50,14 @@ pub(crate) trait Client {
         lease: &mut Option<i64>,
     ) -> Option<(NodeId, u64)>;
 
-    /// Gives a sign of life, which counts for so long: whether the place was still there.
+    /// Renews the lease for `duration`. Returns whether the lease still existed.
     async fn keep(&mut self, lease: i64, duration: Duration) -> bool;
 
-    /// Gives the place back, if it is there. Tries it for a moment only, and returns whether it is done.
+    /// Releases the lease if it exists, giving up after a few attempts. Returns whether it succeeded.
     async fn leave(&mut self, lease: i64) -> bool;
 }
 
-/// The number that a gateway had last, or the smallest one that is free.
+/// The gateway's previous node id if it is free, or else the smallest free one.
 pub(crate) fn free_number(taken: &BTreeSet<NodeId>, last: Option<NodeId>) -> NodeId {
     let mut numbers = last.into_iter().chain((1..).map(NodeId));
     let free = numbers.find(|node| !taken.contains(node));

@@ -38,7 +38,7 @@ pub enum OpenError {
 impl OpenError {
     pub(crate) fn new(status: &Status) -> Self {
         let why = reason(status);
-        // Only the text says so.
+        // TLS failures can be recognized only by their message text.
         let certificates = [
             ("not valid for name", "connect with a host name that the certificate lists"),
             ("certificate expired", "renew etcd's certificate"),
@@ -91,7 +91,7 @@ impl fmt::Display for OpenError {
 
 impl Error for OpenError {}
 
-/// What is at the bottom of an error, which those above it only wrap.
+/// The message of the root cause at the end of an error's source chain.
 pub(crate) fn reason(error: &(dyn Error + 'static)) -> String {
     match error.source() {
         Some(source) => reason(source),

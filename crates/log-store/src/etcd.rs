@@ -1,14 +1,14 @@
-//! The log in keys of etcd.
+//! The etcd log store.
 //!
-//! Below `/rollcall/NAME/` there are
+//! The keys under `/rollcall/NAME/` are:
 //!
-//! - `base`: the caller's first word, made once, by whoever comes first. The log begins there;
-//! - `gateway/N`: what gateway N says of itself. The key is bound to a lease, and ends with it;
-//! - `log`: the newest batch. The older ones are its history, which etcd keeps until it is trimmed;
+//! - `base`: the caller's initial value, written once by the first gateway. The log starts at its revision;
+//! - `gateway/N`: the metadata of gateway N. The key is attached to a lease and expires with it;
+//! - `log`: the newest batch. Older batches are this key's history, which etcd retains until it is compacted;
 //! - `id/WRITER` and `horizon`: the identities of entries, see [`identity`];
 //! - `record/NAME`: the caller's records.
 //!
-//! A position is a revision of etcd: one order for batches, gateways that join and gateways that are gone.
+//! A log position is an etcd revision, which gives one order to batches, gateway joins and gateway departures.
 
 mod client;
 mod follow;
@@ -35,7 +35,7 @@ use client::{Access, Client};
 use keys::{Key, Keys};
 use messages::{Grant, KeepAlive, Put, Range, Revoke, Step, Txn, position};
 
-/// One directory there.
+/// The log of one directory in etcd.
 #[derive(Clone, Debug)]
 pub(crate) struct Etcd {
     access: Arc<Access>,
@@ -48,7 +48,7 @@ impl Etcd {
         Ok(Self { access, keys: Keys::new(&settings.address.name) })
     }
 
-    /// What the directory begins with, which is `base` if nobody was faster, and its position.
+    /// Creates the log with `base` unless it already exists. Returns the stored base and its position.
     pub(crate) async fn first_word(&self, base: Vec<u8>) -> Result<(Bytes, u64), OpenError> {
         let mut client = Client::new(&self.access, "opening the log");
         loop {
@@ -62,7 +62,7 @@ impl Etcd {
         }
     }
 
-    /// The base, if the directory exists.
+    /// The log's base (its initial value), if the directory exists.
     pub(crate) async fn base(&self) -> Result<Option<Vec<u8>>, OpenError> {
         let mut client = Client::new(&self.access, "opening the log");
         Ok(client

@@ -1,128 +1,133 @@
-//! What a gateway and its log say to each other.
+//! Requests and events between a gateway and its log store.
 
 use bytes::Bytes;
 use rollcall_shared::id::NodeId;
 
-/// What a gateway wants. Each kind is done by itself, so that none waits for another.
+/// A request from a gateway to its log store. Each kind is processed independently, so that none blocks another.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// Take a place among the gateways, after giving back the one that it may have: the number that it had last, or the
-    /// smallest one that is free.
-    /// Answered by [`Event::Joined`].
+    /// Acquires a node id and its lease, releasing any previous one. The gateway gets its previous id if that is
+    /// free, or else the smallest free one. The response is [`Event::Joined`].
     Join {
-        /// What others are told of it.
+        /// The gateway's metadata, which other gateways receive.
         about: Vec<u8>,
     },
-    /// Tell what comes after this position, from now on and instead of what was told before.
+    /// Starts delivering the entries after a position, replacing any earlier `Follow`.
     Follow {
-        /// A position, such as that of a snapshot or [`Log::begins_at`](crate::Log::begins_at).
+        /// The position to start after, such as that of a snapshot or [`Log::begins_at`](crate::Log::begins_at).
         after: u64,
     },
-    /// Append a batch, which is repeated until etcd has answered that it is there, then [`Event::Appended`]. The next
-    /// one may come only after that. **A batch may come twice**, also after later ones of this gateway: where no answer
-    /// came it is said again, to another member, while the first may still be on its way. Whoever reads the log has to
-    /// drop numbers that it has seen.
+    /// Appends a batch, retrying until the store confirms it, and then emits [`Event::Appended`]. The next batch
+    /// may be sent only after that event.
+    ///
+    /// **A batch may appear twice in the log**, even after later batches of this gateway, because a request that
+    /// timed out may still take effect after its retry. Readers must skip batch numbers that they have already
+    /// seen.
     Append {
-        /// Comes back in the answer.
+        /// The batch number, echoed in the response.
         number: u64,
-        /// At most [`BATCH_BYTES_MAX`].
+        /// The encoded batch, at most [`BATCH_BYTES_MAX`] long.
         batch: Bytes,
     },
-    /// Ask how far the log is, which [`Event::ReadPoint`] answers. At most 1024 wait; then they hold up the others.
+    /// Requests the log's current position. The response is [`Event::ReadPoint`]. Up to 1024 such requests are
+    /// queued; more block the other kinds of request.
     ReadPoint {
-        /// Comes back in the answer.
+        /// A request id, echoed in the response.
         ticket: u64,
     },
-    /// Let everything go that comes before this position. Where it fails, or another one is under way, it is left to the
-    /// next one. It is a compaction of etcd: the history of *all* its keys goes.
+    /// Trims the log before a position. If this fails or another trim is in progress, a later trim catches up. In
+    /// etcd it is a compaction, which discards the history of *all* keys.
     Trim {
-        /// A position that nobody follows from any more, unless it is this one.
+        /// The oldest position that any gateway may still follow from.
         through: u64,
     },
 }
 
-/// What a gateway is told. While nobody takes them, nothing is read ahead, and its place is kept.
+/// An event from the log store to a gateway. While the gateway does not receive events, reading pauses but its
+/// lease is still renewed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// It has a place. That may end at any time, as when it could not reach etcd for as long as its lease: then its own
-    /// [`Entry::Gone`] is told, as to everybody, and it has to join anew. Older versions of etcd also end the leases of *all*
-    /// gateways when a leader wakes that was stopped for longer than that, though each has given signs of life (issue 15247
-    /// of etcd).
+    /// The gateway has acquired a node id and a lease.
+    ///
+    /// The lease may expire at any time, for example while the store is unreachable. The gateway then receives its
+    /// own [`Entry::Gone`], like all others, and must join again. Older etcd versions also revoke the leases of
+    /// *all* gateways, although they were renewed, when a leader resumes after a pause longer than the lease (etcd
+    /// issue 15247).
     Joined {
-        /// Its number.
+        /// The gateway's node id.
         node: NodeId,
-        /// The position of its own [`Entry::Joined`].
+        /// The position of the gateway's own [`Entry::Joined`].
         at: u64,
     },
-    /// What comes next in the log: without a gap, each once.
+    /// The next log entry. Entries are delivered once each and without gaps.
     Entry {
-        /// Its position, which is never smaller than the one before. Several entries may share one.
+        /// The entry's position. Positions never decrease, but several entries may share one.
         at: u64,
-        /// What it is.
+        /// The content of the log entry.
         entry: Entry,
     },
     /// The batch is in the log.
     Appended {
-        /// Of the request.
+        /// The batch number from the `Append` request.
         number: u64,
     },
-    /// Every batch that was in the log when the request came is at this position or before it.
+    /// A read point: every batch that was in the log when the request arrived is at or before this position.
     ReadPoint {
-        /// Of the request.
+        /// The ticket from the `ReadPoint` request.
         ticket: u64,
-        /// The position of the newest batch, or where the log begins.
+        /// The position of the newest batch, or the start of the log if there is none.
         at: u64,
     },
-    /// What comes after the position that was asked for is gone. Nothing more is told until the next
+    /// The entries after the followed position have been trimmed. No entries are delivered until the next
     /// [`Request::Follow`].
     Trimmed,
-    /// Some kind of request does not get through, at none of the members of etcd. It is tried on.
+    /// One kind of request is failing on every server of the store. Retries continue.
     Unreachable {
-        /// For people.
+        /// A human-readable description of the error.
         why: String,
     },
-    /// All of them get through again.
+    /// The store is reachable again: no kind of request is failing.
     Reachable,
 }
 
-/// What is in the log.
+/// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// A gateway has taken a place.
+    /// A gateway has joined and holds a lease.
     Joined {
-        /// Its number, which another one may have had before.
+        /// The gateway's node id, which an earlier gateway may have used.
         node: NodeId,
-        /// What it says of itself.
+        /// The metadata that the gateway published when it joined.
         about: Bytes,
     },
-    /// Its place is free again.
+    /// A gateway has left or its lease has expired, so its node id is free.
     Gone {
-        /// Its number.
+        /// The node id of the departed gateway.
         node: NodeId,
     },
-    /// Those who are there now, where the log has forgotten who came and went since the entry before, but had no batch since.
-    /// So who has all batches need not begin anew, whoever compacts that etcd.
+    /// The current list of gateways. It replaces compacted entries that were only joins and departures, so a
+    /// gateway that has all batches needs no reset when another program compacts etcd.
     There {
-        /// All of them.
+        /// All gateways that hold a lease at this position.
         gateways: Vec<Gateway>,
     },
-    /// What some gateway has appended.
+    /// A batch appended by a gateway.
     Batch {
-        /// As it was.
+        /// The batch exactly as it was appended.
         bytes: Bytes,
     },
 }
 
-/// A gateway that has a place.
+/// A gateway that holds a lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gateway {
-    /// Its number.
+    /// The gateway's node id.
     pub node: NodeId,
-    /// The position at which it joined.
+    /// The log position at which the gateway joined.
     pub joined_at: u64,
-    /// What it says of itself.
+    /// The metadata that the gateway published when it joined.
     pub about: Bytes,
 }
 
-/// The most that a batch may have: etcd takes 1.5 MiB with all that is around it.
+/// The maximum size of a batch. etcd limits a whole request, including overhead, to 1.5 MiB.
 pub const BATCH_BYTES_MAX: usize = 1024 * 1024;

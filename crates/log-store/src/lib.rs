@@ -1,9 +1,9 @@
-//! The log of a directory that etcd or PostgreSQL keeps, for any number of gateways.
+//! Stores a directory's replicated log in etcd or PostgreSQL, for any number of gateways.
 //!
-//! Knows these two, and nothing of what the batches hold. What a gateway makes of them is its own affair, and so is which
-//! of them count: a batch may come twice, or after its gateway is gone.
+//! Batches are opaque to this crate. Gateways interpret them and decide which ones take effect: a batch may appear
+//! twice, or after its gateway has departed.
 //!
-//! A *position* is a number: one order for batches, gateways that join and gateways that are gone.
+//! A *position* is a number that orders batches, gateway joins and gateway departures.
 //!
 //! This crate is internal to Rollcall and has no stable API.
 

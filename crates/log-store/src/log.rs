@@ -1,4 +1,4 @@
-//! Opens a log and does what a gateway asks of it, each kind of work by itself.
+//! Opens a log and executes a gateway's requests, running each kind of request concurrently.
 
 use bytes::Bytes;
 use futures::future::pending;
@@ -21,28 +21,28 @@ use crate::{
     settings::Settings,
 };
 
-/// The log of a directory. Clones are the same one.
+/// A handle to a directory's log. Clones refer to the same log.
 #[derive(Clone, Debug)]
 pub struct Log {
-    /// Its first word, which whoever came first has said.
+    /// The log's initial value, written by the gateway that created the log.
     pub base: Bytes,
-    /// The position of its first word: all entries come after it.
+    /// The position of the base. All entries come after it.
     pub begins_at: u64,
     kept: Kept,
     settings: Settings,
 }
 
-/// Who keeps it.
+/// The store that holds the log.
 #[derive(Clone, Debug)]
 enum Kept {
     ByEtcd(Etcd),
     ByPostgres(Postgres),
 }
 
-/// Connects to whoever keeps the log, and makes the directory if it is not there yet, with `base` as its first word.
+/// Connects to the log store, and creates the directory's log with the initial value `base` if it does not exist.
 ///
 /// # Errors
-/// Why there is no log. Where nobody can be reached that takes three seconds, in which they may have started.
+/// The log cannot be opened. An unreachable store is retried for three seconds first, in case it is still starting.
 pub async fn open(settings: Settings, base: Vec<u8>) -> Result<Log, OpenError> {
     let (kept, (base, begins_at)) = match &settings.address.keeper {
         Keeper::Etcd => {
@@ -140,10 +140,10 @@ impl Log {
         }
     }
 
-    /// The gateways that are there now.
+    /// Lists the gateways that currently hold a lease.
     ///
     /// # Errors
-    /// Why nobody says it.
+    /// The store is unreachable or rejects the request.
     pub async fn gateways(&self) -> Result<Vec<Gateway>, OpenError> {
         match &self.kept {
             Kept::ByEtcd(etcd) => etcd.gateways().await,
@@ -151,10 +151,10 @@ impl Log {
         }
     }
 
-    /// Does what is asked until `requests` end, or nobody takes the events any more. Then it gives its place back, so that
-    /// others hear at once that it is gone.
+    /// Executes requests until `requests` or `events` is closed. Then it releases the lease, so that other gateways
+    /// see the departure immediately.
     ///
-    /// Its thread must not be busy with something else for as long as a third of the lease, or the place may be lost.
+    /// The thread must not be blocked for a third of the lease duration, or the lease may expire.
     pub async fn run(self, requests: Receiver<Request>, events: Sender<Event>) {
         match &self.kept {
             Kept::ByEtcd(etcd) => self.run_with(etcd, requests, events).await,
@@ -176,7 +176,7 @@ impl Log {
         let (to_trim, trims) = channel(1);
         let share_out = async {
             while let Some(request) = requests.recv().await {
-                // Who takes these does so for as long as this runs.
+                // The receivers live as long as this loop, so no send fails because one was dropped.
                 let _ = match request {
                     Request::Join { about } => join.send(about).await.ok(),
                     Request::Follow { after } => go_on.send(after).await.ok(),
@@ -207,7 +207,7 @@ impl Log {
 
     async fn ask(&self, engine: &impl Engine, mut asked: Receiver<u64>, events: &Sender<Event>) {
         let (mut client, mut tickets) = (engine.client("reading"), Vec::new());
-        // One answer serves all that came before the question.
+        // One query answers all requests that arrived before it was sent.
         while asked.recv_many(&mut tickets, TICKETS).await > 0 {
             let at = client.newest().await.max(self.begins_at);
             for ticket in tickets.drain(..) {
@@ -217,14 +217,14 @@ impl Log {
     }
 }
 
-/// Tells what comes after each position that is asked for, until the next one is.
+/// Delivers the entries after the most recently requested position.
 async fn follow(engine: &impl Engine, mut positions: Receiver<u64>, events: &Sender<Event>) {
     let (mut client, mut from) = (engine.client("following"), None);
     loop {
         let telling = async {
             let Some(after) = from else { return pending().await };
             client.tell(after, events).await;
-            // Where nobody listens any more all of this is about to end.
+            // If the receiver is gone, the log is about to shut down anyway.
             let _ = events.send(Event::Trimmed).await;
         };
         from = select! {
@@ -254,7 +254,7 @@ async fn trim(log: &Log, mut positions: Receiver<u64>) {
     }
 }
 
-/// Tells when work does not get through, and when all does again.
+/// Emits `Unreachable` when an operation starts failing, and `Reachable` when all succeed again.
 async fn report(troubles: &Troubles, events: &Sender<Event>) {
     let mut troubles = troubles.subscribe();
     loop {
@@ -268,11 +268,12 @@ async fn report(troubles: &Troubles, events: &Sender<Event>) {
     }
 }
 
-/// Tells that this log is never reached again. Nobody may have been reached before, so it is told by itself.
+/// Emits `Unreachable` when the log halts permanently. This is separate from `report`, because the store may
+/// already have been reported as unreachable.
 async fn report_loss(reached: &Reached, events: &Sender<Event>) {
     let why = reached.lost().await.to_string();
     let _ = events.send(Event::Unreachable { why }).await;
 }
 
-/// How many may wait to hear how far the log is.
+/// The maximum number of queued read point requests.
 const TICKETS: usize = 1024;

@@ -1,4 +1,4 @@
-//! The place of a gateway among the others: a number, for as long as its lease is kept alive.
+//! Acquires, renews and releases the lease under which a gateway holds its node id.
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -15,18 +15,19 @@ use crate::{engine::Client, interface::Event, settings::Settings};
 #[derive(Debug)]
 pub(crate) struct Place<C> {
     client: C,
-    /// How long the place is kept without a sign of life.
+    /// How long the lease lasts without a renewal.
     duration: Duration,
-    /// Of the place, while there is one.
+    /// The id of the current lease, if there is one.
     lease: Option<i64>,
-    /// The number that it had last. Where all have to join anew, each gets its own again.
+    /// The most recent node id. It is requested again, so that gateways keep their ids when all have to rejoin.
     node: Option<NodeId>,
-    /// Where both are written down.
+    /// The file in which the node id and the lease id are persisted.
     file: Option<PathBuf>,
 }
 
 impl<C: Client> Place<C> {
-    /// With the place of an earlier life, if it is known: it is given back before another one is taken.
+    /// Loads the previous process's node id and lease, if they were saved. That lease is released before a new one
+    /// is acquired.
     pub(crate) fn new(client: C, settings: &Settings) -> Self {
         let Settings { lease: duration, place_file: file, .. } = settings.clone();
         let written = file.as_ref().and_then(|file| fs::read_to_string(file).ok());
@@ -36,7 +37,7 @@ impl<C: Client> Place<C> {
         Self { client, duration, lease, node, file }
     }
 
-    /// Takes a place each time that it is asked to, and keeps it.
+    /// Acquires a lease for each join request, and renews it in between.
     pub(crate) async fn hold(&mut self, mut joins: Receiver<Vec<u8>>, events: &Sender<Event>) {
         loop {
             let about = select! {
@@ -44,14 +45,14 @@ impl<C: Client> Place<C> {
                 () = self.keep() => joins.recv().await,
             };
             let Some(about) = about else { return };
-            // With room for the answer first, so that nothing holds up the signs of life afterwards.
+            // Reserve channel capacity first, so that a full channel cannot delay lease renewal after the join.
             let Ok(answer) = events.reserve().await else { return };
             let (node, at) = self.join(&about).await;
             answer.send(Event::Joined { node, at });
         }
     }
 
-    /// Gives signs of life until the place is lost.
+    /// Renews the lease periodically, and returns when it has expired.
     async fn keep(&mut self) {
         let Some(lease) = self.lease else { return pending().await };
         loop {
@@ -65,13 +66,14 @@ impl<C: Client> Place<C> {
 
     async fn join(&mut self, about: &[u8]) -> (NodeId, u64) {
         loop {
-            // The number would be taken by the gateway's own old place otherwise, and there may be one without its knowing.
+            // Release the old lease first, or it would still hold the node id. A failed join may also have created
+            // one.
             while !self.give_back().await {}
             let Self { client, duration, lease, node, file } = self;
             if let Some((number, at)) = client.join(about, *node, *duration, lease).await {
                 *node = Some(number);
                 if let (Some(file), Some(lease)) = (file, lease) {
-                    // Without it the place ends with its lease, should this process not give it back.
+                    // Best effort: without the file, a lease that this process does not release simply expires.
                     let _ = fs::write(file, format!("{number} {lease}\n"));
                 }
                 return (number, at);
@@ -79,7 +81,7 @@ impl<C: Client> Place<C> {
         }
     }
 
-    /// Lets others have the place, who hear of it at once. Returns whether there is none any more.
+    /// Releases the lease, which other gateways see immediately. Returns whether no lease is held any more.
     pub(crate) async fn give_back(&mut self) -> bool {
         if let Some(lease) = self.lease
             && self.client.leave(lease).await

@@ -1,10 +1,11 @@
-//! The log in tables of PostgreSQL, in a schema of its own.
+//! The PostgreSQL log store, with tables in their own schema.
 //!
-//! Entries are numbered in the order of their commits: a statement that appends one holds the row of its directory from
-//! the moment it takes a number until it is committed. So whoever has read a position has missed nothing before it.
-//! No lock outlives a statement, however its client ends.
+//! Entries are numbered in commit order: an appending statement locks its directory's row from taking a number
+//! until it commits. A reader that sees a position has therefore missed nothing before it. No lock outlives a
+//! statement, even if its client dies.
 //!
-//! Gateways give signs of life by the clock of the server, and each removes those that gave none for too long.
+//! Gateways renew their leases by the database server's clock, and each gateway removes those whose leases have
+//! expired.
 
 mod connection;
 mod follow;
@@ -34,14 +35,14 @@ use crate::{
 };
 use connection::{Access, Client, Trouble};
 
-/// One directory there.
+/// The log of one directory in PostgreSQL.
 #[derive(Clone, Debug)]
 pub(crate) struct Postgres {
     access: Arc<Access>,
     name: Arc<str>,
 }
 
-/// Values of a statement, with their types, so that it takes one way there and back.
+/// Statement parameters with explicit types, so that a statement needs only one round trip.
 type Values<'a, const N: usize> = [(&'a (dyn ToSql + Sync), Type); N];
 
 impl Postgres {
@@ -51,7 +52,8 @@ impl Postgres {
         Ok(Self { access, name })
     }
 
-    /// What the directory begins with, which is `base` if nobody was faster, and its position.
+    /// Creates the schema and the log with `base` unless they already exist. Returns the stored base and its
+    /// position.
     pub(crate) async fn first_word(&self, base: Vec<u8>) -> Result<(Bytes, u64), OpenError> {
         self.access.look_around().await;
         let mut client = Client::new(&self.access, "opening the log");
@@ -85,7 +87,7 @@ impl Postgres {
         self.access.hosts()
     }
 
-    /// The base, if the directory exists.
+    /// The log's base (its initial value), if the directory exists.
     pub(crate) async fn base(&self) -> Result<Option<Vec<u8>>, OpenError> {
         if !self.has_tables().await? {
             return Ok(None);
@@ -168,7 +170,7 @@ impl engine::Client for Worker {
         lease: &mut Option<i64>,
     ) -> Option<(NodeId, u64)> {
         let (name, reached) = (&*self.name, &*self.reached);
-        // By chance, so that it is that of no other place, whatever becomes of the database.
+        // The lease id is random, so that it stays unique even if the database is rolled back.
         let own = RandomState::new().hash_one(name).cast_signed();
         *lease = Some(own);
         let joined = self.client.attempt(async |client: &mut Connected| {
@@ -177,7 +179,7 @@ impl engine::Client for Worker {
             let number = i32::try_from(node.0).unwrap_or(i32::MAX);
             let values: Values<'_, 3> =
                 [(&own, Type::INT8), (&number, Type::INT4), (&about, Type::BYTEA)];
-            // Where another one has taken the number meanwhile, nothing is done.
+            // If another gateway has taken the node id in the meantime, the statement fails without effect.
             let (at, _) = identity::query(client, name, reached, JOIN, &values).await?;
             Ok((node, position(at)))
         });
@@ -198,7 +200,8 @@ impl engine::Client for Worker {
             Ok(client.execute_typed(sign, &[(&name, Type::TEXT), (&lease, Type::INT8)]).await?)
         });
         let is_there = is_there.await > 0;
-        // Where nobody could give a sign, nobody is gone.
+        // Expire other gateways only after a full lease duration without errors, because no gateway can renew
+        // during an outage.
         if self.client.works_since.elapsed() > duration {
             let seconds = duration.as_secs_f64();
             let silent = "SELECT lease FROM rollcall.gateway WHERE directory = $1 \
@@ -232,7 +235,7 @@ impl engine::Client for Worker {
     }
 }
 
-/// Ends the place of a gateway that gave no sign of life for so many seconds, if it is still there.
+/// Removes a gateway if it still exists and has not renewed its lease for `seconds`.
 async fn remove(client: &Connected, name: &str, lease: i64, seconds: f64) -> Result<(), Trouble> {
     let values: Values<'_, 3> =
         [(&name, Type::TEXT), (&lease, Type::INT8), (&seconds, Type::FLOAT8)];
@@ -240,7 +243,7 @@ async fn remove(client: &Connected, name: &str, lease: i64, seconds: f64) -> Res
     Ok(())
 }
 
-/// Positions are not negative.
+/// Converts a stored position, which is never negative.
 fn position(at: i64) -> u64 {
     at.try_into().unwrap_or_default()
 }
@@ -249,28 +252,28 @@ fn number(node: i32) -> NodeId {
     NodeId(node.try_into().unwrap_or_default())
 }
 
-/// The position of the first word. 0 is before all logs.
+/// The position of the log's base. Position 0 precedes every log.
 const BEGIN: i64 = 1;
 
-/// How often to try to give a place back before somebody else has a say.
+/// The number of attempts to release a lease before the caller decides whether to continue.
 const ATTEMPTS: usize = 3;
 
 const BASE: &str = "SELECT base FROM rollcall.directory WHERE name = $1";
 
-/// Appends a batch, whose number is that of no gateway.
+/// Appends a batch, which is an entry without a node id.
 const APPEND: &str = ", \
     next AS (UPDATE rollcall.directory SET newest = newest + 1 FROM verified WHERE name = $1 RETURNING newest), \
     put AS (INSERT INTO rollcall.entry SELECT $1, newest, NULL, $6 FROM next RETURNING at, id) \
     SELECT at, at, id, pg_notify('rollcall', $1) FROM put";
 
-/// Takes a place and appends that. It fails where the number is taken.
+/// Registers a gateway and appends its join entry. Fails if the node id is taken.
 const JOIN: &str = ", \
     next AS (UPDATE rollcall.directory SET newest = newest + 1 FROM verified WHERE name = $1 RETURNING newest), \
     place AS (INSERT INTO rollcall.gateway SELECT $1, $6, $7, newest, $8, clock_timestamp() FROM next), \
     put AS (INSERT INTO rollcall.entry SELECT $1, newest, $7, $8 FROM next RETURNING at, id) \
     SELECT at, at, id, pg_notify('rollcall', $1) FROM put";
 
-/// Ends a place and appends that.
+/// Removes a gateway and appends its departure entry.
 const REMOVE: &str = "\
     WITH lost AS (DELETE FROM rollcall.gateway WHERE directory = $1 AND lease = $2 \
         AND seen <= clock_timestamp() - make_interval(secs => $3) RETURNING node), \

@@ -1,9 +1,9 @@
-//! How long the directory takes for a write: `cargo run --release -p rollcall-replica --example
-//! apply`.
+//! Measures how long the directory takes to apply a write:
+//! `cargo run --release -p rollcall-replica --example apply`.
 //!
-//! Ten thousand sessions write in turn. Each line is printed twice: once as it is, once with a copy
-//! of the whole state taken every so often and kept, as a snapshot is. It measures and judges
-//! nothing: how fast is fast enough depends on the machine.
+//! Ten thousand sessions write in turn. Each workload runs twice: once without snapshots, and once while a periodic
+//! clone of the state is retained, as for a snapshot. There is no pass threshold, because timings depend on the
+//! machine.
 
 #![expect(clippy::print_stdout, reason = "figures are all it is for")]
 #![expect(clippy::disallowed_methods, reason = "it measures the pure core from outside")]
@@ -16,7 +16,7 @@ use rollcall_replica::directory::{Bounds, Directory};
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision, Username};
 
 const SESSIONS: usize = 10_000;
-/// Enough to fill the window of every session before the measurement begins.
+/// Enough writes to fill every session's result window before the measurement starts.
 const WARM_UP: usize = 100 * SESSIONS;
 const WRITES: usize = 2_000_000;
 /// Writes between two snapshots.
@@ -78,7 +78,7 @@ fn measure(what: &str, snapshots: bool, write: impl Fn(usize, usize) -> Write) {
 }
 
 fn open(directory: &mut Directory, at: usize) -> (ClientId, Generation) {
-    // As random as the ids of clients are: neighbours in time are none in the map.
+    // Scatter the ids like real client ids, so that consecutive sessions are not adjacent in the map.
     let number = (at as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let client = ClientId::new(&format!("{number:016x}-{at}")).expect("a valid client id");
     let principal = Principal::Client(client.clone());

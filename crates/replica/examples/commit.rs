@@ -1,9 +1,9 @@
-//! What a committed write costs the processor in a cluster of three, all three servers together,
-//! with links and disks that cost nothing: one write at a time, and 64 at a time.
+//! Measures the total CPU time per committed write in a three-server cluster with an instant network and disks, at
+//! 1 and at 64 concurrent writes.
 //!
 //! `cargo run --release -p rollcall-replica --example commit`
 
-// An example prints; and it measures, which takes a clock.
+// This benchmark needs to print and to read the clock.
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use std::collections::VecDeque;
@@ -55,7 +55,7 @@ fn run(at_a_time: u64) -> f64 {
         }
         cluster.settle();
         assert_eq!(cluster.answered, at_a_time, "each write is answered in its round");
-        // Heartbeats go on, as often as they would at a million writes a second.
+        // Advance time so that heartbeats are as frequent as at a million writes per second.
         cluster.pass(Duration::from_micros(at_a_time));
     }
     before.elapsed().as_secs_f64() * 1e9 / (rounds * at_a_time) as f64
@@ -146,7 +146,7 @@ impl Cluster {
                     let through = Lsn(self.stored[at]);
                     self.servers[at].handle(self.now, Input::Stored { through });
                 }
-                // A link that says which cluster it is in replaces the one that could not.
+                // After bootstrap, peers reconnect so that their HELLO names the cluster.
                 Output::ClosePeer { peer, link, .. } => {
                     self.tell(peer.0, Input::PeerDown { peer: NodeId(id), link });
                     self.link(id, peer.0);

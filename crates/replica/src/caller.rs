@@ -1,6 +1,7 @@
-//! This server's unanswered calls: when each is sent, sent again and given up (R45 of docs/internals/replication.md).
+//! Tracks this server's pending calls (writes outside a session): when each is sent, retried and timed out (R45 of
+//! docs/internals/replication.md).
 //!
-//! The replica or gateway that owns it carries the attempts to the log.
+//! The owning replica or gateway submits the attempts to the log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -34,13 +35,13 @@ struct Pending {
     since: Index,
 }
 
-/// What became of an attempt to send a call.
+/// The result of an attempt to send a call.
 pub(crate) enum Attempt {
-    /// It may reach the log.
+    /// The attempt was sent and may reach the log.
     Sent,
-    /// There is no way to the log at the moment.
+    /// The log is currently unreachable.
     Unavailable,
-    /// The log refused it.
+    /// The log rejected the attempt because it is overloaded.
     Overloaded,
 }
 
@@ -64,7 +65,7 @@ impl Caller {
         self.retry_at = now;
     }
 
-    /// Gives up overdue calls and passes the due attempts to `send`.
+    /// Fails overdue calls and passes the due attempts to `send`.
     pub(crate) fn flush(
         &mut self,
         now: Instant,
@@ -100,12 +101,12 @@ impl Caller {
         }
     }
 
-    /// Takes the outcome of an applied attempt, which may be another server's.
+    /// Handles the outcome of an applied call attempt, which may be another server's.
     pub(crate) fn handle_applied(&mut self, id: CallId, result: Option<Called>) {
         self.finish(id, result.ok_or(Refused::OutcomeUnknown));
     }
 
-    /// The leader refused one attempt that was sent.
+    /// Handles the leader's rejection of one sent attempt.
     pub(crate) fn handle_overloaded(&mut self, id: CallId) {
         if let Some(pending) = self.pending.get_mut(&id) {
             pending.attempts = pending.attempts.saturating_sub(1);
@@ -141,12 +142,13 @@ impl Caller {
     }
 }
 
-/// Long enough for an election.
+/// The timeout of a call, long enough for an election.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Long enough for a server that has just started to learn the log's format.
+/// The timeout of a call while the log's format does not support calls. Long enough for a newly started server to
+/// learn the format.
 const FORMAT_TIMEOUT: Duration = Duration::from_millis(1500);
 const RETRY: Duration = Duration::from_millis(50);
 /// The memory limit for pending calls.
 const MAX_BYTES: usize = 64 << 20;
-/// A call's entries in the maps, and its waiter in the server.
+/// The estimated overhead per call: its map entries and its waiter in the server.
 const FIXED_BYTES: usize = 1024;

@@ -1,11 +1,11 @@
-//! How servers agree on one log: election, replication, leases and admission (R0–R28), as a state
-//! machine without clock, I/O or randomness of its own.
+//! The consensus protocol: elections, replication, leases and admission (R0–R28). It is a pure state machine
+//! without its own clock, I/O or randomness.
 //!
-//! Owns what is in the log and how far it is committed; what its commands do is
-//! [`Directory`]'s, and what clients are told is [`Replica`](crate::Replica)'s.
+//! This module owns the log and the commit index. [`Directory`] applies the commands, and
+//! [`Replica`](crate::Replica) responds to clients.
 //!
-//! After each input, take outputs from [`Consensus::poll_output`] until there is none, then arm a timer for
-//! [`Consensus::poll_timeout`]. What a link is to carry, and what is to be stored, goes out as it is polled.
+//! After each input, call [`Consensus::poll_output`] until it returns `None`, then set a timer for
+//! [`Consensus::poll_timeout`]. Messages and records must be sent and stored in the order in which they are polled.
 
 pub mod admissions;
 mod batch;
@@ -68,37 +68,38 @@ use silence::Silences;
 use timers::{Random, Timer, Timers};
 use transfer::Copies;
 
-/// The most entries that wait to be committed.
+/// The maximum number of uncommitted entries.
 pub const MAX_UNCOMMITTED: u64 = 65_536;
-/// The most entries of a leader that wait for its own disk: others may commit them without it, and
-/// what waits is in memory.
+/// The maximum number of entries that await the leader's own disk. Followers can commit entries without the
+/// leader's disk, so this backlog in memory needs its own limit.
 pub const MAX_UNSTORED: u64 = 2 * MAX_UNCOMMITTED;
 
-/// The state machine.
+/// The consensus state machine of one server.
 #[derive(Clone, Debug)]
 pub struct Consensus {
     config: Config,
-    /// What must be equal on all servers, as a hash.
+    /// A hash of the settings that must be equal on all servers.
     settings: u64,
-    /// The last time this server was told.
+    /// The time passed with the most recent call.
     now: Instant,
-    /// What is stored, records on their way to the disk included.
+    /// The persistent state, including records that are not durable yet.
     stored: Stored,
     journal: Journal,
     marks: Marks,
-    /// Who was admitted by the log, its uncommitted entries included.
+    /// The boot ids that the log has admitted, including those in uncommitted entries.
     admissions: Admissions,
     commit: Index,
     role: Role,
     contact: Option<Contact>,
     silences: Silences,
     election: Election,
-    /// The process that was promised the highest epoch, if this process promised it (R7).
+    /// The candidate process that received the highest promise, if that promise was made since this server started
+    /// (R7).
     promised_to: Option<ProcessId>,
     promise_due: Option<PromiseDue>,
     copies: Copies,
-    /// The highest epoch whose leader a server without a vote has heard: it promises nothing, but
-    /// obeys no earlier leader either.
+    /// The highest epoch whose leader this server has heard from while it had no vote. A non-voter makes no
+    /// promises, but still rejects older leaders.
     followed: Epoch,
     leases: Leases,
     peers: BTreeMap<NodeId, Peer>,
@@ -106,57 +107,57 @@ pub struct Consensus {
     timers: Timers,
     random: Random,
     outputs: VecDeque<Output>,
-    /// Whether this server made the first entry of the cluster, and has not led yet.
+    /// Whether this server bootstrapped the cluster and has not started to lead yet.
     begins: bool,
     stopped: bool,
 }
 
-/// What a server does. What has a meaning in one role only is kept there.
+/// A server's role, with the state that only that role needs.
 #[derive(Clone, Debug)]
 enum Role {
     /// Follows a leader or waits for one.
     Follower(Follower),
-    /// Asks whether the leader is gone.
+    /// Runs a pre-vote, asking the other servers whether they have lost the leader too.
     Proposer(Proposer),
-    /// Asks for promises.
+    /// Collects promises in order to lead a new epoch.
     Candidate(Candidate),
-    /// Orders the writes.
+    /// Leads the epoch: orders and replicates writes.
     Leader(Box<Leader>),
 }
 
-/// A role as others see it.
+/// A server's role as reported in its status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RoleKind {
     /// Follows a leader or waits for one.
     Follower,
-    /// Asks to lead.
+    /// Runs a pre-vote or an election.
     Candidate,
-    /// Orders the writes.
+    /// Leads the epoch: orders and replicates writes.
     Leader,
-    /// Has no vote: it lost its state, or is new.
+    /// Has no vote, because the server is new or has lost its persistent state.
     Blank,
 }
 
-/// Records that something waits for.
+/// The journal positions of records that must be durable before certain actions.
 #[derive(Clone, Debug, Default)]
 struct Marks {
-    /// The first record: the boot.
+    /// The first record, which stores the boot id.
     boot: Lsn,
-    /// The last promise.
+    /// The record of the most recent promise.
     promise: Lsn,
-    /// The last change of the log to that of a new epoch.
+    /// The most recent record that adopted a new epoch's log.
     adopt: Lsn,
     /// The record that made this server a voter.
     voter: Lsn,
-    /// The record that told this server which cluster it belongs to.
+    /// The record that first stored the cluster id.
     cluster: Lsn,
-    /// Records that added entries, and the last entry of each.
+    /// The records of appended entries that are not durable yet, each with its last index.
     appended: VecDeque<(Lsn, Index)>,
-    /// The last entry that a crash does not remove.
+    /// The index of the last durable entry.
     durable: Index,
 }
 
-/// A promise to be answered as soon as it is stored.
+/// The recipient of a PROMISE message that is sent once the promise is durable.
 #[derive(Clone, Copy, Debug)]
 struct PromiseDue {
     to: NodeId,
@@ -164,10 +165,10 @@ struct PromiseDue {
 }
 
 impl Consensus {
-    /// A server that starts at `now` and finds `stored`.
+    /// Starts a server at `now` from its recovered state `stored`.
     #[must_use]
     pub fn new(now: Instant, mut config: Config, mut stored: Stored) -> Self {
-        // What the server was told counts at the first start only.
+        // The configured member list applies only at bootstrap. Afterwards the stored list takes precedence.
         let same = |known: &Members| known.number() == 0 && known.ids().eq(config.members.ids());
         if let Some(mut known) = stored.members().filter(|known| !same(known)) {
             known.learn(&config.members);
@@ -240,7 +241,7 @@ impl Consensus {
         consensus
     }
 
-    /// Takes in what happened at `now`.
+    /// Handles an input that occurred at `now`.
     pub fn handle(&mut self, now: Instant, input: Input) {
         self.tell_time(now);
         if self.stopped {
@@ -257,7 +258,7 @@ impl Consensus {
         }
     }
 
-    /// Takes in that the time of [`Consensus::poll_timeout`] has come.
+    /// Fires the timers that are due. Call it at the time returned by [`Consensus::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) {
         self.tell_time(now);
         while !self.stopped
@@ -273,21 +274,21 @@ impl Consensus {
         self.timers.next().into_iter().chain(self.batch_deadline()).min().filter(|_| !self.stopped)
     }
 
-    /// Whether this server takes no part any more: it said [`Output::Stop`].
+    /// Whether this server has stopped and emitted [`Output::Stop`].
     #[must_use]
     pub const fn has_stopped(&self) -> bool {
         self.stopped
     }
 
-    /// The next output, until there is none.
+    /// Returns the next output, or `None` if none is left.
     pub fn poll_output(&mut self) -> Option<Output> {
         if self.outputs.is_empty() {
             self.flush();
         }
         loop {
             let mut output = self.outputs.pop_front()?;
-            // Numbered only now, so that a report can go before what waits already. What waited for a
-            // link that has ended meanwhile has no number, and goes nowhere.
+            // Frames are numbered only here, so that a session report can overtake queued frames. Frames queued for
+            // a connection that has since closed are dropped.
             if let Output::Send { peer, link, frame } = &mut output {
                 let on = self.peers.get_mut(peer).filter(|peer| peer.link == *link);
                 let Some(peer) = on else { continue };
@@ -303,7 +304,7 @@ impl Consensus {
     /// Appends a command to the log.
     ///
     /// # Errors
-    /// [`Rejected`] says why it is not taken; nothing has happened then.
+    /// [`Rejected`] gives the reason for refusing the command. The log is then unchanged.
     pub fn propose(&mut self, now: Instant, command: Command) -> Result<Index, Rejected> {
         self.now = now;
         if !self.takes_commands() {
@@ -322,7 +323,8 @@ impl Consensus {
         Ok(self.append(Op::Command(command)))
     }
 
-    /// Sends a message about sessions to a server, if `link` is the one to it still. Whether it is.
+    /// Sends a session message to a server if `link` is still its current connection. Returns whether the message
+    /// was sent.
     pub fn send_session(
         &mut self,
         now: Instant,
@@ -339,9 +341,9 @@ impl Consensus {
         linked
     }
 
-    /// Sends messages about sessions, in their order, before all that waits to be polled: the answer
-    /// to [`Output::Following`], to be given before the next output is polled (R32). Where `link`
-    /// has ended meanwhile nothing is sent: the next one begins with HELLO, and its report follows.
+    /// Queues session messages, in order, ahead of all pending outputs. This is the response to
+    /// [`Output::Following`] and must be called before the next output is polled (R32). If `link` has closed,
+    /// nothing is sent: the next connection starts with HELLO and gets its own report.
     pub fn report(&mut self, node: NodeId, link: PeerLink, messages: Vec<SessionMessage>) {
         if self.peers.get(&node).is_none_or(|peer| peer.link != link) {
             return;
@@ -352,10 +354,10 @@ impl Consensus {
         }
     }
 
-    /// Takes the state after the entry at `index` as a snapshot, in place of the entries before.
+    /// Compacts the log, using `directory` as the snapshot of the state after the entry at `index`.
     ///
     /// # Panics
-    /// When that entry is not committed or not held.
+    /// If that entry is not committed or no longer retained.
     pub fn compact(&mut self, now: Instant, index: Index, directory: Directory) {
         self.now = now;
         assert!(index <= self.commit, "a snapshot is of committed state");
@@ -374,49 +376,49 @@ impl Consensus {
         self.config.me
     }
 
-    /// How it is configured.
+    /// This server's consensus configuration.
     #[must_use]
     pub const fn config(&self) -> &Config {
         &self.config
     }
 
-    /// The last entry known to be committed.
+    /// The index of the last entry known to be committed.
     #[must_use]
     pub const fn commit(&self) -> Index {
         self.commit
     }
 
-    /// The last entry of the log.
+    /// The index of the last entry in the log.
     #[must_use]
     pub fn last(&self) -> Index {
         self.stored.log.last()
     }
 
-    /// The entry at `index`, if it is held.
+    /// The entry at `index`, if the log retains it.
     #[must_use]
     pub fn entry(&self, index: Index) -> Option<&Arc<Entry>> {
         self.stored.log.entry(index)
     }
 
-    /// The state that is stored, records on their way to the disk included.
+    /// The persistent state, including records that are not durable yet.
     #[must_use]
     pub const fn stored(&self) -> &Stored {
         &self.stored
     }
 
-    /// The life of the cluster, once known.
+    /// The id of the cluster incarnation, once it is known.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.stored.log.cluster()
     }
 
-    /// Whether a backup that was restored here is of no use: the cluster has begun without it.
+    /// Whether a backup restored on this server is ignored because the cluster was bootstrapped without it.
     #[must_use]
     pub fn ignores_restored(&self) -> bool {
         self.stored.restored.is_some() && self.cluster().is_some()
     }
 
-    /// What this server is.
+    /// This server's current role.
     #[must_use]
     pub fn role(&self) -> RoleKind {
         match &self.role {
@@ -433,7 +435,7 @@ impl Consensus {
         self.stored.promised.max(self.followed)
     }
 
-    /// The leader this server is, or is in contact with.
+    /// The current leader: this server itself, or the leader that it is in contact with.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
@@ -500,8 +502,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// Gives a record to the storage and takes it into account at once. What must not be said before
-    /// it is durable waits for its place in the journal.
+    /// Emits a record for storage and applies it to the in-memory state immediately. Messages that depend on the
+    /// record wait until the returned journal position is durable.
     fn store(&mut self, record: Record) -> Lsn {
         let lsn = self.journal.issue();
         let (voter, cluster) = (self.stored.voter, self.stored.log.cluster().is_some());
@@ -580,8 +582,8 @@ impl Consensus {
         self.outputs.push_back(Output::Stop(why));
     }
 
-    /// Says what has gathered since the last time: entries to followers, acknowledgements to the
-    /// leader, questions for read points. So one round of inputs is one message to each.
+    /// Emits the work accumulated since the last flush: entries for followers, the acknowledgement for the leader,
+    /// and read point requests. A round of inputs thus produces one message per peer.
     fn flush(&mut self) {
         if self.stopped {
             return;

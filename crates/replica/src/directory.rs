@@ -1,7 +1,8 @@
-//! The replicated state: who is online, the sessions that keep them there, and the sequence.
+//! The replicated state: online users, the sessions that hold their registrations, and the sequence counter.
 //!
-//! Deterministic: equal commands in equal order give equal states, outcomes and changes on every
-//! server. It knows no clock (expiry is a command) and no links (`attachment` has those).
+//! The state machine is deterministic: the same commands in the same order produce the same states, outcomes and
+//! changes on every server. It has no clock (expiry is a command) and does not track connections (see
+//! `attachment`).
 
 mod call_results;
 mod calls;
@@ -50,24 +51,23 @@ pub use users::{Holder, Registration, User, Users};
 
 /// How many ended sessions are remembered for retries (R35 of docs/internals/replication.md).
 const ENDED_SESSIONS: usize = 100_000;
-/// About how many bytes a part has that is loaded: an entry like others.
+/// The approximate size in bytes of one `Command::Load` chunk, comparable to other log entries.
 pub(crate) const LOAD_BYTES: usize = 8 * 1024;
-/// How many results of ended sessions are remembered: full windows in all of them would take
-/// gigabytes, and a session costs its client nothing.
+/// The maximum total number of results retained for ended sessions. Full windows for all of them would take
+/// gigabytes, and clients can create sessions at no cost.
 const ENDED_RESULTS: usize = 1_000_000;
 
-/// How long a session outlives its last link until a command says otherwise: logs and snapshots of servers
-/// that had no such command are read so.
+/// The grace period until a command changes it. It also applies to logs and snapshots from versions without that
+/// command.
 pub const FIRST_GRACE: Duration = Duration::from_secs(10);
 
-/// The most of what clients can add to the directory. They are part of the state: what is over them is
-/// refused when a command is applied, and all must decide alike, at any time. What the state holds
-/// already may be more.
+/// Limits on what clients can add to the directory. They are replicated because they are enforced when a command is
+/// applied, and all servers must reach the same result. The existing state may exceed them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Bounds {
-    /// The most registrations; a new one over it is [`Written::Full`].
+    /// The maximum number of registrations. Further ones fail with [`Written::Full`].
     pub registrations: usize,
-    /// The most live sessions; one over it is [`Opened::Full`].
+    /// The maximum number of live sessions. Further ones fail with [`Opened::Full`].
     pub sessions: usize,
 }
 
@@ -77,16 +77,15 @@ impl Default for Bounds {
     }
 }
 
-/// The state. One command after the other goes through [`Directory::apply`]. A clone costs a few
-/// pointers, and what is changed afterwards is copied piece by piece: that is how a snapshot is
-/// made.
+/// The replicated state, changed by passing commands to [`Directory::apply`] in log order. A clone copies only a
+/// few pointers and later changes are copy-on-write, so a clone serves as a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directory {
     users: Users,
     sessions: OrdMap<ClientId, Arc<Session>>,
-    /// Ended sessions in the order of their end; one command may end several.
+    /// Ended sessions, ordered by when they ended. One command may end several.
     ended: OrdSet<(Index, ClientId)>,
-    /// The results that these remember together.
+    /// The total number of results retained by ended sessions.
     ended_results: usize,
     /// [`ENDED_RESULTS`], or fewer in a test.
     max_ended_results: usize,
@@ -97,50 +96,51 @@ pub struct Directory {
     first: Revision,
     /// The next sequence number.
     next_number: u64,
-    /// How many entries the logs of earlier lives had: sessions go on being numbered behind them.
+    /// The number of log entries in earlier cluster incarnations. Session generations continue after them.
     earlier: u64,
-    /// What is being loaded, while this is nothing yet.
+    /// The partly restored state, while `Command::Load` chunks are being applied to an empty directory.
     loading: Option<Box<Builder>>,
     bounds: Bounds,
-    /// How long a session outlives its last link, which the leader sees to. Here it is known to all.
+    /// How long a session outlives its last connection. The leader enforces it; it is replicated so that all
+    /// servers know it.
     grace: Duration,
     call_results: CallResults,
     keys: Keys,
-    /// The servers, if they were ever changed (R40).
+    /// The cluster's member list, if it was ever changed (R40).
     members: Option<Members>,
 }
 
-/// How a command ended.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Of [`Command::Open`].
+    /// The result of [`Command::Open`].
     Opened(Opened),
-    /// Of [`Command::Write`].
+    /// The result of [`Command::Write`].
     Written(Written),
-    /// Of [`Command::Expire`]: whether the session was live until now.
+    /// The result of [`Command::Expire`]: whether the command ended a live session.
     Expired(bool),
-    /// Of [`Command::Begin`].
+    /// The result of [`Command::Begin`].
     Begun,
-    /// Of what sets a value that all go by.
+    /// The result of a command that changes a replicated setting or expires old data.
     Set,
-    /// Of [`Command::Load`]: whether all is loaded now.
+    /// The result of [`Command::Load`]: whether the restore is complete.
     Loaded(bool),
-    /// Of [`Command::Call`]; no result if the attempt is too old to be deduplicated, and so was ignored.
+    /// The result of [`Command::Call`]. It is `None` if the attempt was ignored as too old to deduplicate.
     Called(CallId, Option<Called>),
 }
 
-/// What a command did besides its outcome.
+/// A side effect of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The directory changed.
     Changed(Change),
-    /// Another session of the same principal took a registration over.
+    /// Another session of the same principal took over a registration.
     Replaced {
-        /// Whose session held it.
+        /// The session that held the registration before.
         holder: (ClientId, Principal),
-        /// Whose registration.
+        /// The registration's username.
         username: Username,
-        /// Of which device.
+        /// The registration's device.
         device: Device,
     },
     /// An operator ended this session.
@@ -173,13 +173,13 @@ impl Directory {
         }
     }
 
-    /// One that is to be loaded by [`Command::Load`].
+    /// Creates a directory that waits to be restored by [`Command::Load`].
     #[must_use]
     pub fn to_be_loaded(first: Revision, bounds: Bounds) -> Self {
         Self { loading: Some(Box::default()), ..Self::new(first, bounds) }
     }
 
-    /// The state in parts that [`Command::Load`] takes.
+    /// Splits the state into chunks for [`Command::Load`].
     pub fn pieces(&self) -> impl Iterator<Item = Piece> + '_ {
         let mut next = Some(Cursor::start());
         std::iter::from_fn(move || {
@@ -189,28 +189,28 @@ impl Directory {
         })
     }
 
-    /// The same, whose sequence goes on from `number` at least.
+    /// Raises the next sequence number to at least `number`.
     #[must_use]
     pub fn with_numbers_from(mut self, number: u64) -> Self {
         self.next_number = self.next_number.max(number);
         self
     }
 
-    /// The same, whose sessions outlive their last link by so long.
+    /// Sets the session grace period.
     #[must_use]
     pub const fn with_grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// The same, of a log that begins with this format.
+    /// Sets the log's initial format.
     #[must_use]
     pub const fn in_format(mut self, format: Format) -> Self {
         self.users.format = format;
         self
     }
 
-    /// Who is online now. Cloning it is cheap and gives a picture that stays as it is.
+    /// The online users. A clone is a cheap, immutable snapshot.
     #[must_use]
     pub const fn users(&self) -> &Users {
         &self.users
@@ -240,25 +240,26 @@ impl Directory {
         self.applied
     }
 
-    /// How many of everything there may be.
+    /// The limits on registrations and sessions.
     #[must_use]
     pub const fn bounds(&self) -> Bounds {
         self.bounds
     }
 
-    /// How long a session outlives its last link.
+    /// How long a session outlives its last connection.
     #[must_use]
     pub const fn grace(&self) -> Duration {
         self.grace
     }
 
-    /// The format of what commands may say: all servers know it (R38).
+    /// The log's current format, which all servers support and which limits the commands that may be appended
+    /// (R38).
     #[must_use]
     pub const fn format(&self) -> Format {
         self.users.format
     }
 
-    /// The servers that the log named last, if they were ever changed (R40).
+    /// The latest member list in the log, if it was ever changed (R40).
     #[must_use]
     pub const fn members(&self) -> Option<&Members> {
         self.members.as_ref()
@@ -270,13 +271,14 @@ impl Directory {
         self.next_number
     }
 
-    /// The generation of a session that the entry at `index` opens: those of earlier lives are below.
+    /// The generation of a session opened by the entry at `index`. It is above all generations of earlier cluster
+    /// incarnations.
     #[must_use]
     pub const fn generation_at(&self, index: Index) -> Generation {
         Generation(self.earlier.saturating_add(index.0))
     }
 
-    /// A session's number for clients: it differs between lives of the cluster too.
+    /// The session number shown to clients, which is also unique across cluster incarnations.
     #[must_use]
     pub const fn session_number(&self, generation: Generation) -> SessionNumber {
         SessionNumber(self.first.0.saturating_add(generation.0))
@@ -288,15 +290,14 @@ impl Directory {
         self.live
     }
 
-    /// The live session of `client` and who stands behind it.
+    /// The generation and principal of the live session of `client`.
     #[must_use]
     pub fn live_session(&self, client: &ClientId) -> Option<(Generation, &Principal)> {
         let session = self.sessions.get(client).filter(|session| session.is_live())?;
         Some((session.generation, session.principal()))
     }
 
-    /// The live sessions in order of their clients' ids, those after this one if any is named, and who stands behind
-    /// each.
+    /// The client id and principal of each live session in client id order, starting after `after` if given.
     pub fn live_sessions_after(
         &self,
         after: Option<&ClientId>,
@@ -307,18 +308,17 @@ impl Directory {
         live.map(|(client, session)| (client, session.principal()))
     }
 
-    /// The gateways that have links of a client, by where they joined.
+    /// The gateways that have connections of `client`, identified by their join positions.
     pub(crate) fn attached(&self, client: &ClientId) -> &[Position] {
         self.sessions.get(client).map_or(&[], |session| &session.attached)
     }
 
-    /// The command with which a gateway said last that it has a link of this client.
+    /// The index of the last command in which a gateway reported a connection of `client`.
     pub(crate) fn attached_at(&self, client: &ClientId) -> Index {
         self.sessions.get(client).map_or_else(Index::default, |session| session.attached_at)
     }
 
-    /// From now on `gateway` has links of this client, or none any more. Those that are not there any more are
-    /// forgotten.
+    /// Records whether `gateway` has connections of `client`, and drops gateways that have departed.
     pub(crate) fn set_attached(
         &mut self,
         client: &ClientId,
@@ -335,17 +335,17 @@ impl Directory {
         }
     }
 
-    /// Above every request of `client` applied so far, if its session is known, live or not.
+    /// A request id above all applied requests of `client`, or `None` if it has no live or remembered session.
     #[must_use]
     pub fn next_id(&self, client: &ClientId) -> Option<RequestId> {
         self.sessions.get(client).map(|session| session.results.next_id())
     }
 
-    /// Applies the command of the entry at `index`; what it did besides its outcome is added to
-    /// `effects`, in order. Not every entry is a command, so indices may have gaps.
+    /// Applies the command of the entry at `index` and appends its side effects to `effects`, in order. Not every
+    /// entry is a command, so indexes may have gaps.
     ///
     /// # Panics
-    /// When `index` is not above that of the last command: no entry is applied twice.
+    /// If `index` is not above that of the last command: no entry may be applied twice.
     pub fn apply(&mut self, index: Index, command: Command, effects: &mut Vec<Effect>) -> Outcome {
         assert!(index > self.applied, "entries are applied once and in order");
         if let Command::Load(piece) = command {
@@ -397,8 +397,8 @@ impl Directory {
         }
     }
 
-    /// Takes a part of what this is to be; whether it is whole now. What does not fit together is
-    /// nothing, on every server alike.
+    /// Adds a chunk of the state being restored, and returns whether the restore is complete. Inconsistent chunks
+    /// abort the restore, identically on every server.
     fn load(&mut self, piece: Piece) -> bool {
         let Some(mut builder) = self.loading.take() else { return false };
         if builder.push(piece).is_err() {
@@ -422,7 +422,7 @@ impl Directory {
         true
     }
 
-    /// The gateways that had links of clients were those of another log, whose positions say nothing here.
+    /// Clears gateway attachments after a restore, because their positions refer to another log.
     fn forget_links(&mut self) {
         let linked = self.sessions.iter().filter(|(_, session)| session.attached_at > Index(0));
         let linked: Vec<ClientId> = linked.map(|(client, _)| client.clone()).collect();
@@ -478,7 +478,7 @@ impl Directory {
         let Some(session) = self.sessions.get(client) else {
             return Written::NotCurrent;
         };
-        // The order of these checks is R23's.
+        // R23 specifies the order of these checks.
         match session.results.lookup(request) {
             Lookup::Known(result) if result.kind() == write.kind() => {
                 return Written::Applied(result.clone());
@@ -506,7 +506,7 @@ impl Directory {
         if let Some(session) = self.session_mut(client) {
             let before = session.results.len();
             session.results.remember(request, result.clone());
-            // An operator may have ended his own.
+            // The write may have ended its own session.
             let further = session.results.len() - before;
             if !session.is_live() {
                 self.ended_results += further;
@@ -551,7 +551,7 @@ impl Directory {
         true
     }
 
-    /// Drops the sessions that ended first while too much is remembered.
+    /// Evicts the oldest ended sessions until they are within the retention limits.
     fn forget_oldest(&mut self) {
         while self.ended.len() > ENDED_SESSIONS || self.ended_results > self.max_ended_results {
             let Some(oldest) = self.ended.get_min().cloned() else { return };
@@ -562,15 +562,14 @@ impl Directory {
         }
     }
 
-    /// A session to change, which is copied before if a snapshot has it too.
+    /// Returns a session for modification, copying it first if a snapshot shares it.
     fn session_mut(&mut self, client: &ClientId) -> Option<&mut Session> {
         self.sessions.get_mut(client).map(Arc::make_mut)
     }
 }
 
-/// Equal states have equal numbers, which is all that equality asks for. It also tells states apart
-/// well enough: what a cluster's state is after an entry is decided by that entry's index, and a
-/// walk through all of the state would cost more than it tells.
+/// Hashes only the counters. Equal states have equal counters, as `Eq` requires. Collisions are rare because the
+/// applied index determines a cluster's state, and traversing the whole state would be expensive.
 impl Hash for Directory {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.applied, self.users.revision(), self.next_number).hash(state);

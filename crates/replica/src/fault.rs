@@ -1,108 +1,109 @@
-//! Faults that tests plant on purpose: a check that does not find them is too weak.
+//! Deliberate bugs that tests inject to verify that the checks detect them.
 //!
-//! Only with the feature `faults`, which nothing but tests turns on; without it `planted` is
-//! always false and costs nothing.
+//! Faults need the `faults` feature, which only tests enable. Without it, `planted` is always false and has no
+//! cost.
 
-/// A rule that is broken. Most of the first ones are the simpler versions whose runs are told in
-/// section 10 of docs/internals/replication.md.
+/// A deliberate violation of a protocol rule. Most of the early variants match the counterexamples in section 10 of
+/// docs/internals/replication.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// An entry commits when all linked servers have it, however few they are.
+    /// An entry commits once all connected servers have it, even if they are not a quorum.
     CommitWithoutQuorum,
-    /// Any set of promises elects.
+    /// Any set of promises elects a leader, even without a quorum.
     ElectWithoutQuorum,
-    /// Leaders answer reads as long as they believe to lead.
+    /// A leader answers reads without a lease, for as long as it believes it is the leader.
     ReadsByBelief,
-    /// Messages of lower epochs are obeyed.
+    /// Servers accept messages from lower epochs.
     OldEpochsObeyed,
-    /// A half elects if it contains the leader that its least informed member believes in.
+    /// Half of the servers can elect a leader if they include the leader known to their least informed member.
     TieByBelief,
-    /// A process that starts has forgotten its promises.
+    /// A restarted process loses its promises.
     PromisesForgotten,
-    /// A half elects if it contains the leader of the highest epoch known, promised ones included.
+    /// Half of the servers can elect a leader if they include the leader of the highest known epoch, even a merely
+    /// promised one.
     TieByKnown,
-    /// A half elects if it contains the leader of the newest established epoch, whatever was
-    /// promised since.
+    /// Half of the servers can elect a leader if they include the leader of the newest established epoch,
+    /// regardless of later promises.
     TieByEstablished,
-    /// Only the highest promise is remembered.
+    /// A server stores only its highest promise instead of all pending epochs.
     HighestPromiseOnly,
-    /// What a server received on an earlier link still counts for its read lease.
+    /// Entries that a follower received on an earlier connection still count toward its read lease.
     ReceiptOutlivesLink,
-    /// A commit index of any epoch is used for the log that is there.
+    /// A server applies a commit index from any epoch to its current log.
     CommitOfOtherEpoch,
-    /// All removals of one expiry have one revision.
+    /// All removals caused by one session expiry share a revision.
     ExpirySharesRevision,
-    /// An acknowledgement says durable before it is.
+    /// A follower acknowledges entries as durable before they are.
     AckBeforeDurable,
-    /// A promise leaves before it is durable.
+    /// A promise is sent before it is durable.
     PromiseBeforeDurable,
-    /// The leader commits what it has appended.
+    /// The leader treats entries as committed as soon as it appends them.
     ReplyBeforeCommit,
-    /// A follower takes as committed what it has received.
+    /// A follower treats entries as committed as soon as it receives them.
     PushBeforeCommit,
-    /// The leader's lease counts from the receipt of acknowledgements.
+    /// The leader's lease starts when acknowledgements arrive instead of when the heartbeat was sent.
     LeaseFromReceipt,
-    /// The log is chosen by the epoch of its last entry.
+    /// An election selects the log by the epoch of its last entry.
     LogByLastEntry,
-    /// A leader that restarts leads on.
+    /// A restarted leader continues to lead its old epoch.
     RestartResumesEpoch,
-    /// A snapshot lacks the results that retries are known by.
+    /// Snapshots omit the stored results that deduplicate retries.
     DedupeLostInSnapshot,
-    /// A snapshot lacks what was said.
+    /// Snapshots omit the retained messages.
     MessagesLostInSnapshot,
-    /// A session ends though it is attached again.
+    /// A session expires although its client has reconnected.
     ExpiryOfAttached,
-    /// A sequence number is given out when the request arrives.
+    /// A sequence number is assigned when the request arrives instead of when it is applied.
     NumberAtArrival,
-    /// A server without a vote votes.
+    /// A blank server votes although it has not been admitted.
     BlankVotes,
-    /// A grant may outlast the leader's own lease.
+    /// A follower's read grant may outlast the leader's own lease.
     GrantBeyondLease,
-    /// A new leader commits though leases of earlier epochs may run.
+    /// A new leader commits while leases from earlier epochs may still be valid.
     NoWaitForOldLeases,
-    /// A commit does not wait for those who may answer reads.
+    /// A commit does not wait for followers that hold a read lease.
     NoWaitForLeaseHolders,
-    /// The acknowledgement of a server counts for its own admission.
+    /// A server's acknowledgement counts toward its own admission.
     AdmitCountsItself,
-    /// The promise of a server that was replaced counts.
+    /// The promise of a replaced server counts toward an election.
     SupersededPromise,
-    /// A promise leaves the read lease as it is.
+    /// A server keeps its read lease after promising a higher epoch.
     LeaseOutlivesPromise,
-    /// What is shown is read although more is held that may be committed.
+    /// Reads use the published state although the log has later entries that may be committed.
     ShownWithoutTail,
-    /// A copy goes on from what has come of another snapshot.
+    /// A snapshot transfer resumes from the chunks of a different snapshot.
     HalfOfAnother,
-    /// Pieces come from the newest snapshot, whichever is being copied.
+    /// A server sends chunks of its newest snapshot instead of the one being transferred.
     PieceOfNewest,
-    /// Of the writes that waited for their link's session the last one goes first.
+    /// Of the writes that waited for their connection's session, the last is submitted first.
     LastWriteFirst,
-    /// What a backup held is copied from the leader of epoch 0 alone.
+    /// The restored backup can be copied only from the leader of epoch 0.
     RestoredByLeaderOnly,
-    /// The log goes on in a format that not every server knows.
+    /// The log advances to a format that not every server supports.
     FormatBeforeAll,
-    /// A gateway applies what it gave to the log, and does not wait until the log says it.
+    /// A gateway applies its batch when it sends it, without waiting to read it from the log.
     AppliedWhenGiven,
-    /// A gateway applies a batch as often as the log has it.
+    /// A gateway applies every duplicate of a batch in the log.
     BatchTwice,
-    /// A gateway heeds what another one says that is gone.
+    /// A gateway applies batches from a departed gateway.
     GoneIsHeard,
-    /// A gateway reads on where the log has forgotten entries that it has not read.
+    /// A gateway continues reading past unread entries that were trimmed from the log.
     GapIsPassedOver,
     /// The coordinator trims the log beyond the snapshot in the store.
     TrimBeforeSnapshot,
-    /// Servers are given clocks that something corrects, by up to a twelfth (R20).
+    /// Servers use clocks that time synchronization slews by up to 1/12 (R20).
     SlewedClocks,
-    /// Writes and reads go on under the members of before when others were named.
+    /// Writes and reads continue under the old member list after the log has named a new one.
     ClosedLogGoesOn,
-    /// Among new members somebody votes who lacks what was decided before them.
+    /// A server votes under a new member list without the log that precedes it.
     VoteWithoutLog,
-    /// A server that was removed still counts.
+    /// A removed server still counts toward a quorum.
     RemovedCounts,
     /// A server's retry of a call is applied again.
     CallAppliedTwice,
     /// An idempotency key is not recorded.
     KeyForgotten,
-    /// A full webhook backlog drops events without a gap.
+    /// A full webhook backlog drops events without reporting a gap.
     WebhookGapOmitted,
     /// A session's write is applied although an earlier entry revoked its token.
     RevokedWriteApplied,
@@ -111,7 +112,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// All of them.
+    /// Every fault.
     pub const ALL: [Self; 50] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
@@ -171,20 +172,20 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Fault>> = const { std::cell::Cell::new(None) };
 }
 
-/// Breaks a rule in all servers that this thread runs, or none.
+/// Injects `fault` into all servers that run on this thread. `None` clears it.
 #[cfg(feature = "faults")]
 pub fn plant(fault: Option<Fault>) {
     PLANTED.set(fault);
 }
 
-/// Whether this rule is broken.
+/// Whether `fault` is injected on this thread.
 #[cfg(feature = "faults")]
 #[must_use]
 pub fn planted(fault: Fault) -> bool {
     PLANTED.get() == Some(fault)
 }
 
-/// Whether this rule is broken: it is not.
+/// Always false, because faults cannot be injected without the `faults` feature.
 #[cfg(not(feature = "faults"))]
 #[must_use]
 pub const fn planted(_: Fault) -> bool {

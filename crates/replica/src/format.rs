@@ -1,43 +1,43 @@
-//! In which form values are stored and sent: postcard, compact bytes without names, in one of several
-//! formats.
+//! The versioned encoding of stored and transmitted values. It uses postcard, a compact binary encoding without
+//! field names.
 //!
-//! Every file and every link says its format, and each one that was ever released is read and written.
-//! [`Since`] marks what came later; a value that says more than a format can is not written in it. When
-//! the log may say more is rule R38 of docs/internals/replication.md.
+//! Every file and peer connection declares its format, and every released format remains supported. [`Since`] marks
+//! fields added later; encoding fails if a value uses a feature that the format lacks. R38 of
+//! docs/internals/replication.md specifies when the log may advance to a newer format.
 
 use std::cell::Cell;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-/// A format of all that is stored and sent.
+/// The version number of the encoding used on disk and between servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Format(pub u32);
 
 impl Format {
-    /// The one before there were several.
+    /// The original format, from before formats were numbered.
     pub const FIRST: Self = Self(1);
-    /// The one that this version adds to. Once a version that writes it is released (`tests/data` has
-    /// what it wrote), the next addition needs the next number.
+    /// The newest format, which this version may extend. Once a release writes it (`tests/data` has samples), the
+    /// next addition needs a new number.
     pub const NEWEST: Self = Self(5);
 
-    /// All that this version knows, the newest first.
+    /// All formats that this version supports, newest first.
     pub fn known() -> impl Iterator<Item = Self> {
         (Self::FIRST.0..=Self::NEWEST.0).rev().map(Self)
     }
 
-    /// Adds the bytes of a value to `bytes`.
+    /// Appends the encoding of `value` to `bytes`.
     ///
     /// # Errors
-    /// The value says what this format cannot.
+    /// The value cannot be represented in this format.
     pub fn write<T: Serialize>(self, value: &T, bytes: Vec<u8>) -> postcard::Result<Vec<u8>> {
         self.within(|| postcard::to_extend(value, bytes))
     }
 
-    /// The value that the bytes begin with, and what comes after it.
+    /// Decodes a value from the start of `bytes`, and returns it with the remaining bytes.
     ///
     /// # Errors
-    /// They say nothing that is known in this format.
+    /// The bytes are not a valid value in this format.
     pub fn read<'a, T: Deserialize<'a>>(self, bytes: &'a [u8]) -> postcard::Result<(T, &'a [u8])> {
         self.within(|| postcard::take_from_bytes(bytes))
     }
@@ -95,7 +95,8 @@ impl fmt::Display for Format {
 }
 
 thread_local! {
-    /// The format that is being written or read: serde hands nothing down to the fields of a value.
+    /// The format being encoded or decoded. It is thread-local because serde cannot pass context to a value's
+    /// fields.
     static CURRENT: Cell<Format> = const { Cell::new(Format::NEWEST) };
     /// Whether [`Format::read_all`] is trying the second layout of format 2.
     static IS_EXTENDED: Cell<bool> = const { Cell::new(false) };
@@ -106,14 +107,14 @@ pub(crate) fn read_extended<T>(read: impl FnOnce() -> T) -> T {
     if IS_EXTENDED.get() { Format(3).within(read) } else { read() }
 }
 
-/// A field that came with format `N`: `#[serde(with = "Since::<N>")]`. What is older has its default.
+/// Marks a field added in format `N`: `#[serde(with = "Since::<N>")]`. In older formats it has its default value.
 pub struct Since<const N: u32>;
 
 impl<const N: u32> Since<N> {
-    /// For serde.
+    /// Serializes the field, or omits it in a format before `N`.
     ///
     /// # Errors
-    /// It says something, and the format is an older one.
+    /// The format is older than `N` and the value is not the default.
     pub fn serialize<T, S>(value: &T, to: S) -> Result<S::Ok, S::Error>
     where
         T: Serialize + Default + PartialEq,
@@ -126,10 +127,10 @@ impl<const N: u32> Since<N> {
         }
     }
 
-    /// For serde.
+    /// Deserializes the field, or returns its default in a format before `N`.
     ///
     /// # Errors
-    /// Those of the value.
+    /// The value fails to deserialize.
     pub fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
     where
         T: Deserialize<'de> + Default,
@@ -139,15 +140,15 @@ impl<const N: u32> Since<N> {
     }
 }
 
-/// A field that may be missing since format `N`, and was always there before:
+/// Marks a field that is optional from format `N` and required in older formats:
 /// `#[serde(with = "OptionalSince::<N>")]`.
 pub struct OptionalSince<const N: u32>;
 
 impl<const N: u32> OptionalSince<N> {
-    /// For serde.
+    /// Serializes the field as an `Option`, or as a bare value in a format before `N`.
     ///
     /// # Errors
-    /// It is missing, and the format is an older one.
+    /// The format is older than `N` and the value is `None`.
     pub fn serialize<T, S>(value: &Option<T>, to: S) -> Result<S::Ok, S::Error>
     where
         T: Serialize,
@@ -160,10 +161,10 @@ impl<const N: u32> OptionalSince<N> {
         }
     }
 
-    /// For serde.
+    /// Deserializes the field as an `Option`, or as a bare value in a format before `N`.
     ///
     /// # Errors
-    /// Those of the value.
+    /// The value fails to deserialize.
     pub fn deserialize<'de, T, D>(from: D) -> Result<Option<T>, D::Error>
     where
         T: Deserialize<'de>,
@@ -215,7 +216,7 @@ fn unsaid<E: ser::Error>(format: Format) -> E {
 mod tests {
     use super::*;
 
-    /// As it was, and as it became.
+    /// The layout of `New` in format 1.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Old(u8, u16, u8);
 

@@ -1,8 +1,8 @@
-//! A server whose log is kept elsewhere, as a state machine.
+//! The state machine of a gateway: a server whose replicated log is kept in an external log store.
 //!
-//! Any number of them, the *gateways* of a directory, apply the same entries in the same order and so have the same
-//! [`State`]. What clients want and what the log says goes in; answers, changes, and what the log is to take come out.
-//! The log alone decides: a step counts when this gateway reads it there, and not before.
+//! All gateways of a directory apply the same entries in the same order, and so have the same [`State`]. The inputs
+//! are client requests and log events; the outputs are responses, changes and batches to append. A step takes
+//! effect only when the gateway reads it back from the log.
 
 mod calls;
 mod clients;
@@ -42,71 +42,71 @@ use queue::{Queue, Waiter};
 use reads::Reads;
 use state::State;
 
-/// What happens to a gateway.
+/// An input to the gateway state machine.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A client wants something.
+    /// A client request or connection event.
     Client(ClientInput),
-    /// It has joined, by the entry at this place, which it may not have read yet.
+    /// This gateway has joined with the entry at this position, which it may not have read yet.
     Joined(Position),
     /// The next entry of the log.
     Entry(Position, Entry),
-    /// The log has this batch.
+    /// The log store has appended the batch with this number.
     Appended(u64),
-    /// When it was asked so, all entries that the log had were up to there.
+    /// The log store's response to a read point request.
     ReadPoint {
-        /// The number of the question.
+        /// The number of the read point request.
         ticket: u64,
-        /// The last of the entries.
+        /// A position at or after every entry that the log had when the request was made.
         point: Position,
     },
-    /// The log has forgotten entries that this gateway has not read.
+    /// Entries that this gateway has not read were trimmed from the log.
     Trimmed,
-    /// The state up to there is kept where this gateway finds it after a restart.
+    /// The state up to this position is saved and survives a restart of this gateway.
     Kept(Position),
 }
 
-/// What is due, in order.
+/// An action that the gateway's driver must perform, in order.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// Something is due to clients.
+    /// A response or notification for clients.
     Client(ClientOutput),
     /// The directory changed.
     Changed(Change),
-    /// The directory is another one, without the changes that led to it.
+    /// The directory was replaced by a snapshot, without the intermediate changes.
     Installed {
-        /// The revision of the new one, from which changes go on.
+        /// The revision of the new directory, from which changes continue.
         revision: Revision,
     },
-    /// The log is to take a batch, with this number. It is told until the log has it, be it twice.
+    /// Append the batch with this number, retrying until the log store confirms it. Duplicates are harmless.
     Append(u64, Vec<u8>),
-    /// The log is to be asked how far it is, until it answers.
+    /// Request the log's latest position with this ticket, retrying until the log store responds.
     AskReadPoint(u64),
-    /// Nobody needs the entries up to there any more. Pass it to [`trimmer::Trimmer::request`].
+    /// No gateway needs the entries up to this position. Pass it to [`trimmer::Trimmer::request`].
     Trim(Position),
-    /// It is to join anew: it counts as gone, or gives up the place that it has.
+    /// Join again, because this gateway has departed or is giving up its lease.
     Join,
-    /// Its state is another one than that of the gateway that joined first, which must not be. Until another one is there
-    /// nothing is answered from it; [`Output::Load`] follows.
+    /// This gateway's state has diverged from the coordinator's, which indicates a bug. It answers no requests
+    /// until a snapshot is installed; [`Output::Load`] follows.
     Differs,
-    /// It needs a newer state from elsewhere, for [`Gateway::install`], and then what comes after that.
+    /// Fetch a newer snapshot for [`Gateway::install`], then follow the log from its position.
     Load,
-    /// The log says what this version does not know: the gateway must not go on.
+    /// The log contains an entry that this version cannot decode, so the gateway must stop.
     Stop(Unreadable),
 }
 
-/// The state machine. After each input, or several that came together, take outputs from [`Gateway::poll_output`] until
-/// there is none, then arm a timer for [`Gateway::poll_timeout`].
+/// The gateway state machine. After each input or group of inputs, drain [`Gateway::poll_output`], then set a timer
+/// for [`Gateway::poll_timeout`].
 #[derive(Clone, Debug)]
 pub struct Gateway {
     config: Config,
     now: Instant,
-    /// What time it is for people, in Unix milliseconds, if that was said.
+    /// The wall-clock time in Unix milliseconds, if the driver has set it.
     date_ms: Option<u64>,
     state: State,
-    /// Where it joined; none while it has to.
+    /// The log position at which this gateway joined, or `None` while it has yet to join.
     me: Option<Position>,
-    /// What the log said and is not applied.
+    /// Entries read from the log but not yet applied.
     entries: VecDeque<(Position, Entry)>,
     applying: Option<Applying>,
     /// How many more steps may be applied in this round.
@@ -116,41 +116,42 @@ pub struct Gateway {
     caller: Caller,
     reads: Reads,
     keeper: Keeper,
-    /// The last sums of the state, and after how many commands each was taken.
+    /// Recent checksums of the state, each with the applied index at which it was computed.
     sums: VecDeque<(Index, u64)>,
-    /// Whether one of them was another one than it should be.
+    /// Whether one of this gateway's checksums differed from the coordinator's.
     differs: bool,
-    /// Requests that wait for their link's session until then.
+    /// Requests that wait for their connection's session, each with its deadline.
     unanswered: VecDeque<(Instant, LinkId, RequestId)>,
-    /// Up to there it finds the state again after a restart.
+    /// The position up to which the state is saved and survives a restart.
     kept: Position,
     /// The gateway must save the state up to this position and report that (G17).
     save_point: Position,
-    /// When the time was looked at last.
+    /// When `handle_timeout` last ran.
     ticked: Instant,
     hearing: Hearing,
-    /// How many bytes the log has said, and how many when this gateway last said what it has kept.
+    /// The total batch bytes read from the log. The next field is that total when this gateway last reported its
+    /// saved position.
     told: u64,
     told_then: u64,
-    /// The last batch that it gave the log, and when.
+    /// The number and send time of the last batch sent to the log store.
     given: (u64, Instant),
     has_stopped: bool,
     outputs: VecDeque<Output>,
     effects: Vec<Effect>,
 }
 
-/// A batch some of which may be applied.
+/// A batch that is being applied.
 #[derive(Clone, Debug)]
 struct Applying {
     at: Position,
     gateway: Position,
     steps: std::vec::IntoIter<Step>,
-    /// Who waits for each of them here.
+    /// The local waiter for each remaining step.
     waiters: std::vec::IntoIter<Waiter>,
 }
 
 impl Gateway {
-    /// A gateway that starts at `now` with this state, which it finds again after a restart, and is to read on from there.
+    /// Creates a gateway from a saved `state`. It continues reading the log from that state's position.
     #[must_use]
     pub fn new(now: Instant, config: Config, state: State) -> Self {
         Self {
@@ -183,60 +184,60 @@ impl Gateway {
         }
     }
 
-    /// The state, as far as this gateway has applied: in the midst of a batch it is nobody else's.
+    /// The applied state. In the middle of a batch it does not correspond to any log position.
     #[must_use]
     pub const fn state(&self) -> &State {
         &self.state
     }
 
-    /// How many entries have come that are not applied: the log should wait when there are many.
+    /// The number of entries received but not yet applied. The driver should pause reading when it is large.
     #[must_use]
     pub fn backlog(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether the log has told all that it was given.
+    /// Whether every step that this gateway queued has been read back from the log.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// Whether all of each entry is applied that began to be: only such a state may be copied.
+    /// Whether no entry is partly applied. Only then may the state be used as a snapshot.
     #[must_use]
     pub const fn is_between_entries(&self) -> bool {
         self.applying.is_none()
     }
 
-    /// Up to there it finds the state again after a restart.
+    /// The position up to which the state is saved and survives a restart.
     #[must_use]
     pub const fn kept(&self) -> Position {
         self.kept
     }
 
-    /// How many bytes the log has said: so much has to be said again where the state is not kept.
+    /// The total batch bytes read from the log. Bytes read since the last save must be replayed after a restart.
     #[must_use]
     pub const fn told(&self) -> u64 {
         self.told
     }
 
-    /// Where it joined, while it counts as there.
+    /// The log position at which this gateway joined, or `None` while it is not a member.
     #[must_use]
     pub const fn joined(&self) -> Option<Position> {
         self.me
     }
 
-    /// Since when nothing proves that its state is the newest.
+    /// The latest time at which this gateway's state is known to have been current.
     #[must_use]
     pub const fn heard(&self) -> Instant {
         self.reads.heard()
     }
 
-    /// Takes in what time it is for people, in Unix milliseconds. Nothing is decided by it.
+    /// Sets the wall-clock time in Unix milliseconds. It is used for timestamps in commands, never for timeouts.
     pub const fn set_date(&mut self, date_ms: u64) {
         self.date_ms = Some(date_ms);
     }
 
-    /// Takes in what happened at `now`.
+    /// Handles an input that arrived at `now`.
     pub fn handle(&mut self, now: Instant, input: Input) {
         self.now = now;
         match input {
@@ -246,7 +247,7 @@ impl Gateway {
                 for link in self.links.report() {
                     self.attach(link.link);
                 }
-                // The log may have said already that it is gone again.
+                // This gateway's departure may already have been read from the log.
                 self.look_whether_gone();
             }
             Input::Entry(at, entry) => {
@@ -267,7 +268,7 @@ impl Gateway {
         }
     }
 
-    /// Takes in that the time of [`Gateway::poll_timeout`] has come.
+    /// Runs the timers. Call it at the time returned by [`Gateway::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) {
         let ran = now.since(self.ticked).min(2 * TICK);
         (self.now, self.ticked) = (now, now);
@@ -287,14 +288,14 @@ impl Gateway {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let more = self.is_behind().then_some(self.now);
-        // What waits too long is seen then, too.
+        // The periodic tick also detects request timeouts.
         let tick = Some(self.ticked + TICK);
         let keeper = self.keeper.next_deadline().filter(|_| !self.queue.is_half_full());
         let next = [more, keeper, tick, self.caller.poll_timeout()].into_iter().flatten().min();
         next.filter(|_| !self.has_stopped)
     }
 
-    /// The next output, until there is none.
+    /// Returns the next output, or `None` when there are no more.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             if let Some(output) = self.outputs.pop_front() {
@@ -314,8 +315,8 @@ impl Gateway {
         }
     }
 
-    /// The state after entries that the log does not have any more takes the place of the one here, and the log is to be
-    /// followed from there. Not so if it is no newer one, which does not help: then another one is asked for.
+    /// Replaces the state with a snapshot that covers trimmed entries; the driver then follows the log from its
+    /// position. If the snapshot is not newer, returns false and requests another.
     #[must_use]
     pub fn install(&mut self, state: State) -> bool {
         if state.position <= self.state.position {
@@ -333,11 +334,11 @@ impl Gateway {
         if !self.state.directory.users().revocations().is_empty() {
             self.outputs.push_back(Output::Client(ClientOutput::Revoked { subject: None }));
         }
-        // Some may wait for the rest of a batch of which a part was applied here.
+        // Requests may be waiting for the rest of a partly applied batch.
         let applying = self.applying.take();
         self.leave_unknown(applying.into_iter().flat_map(|it| it.waiters).collect());
         let own = self.state.gateways.values().find(|member| Some(member.joined) == self.me);
-        // Where it is gone by now, any of its batches may have come before that.
+        // If this gateway has departed in the snapshot, any of its batches may have been applied before that.
         let is_gone = own.is_none() && self.me.is_some_and(|me| me <= self.state.position);
         let last = if is_gone { u64::MAX } else { own.map_or(0, |member| member.batch) };
         let passed_over = self.queue.passed_over(last);
@@ -364,7 +365,7 @@ impl Gateway {
         self.outputs.push_back(Output::Load);
     }
 
-    /// These steps are in the log or may yet be, and what comes of them is not heard here.
+    /// Resolves the waiters of steps that may reach the log but whose results this gateway will not see.
     fn leave_unknown(&mut self, waiters: Vec<Waiter>) {
         for waiter in waiters {
             match waiter {
@@ -381,7 +382,7 @@ impl Gateway {
         !self.differs && (self.applying.is_some() || !self.entries.is_empty())
     }
 
-    /// Applies what the log said, as much as there is room for in this round.
+    /// Applies received entries until this round's step budget is used up.
     fn apply_some(&mut self) {
         while self.room > 0 && !self.has_stopped && !self.differs {
             let Some(applying) = &mut self.applying else {
@@ -424,7 +425,7 @@ impl Gateway {
                 let is_own = self.me == Some(head.gateway);
                 let waiters = if is_own { self.queue.came_back(head.number) } else { Vec::new() };
                 if is_own && head.number == self.given.0 {
-                    // All that the log had when it was given this is applied.
+                    // Everything that the log contained when this batch was sent has been applied.
                     self.reads.hear(self.given.1);
                 }
                 let (steps, waiters) = (steps.into_iter(), waiters.into_iter());
@@ -443,16 +444,16 @@ impl Gateway {
         }
     }
 
-    /// Everybody ignores what a gateway says that is gone: one that finds itself gone begins anew. Its links stay, and
-    /// so do their sessions if it is back in time.
+    /// Rejoins if the log shows that this gateway has departed, since its batches are then ignored. Its connections
+    /// stay open, and their sessions survive if it rejoins in time.
     fn look_whether_gone(&mut self) {
         if self.me.is_some_and(|me| me <= self.state.position && !self.state.is_there(me)) {
             self.begin_anew();
         }
     }
 
-    /// The log does not take what this gateway has to say, or does not tell it anything. It goes, so that nothing piles up
-    /// here and another one can be the keeper, and joins anew when it can.
+    /// Gives up the lease because the log store accepts no batches or delivers nothing. This keeps the queue from
+    /// growing and lets another gateway become the coordinator. The gateway rejoins when it can.
     fn give_up(&mut self) {
         if self.me.take().is_some() {
             let given = self.queue.passed_over(u64::MAX);
@@ -518,7 +519,7 @@ impl Gateway {
         }
     }
 
-    /// A gateway, perhaps this one, has a link of a client.
+    /// Handles an applied `Attach` step from any gateway, including this one.
     fn attached(&mut self, who: &Identity, opened: Opened, waiter: Waiter) {
         let session = match opened {
             Opened::Live { generation, next_id } => {
@@ -530,7 +531,7 @@ impl Gateway {
         };
         if session.is_ok() {
             self.keeper.forget(who);
-            // Other links of the client keep its session alive, too (R29).
+            // The client's other connections also keep its session alive (R29).
             for link in self.links.with(who, LinkSession::Without) {
                 self.attach(link);
             }
@@ -544,7 +545,7 @@ impl Gateway {
         }
     }
 
-    /// Gives the log the next batch, if one is due.
+    /// Sends the next batch to the log store if one is due, and returns whether it did.
     fn append(&mut self) -> bool {
         let Some(me) = self.me else { return false };
         let format = self.state.directory.format();
@@ -562,9 +563,9 @@ impl Gateway {
     }
 }
 
-/// How often the time is looked at.
+/// How often timeouts are checked.
 const TICK: Duration = Duration::from_millis(100);
-/// After so many entries a gateway tells up to where it has kept the state, even if it has nothing else to say.
+/// A gateway reports its saved position once it has advanced by this many entries, even with no steps to send.
 const KEPT_EVERY: u64 = 1_000;
-/// Or after so many bytes.
+/// After reading this many bytes, a gateway reports any advance of its saved position.
 const KEPT_EVERY_BYTES: u64 = 64 << 20;

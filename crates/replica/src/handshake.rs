@@ -1,8 +1,8 @@
-//! Who may open a link between two servers, decided before it carries anything.
+//! Decides whether two servers may open a peer connection, before it carries any message.
 //!
-//! Owns how two servers agree on a [`Format`] and what each says of itself when it dials;
-//! that the two belong to the same cluster's life, and go by the same members and settings, is told by HELLO,
-//! the first message on the link (R3, R26, R42 of docs/internals/replication.md).
+//! This covers [`Format`] negotiation and how each server identifies itself. The cluster incarnation, members and
+//! settings are checked later by HELLO, the connection's first message (R3, R26, R42 of
+//! docs/internals/replication.md).
 
 use std::fmt;
 use std::time::Duration;
@@ -13,65 +13,66 @@ use crate::Format;
 use crate::consensus::config::Members;
 use crate::consensus::ids::ProcessId;
 
-/// What a link that speaks this format is called in the HTTP upgrade.
+/// The WebSocket subprotocol name of a peer connection in this format.
 #[must_use]
 pub fn subprotocol(format: Format) -> String {
     format!("rollcall.peer.v{format}")
 }
 
-/// All that this server speaks, as it offers them.
+/// The comma-separated subprotocols that this server offers.
 #[must_use]
 pub fn subprotocols() -> String {
     Format::known().map(subprotocol).collect::<Vec<_>>().join(", ")
 }
 
-/// The newest format among those offered that this server speaks too.
+/// The newest offered format that this server also supports.
 #[must_use]
 pub fn choose<'a>(offered: impl Iterator<Item = &'a str>) -> Option<Format> {
     let known = |name| Format::known().find(|format| subprotocol(*format) == name);
     offered.filter_map(known).max()
 }
 
-/// What a server says of itself when it dials another one, or is dialled.
+/// How a server identifies itself in the peer handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// Its id.
+    /// The server's node id.
     pub node: NodeId,
-    /// The identity of this start of its process.
+    /// The random id of the server's current process.
     pub process: ProcessId,
-    /// All servers of the cluster, as it knows them: the version before compares them here, this one in HELLO (R42).
+    /// The cluster members known to the server. The previous version compares them in the handshake; this version
+    /// compares them in HELLO (R42).
     pub members: Vec<NodeId>,
 }
 
-/// A link to a server, as far as a second one to it depends on that.
+/// An existing peer connection, used to decide whether a new one may replace it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Linked {
-    /// Which start of its process it is to.
+    /// The id of the peer's process.
     pub process: ProcessId,
-    /// How long nothing came on it.
+    /// How long the connection has been silent.
     pub silence: Duration,
 }
 
-/// Why two servers do not link.
+/// Why a peer connection was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// It looks for another server than this one.
+    /// The dialing server reached a different server than it intended.
     Elsewhere {
-        /// Who it looks for.
+        /// The id that was dialed.
         wanted: NodeId,
-        /// Who this is.
+        /// The id of the server that was reached.
         found: NodeId,
     },
-    /// It has this server's own id.
+    /// The peer has this server's own id.
     SameId(NodeId),
-    /// Of two servers the one with the higher id dials.
+    /// The peer dialed although it has the lower id.
     Direction(NodeId),
-    /// Another process with that id is linked, and alive.
+    /// Another live process with the peer's id is already connected.
     Twice(NodeId),
 }
 
 impl Refusal {
-    /// One word for it, for counting.
+    /// A short label for metrics.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -110,7 +111,7 @@ impl fmt::Display for Refusal {
 
 impl std::error::Error for Refusal {}
 
-/// A server of a cluster, as it meets others.
+/// One server's rules for dialing and accepting peers.
 #[derive(Clone, Debug)]
 pub struct LinkPolicy {
     me: NodeId,
@@ -119,31 +120,30 @@ pub struct LinkPolicy {
 }
 
 impl LinkPolicy {
-    /// The one of server `me`, for which a link is dead that was silent for `suspect`.
+    /// Creates the policy of server `me`. A connection that is silent for `suspect` counts as dead.
     #[must_use]
     pub const fn new(me: NodeId, members: Members, suspect: Duration) -> Self {
         Self { me, members, suspect }
     }
 
-    /// What this server says of itself.
+    /// This server's handshake introduction.
     #[must_use]
     pub fn introduce(&self, process: ProcessId) -> Introduction {
         Introduction { node: self.me, process, members: self.members.ids().collect() }
     }
 
-    /// Whether this server dials that one: a member those with a lower id, and who is none all of them.
+    /// Whether this server dials `id`. A member dials the lower ids, and a non-member dials all servers.
     #[must_use]
     pub fn dials(&self, id: NodeId) -> bool {
         id < self.me || (id != self.me && !self.members.contains(self.me))
     }
 
-    /// Whether a server that dialled and looks for `wanted` may open a link, beside the one there
-    /// is. A new link of the same process replaces the old one; one of another process must wait
-    /// until the old one is seen to be dead, so that of two processes with one id only one takes
-    /// part.
+    /// Decides whether to accept a peer that dialed `wanted`, given any existing connection to that peer. A new
+    /// connection from the same process replaces the old one. Another process must wait until the old connection is
+    /// dead, so that only one process with a given id takes part.
     ///
     /// # Errors
-    /// [`Refusal`] says why not.
+    /// Returns the [`Refusal`] if the connection must be rejected.
     pub fn admit(
         &self,
         from: &Introduction,
@@ -154,7 +154,7 @@ impl LinkPolicy {
             return Err(Refusal::Elsewhere { wanted, found: self.me });
         }
         self.know(from)?;
-        // One that is no member is dialled by nobody else.
+        // A non-member may dial regardless of its id, since no server dials it.
         if from.node < self.me && self.members.contains(from.node) {
             return Err(Refusal::Direction(from.node));
         }
@@ -166,10 +166,10 @@ impl LinkPolicy {
         Ok(())
     }
 
-    /// Whether the server that answered is the one that was dialled.
+    /// Checks that the responding server is the one that was dialed.
     ///
     /// # Errors
-    /// [`Refusal`] says why not.
+    /// Returns a [`Refusal`] if it has another id, or this server's own.
     pub fn recognise(&self, found: &Introduction, wanted: NodeId) -> Result<(), Refusal> {
         if found.node != wanted {
             return Err(Refusal::Elsewhere { wanted, found: found.node });
@@ -209,7 +209,7 @@ mod tests {
     fn the_newest_format_that_both_speak_is_taken() {
         let choose = |offered: &str| choose(offered.split(", "));
         assert_eq!(choose(&subprotocols()), Some(Format::NEWEST));
-        // What the first version offers, and one that is to come.
+        // Offers from the first release and from a future one.
         assert_eq!(choose("rollcall.peer.v1"), Some(Format::FIRST));
         assert_eq!(
             choose("rollcall.peer.v99, rollcall.peer.v2, rollcall.peer.v1"),
@@ -241,7 +241,7 @@ mod tests {
         let (alive, dead) = (Duration::from_millis(399), SUSPECT);
         assert_eq!(admitted(&from(3), linked(8, alive)), Err(Refusal::Twice(NodeId(3))));
         assert_eq!(admitted(&from(3), linked(8, dead)), Ok(()));
-        // The same process dials anew: whatever it had open is over.
+        // A new connection from the same process replaces its old one at once.
         assert_eq!(admitted(&from(3), linked(7, Duration::ZERO)), Ok(()));
     }
 

@@ -1,6 +1,6 @@
-//! The last changes, kept so that a subscription can resume after the revision it has seen (R36).
+//! Recent changes, retained so that a subscription can resume after its last revision (R36).
 //!
-//! Owns the two bounds, count and bytes; who asks for which changes is the subscriptions' business.
+//! Retention is limited by count and by bytes. Filtering is left to the subscriptions.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use rollcall_shared::id::Revision;
 
 use crate::directory::{Change, Event, Messages, Said};
 
-/// A change as its keeper holds it: alone, or with what the keeper made of it.
+/// An element of a `History`: a change, possibly with data that the history's owner derived from it.
 pub trait Kept: Clone {
-    /// The change.
+    /// The underlying change.
     fn change(&self) -> &Change;
 
-    /// About how many bytes of memory it takes.
+    /// The element's approximate memory usage in bytes.
     fn memory_bytes(&self) -> usize;
 }
 
@@ -28,7 +28,7 @@ impl Kept for Arc<Change> {
     }
 }
 
-/// The last changes in order of revision, without a gap. A copy costs a few pointers.
+/// The most recent changes in revision order, without gaps. A clone copies only a few pointers.
 #[derive(Clone, Debug)]
 pub struct History<C: Clone = Arc<Change>> {
     changes: Vector<C>,
@@ -47,7 +47,7 @@ impl<C: Kept> History<C> {
         Self { changes: Vector::new(), bytes: 0, max_changes, max_bytes, floor, newest: floor }
     }
 
-    /// Forgets all changes, and goes on after `floor`.
+    /// Discards all changes and continues after revision `floor`.
     pub fn begin_anew(&mut self, floor: Revision) {
         *self = Self::new(floor, self.max_changes, self.max_bytes);
     }
@@ -64,11 +64,11 @@ impl<C: Kept> History<C> {
         self.newest
     }
 
-    /// Adds the next change and drops the oldest ones over a bound. What was said is not kept here: it is part of the
-    /// state, and must not push out who came and went.
+    /// Adds the next change and evicts the oldest ones beyond either limit. Messages only advance the revision:
+    /// they are retained in the replicated state, and must not displace presence events.
     ///
     /// # Panics
-    /// When `change` is not the next one: a gap would reach subscribers.
+    /// If `change` does not have the next revision, because subscribers would see a gap.
     pub fn push(&mut self, change: C) {
         let next = change.change().revision;
         assert_eq!(next, self.newest.next(), "changes come without a gap");
@@ -103,7 +103,7 @@ impl<C: Kept> History<C> {
         self.changes.binary_search_by_key(&revision, |change| change.change().revision)
     }
 
-    /// What happened after `revision`, in order: changes that are kept here, and what was said, as the state has it.
+    /// The events after `revision` in order, merged from this history and the state's retained messages.
     pub fn after<'a>(
         &'a self,
         revision: Revision,
@@ -123,17 +123,17 @@ impl<C: Kept> History<C> {
     }
 }
 
-/// Something that has happened.
+/// A retained event: a change from the history or a message from the state.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Past<'a, C> {
-    /// A change, as it is kept.
+    /// A presence event or message deletion from the history.
     Changed(&'a C),
-    /// Something that was said.
+    /// A retained message.
     Said(&'a Arc<Said>),
 }
 
 impl<C: Kept> Past<'_, C> {
-    /// When, in the order of all that happens.
+    /// The event's position in the cluster-wide order.
     #[must_use]
     pub fn revision(&self) -> Revision {
         match self {

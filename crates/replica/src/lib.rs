@@ -1,10 +1,10 @@
-//! The replicated state of Rollcall and what drives it, as pure state machines.
+//! Rollcall's replicated state and the pure state machines that drive it.
 //!
-//! [`Directory`] is the state itself: commands go in, outcomes and changes come out, the same on
-//! every server. [`Replica`] decides which commands there are: it knows the links of clients and of
-//! other servers, and the time. [`History`] keeps the last changes for subscriptions that resume.
+//! [`Directory`] is the state: it turns commands into outcomes and changes, identically on every server.
+//! [`Replica`] produces those commands from client requests, peer messages and time. [`History`] retains recent
+//! changes for resuming subscriptions.
 //!
-//! Owns no socket, clock, thread, file or randomness; `rollcall-server` has those.
+//! The crate uses no sockets, clocks, threads, files or randomness; `rollcall-server` provides them.
 //!
 //! This crate is internal to Rollcall and has no stable API.
 

@@ -1,9 +1,8 @@
-//! A server's part of the cluster, as a state machine: links and requests of clients and messages of
-//! other servers go in; answers, changes, messages and records come out.
+//! The state machine of one server in the built-in cluster. Its inputs are client connections, client requests and
+//! peer messages; its outputs are responses, changes, peer messages and journal records.
 //!
-//! It joins the [`Consensus`] on a log, the [`Directory`] that the log leads to, and the sessions of
-//! clients across servers (section 7 of docs/internals/replication.md). The very code that the simulator
-//! runs is what the server runs.
+//! It combines [`Consensus`] on the log, the [`Directory`] that the log is applied to, and client sessions across
+//! servers (section 7 of docs/internals/replication.md). The simulator and the server run this same code.
 
 mod apply;
 mod calls;
@@ -35,123 +34,121 @@ use crate::{ClientInput, ClientOutput, Format, LinkId, Refused};
 pub use compaction::Compaction;
 use compaction::Compactor;
 
-/// What must be known at the start.
+/// A replica's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// What the servers agree by.
+    /// The consensus settings.
     pub consensus: consensus::config::Config,
-    /// How long a request waits for a leader before it is answered that there is none.
+    /// How long a request waits for a leader's result before it fails.
     pub patience: Duration,
-    /// After how many entries the log is cut off behind a snapshot.
+    /// The number of entries between snapshots, each of which compacts the log.
     pub snapshot_every: u64,
     /// The other triggers of a snapshot.
     pub compaction: Compaction,
-    /// How many committed entries are applied before what else happens has its turn; of very many,
-    /// one in 16.
+    /// How many committed entries are applied before other input is handled. With a large backlog, 1/16 of it is
+    /// applied instead.
     pub apply_at_once: u64,
-    /// How much of what is said the cluster keeps, where this server leads.
+    /// The message retention limits, which apply to the cluster while this server leads.
     pub messages: MessageBounds,
 }
 
 impl Config {
-    /// The default of `apply_at_once`: a few milliseconds' work.
+    /// The default for `apply_at_once`: a few milliseconds of work.
     pub const APPLY_AT_ONCE: u64 = 2_048;
-    /// The default of `patience`.
+    /// The default request timeout.
     pub const PATIENCE: Duration = Duration::from_secs(1);
-    /// The default of `snapshot_every`.
+    /// The default for `snapshot_every`.
     pub const SNAPSHOT_EVERY: u64 = 32_768;
 }
 
-/// What happens to the server.
+/// An input to the replica state machine.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// There is a link to another server, ready to carry messages.
+    /// A peer connection is open and ready for messages.
     PeerUp {
-        /// To which server.
+        /// The connected server.
         peer: NodeId,
-        /// The link.
+        /// The new peer connection.
         link: PeerLink,
-        /// What both ends of it understand.
+        /// The format negotiated for the connection.
         format: Format,
     },
-    /// A link to another server has ended.
+    /// A peer connection has closed.
     PeerDown {
-        /// To which server.
+        /// The disconnected server.
         peer: NodeId,
-        /// The link.
+        /// The closed peer connection.
         link: PeerLink,
     },
-    /// A message of another server came.
+    /// A message arrived from another server.
     Received {
-        /// From which server.
+        /// The sending server.
         peer: NodeId,
-        /// The link.
+        /// The peer connection on which the message arrived.
         link: PeerLink,
-        /// The message.
+        /// The received message.
         frame: Frame,
     },
-    /// All records up to this one are durable. Records are numbered 1, 2, … in the order in which
+    /// All records up to `through` are durable. Records are numbered 1, 2, … in the order in which
     /// [`Output::Store`] was polled.
     Stored {
-        /// The last one.
+        /// The number of the last durable record.
         through: Lsn,
     },
-    /// A record could not be stored: the server ends, and nothing it waited for is said.
+    /// A record could not be stored. The server stops without sending any output that depended on it.
     StorageFailed,
-    /// The server is to shut down; ends with [`Output::Stop`].
+    /// Starts a graceful shutdown, which ends with [`Output::Stop`].
     Shutdown,
-    /// Another server is to lead, if this one does: it will shut down later.
+    /// Transfers leadership if this server leads, in preparation for a later shutdown.
     HandOver,
-    /// A client of this server wants something.
+    /// A client request or connection event.
     Client(ClientInput),
 }
 
-/// What is due, in order.
+/// An action that the replica's driver must perform, in order.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// A message to another server.
+    /// Send a message to another server.
     Send {
-        /// To which server.
+        /// The destination server.
         peer: NodeId,
-        /// On which link.
+        /// The peer connection to send on.
         link: PeerLink,
-        /// The message.
+        /// The message to send.
         frame: Frame,
     },
-    /// A link to another server is to be closed.
+    /// Close a peer connection.
     ClosePeer {
-        /// To which server.
+        /// The server to disconnect.
         peer: NodeId,
-        /// The link.
+        /// The peer connection to close.
         link: PeerLink,
-        /// Why.
+        /// The reason for closing the connection.
         why: CloseReason,
     },
-    /// A record is to be stored, behind all before it.
+    /// Append a record to the journal, after all earlier ones.
     Store(Record),
-    /// Something is due to clients.
+    /// A response or notification for clients.
     Client(ClientOutput),
     /// The directory changed.
     Changed(Change),
-    /// The directory is another one, without the changes that led to it: the cluster has begun, or a
-    /// snapshot was taken in.
-    /// Subscriptions that ended before it have a gap.
+    /// The directory was replaced without the intermediate changes, by bootstrap or a snapshot install.
+    /// Subscriptions at an earlier revision have a gap.
     Installed {
-        /// The revision of the new one, from which changes go on.
+        /// The revision of the new directory, from which changes continue.
         revision: Revision,
     },
-    /// These are the servers of the cluster from here on, and where each is reached.
+    /// The cluster's new member list, with each server's address.
     Members(Members),
-    /// The server ends.
+    /// The server must stop.
     Stop(StopReason),
 }
 
-/// The state machine. After each input, or after several that came together, take outputs from
-/// [`Replica::poll_output`] until there is none, then arm a timer for [`Replica::poll_timeout`].
-/// Inputs that were given before the outputs are taken travel as one batch.
+/// The replica state machine. After each input or group of inputs, drain [`Replica::poll_output`], then set a timer
+/// for [`Replica::poll_timeout`]. Inputs handled before the outputs are drained are replicated as one batch.
 ///
-/// Where very many entries are committed at once they are applied over several such rounds, the next
-/// of which is due at once: so heartbeats, and whatever else comes meanwhile, have their turn.
+/// A large backlog of committed entries is applied over several such rounds, each due immediately, so that
+/// heartbeats and other input are handled in between.
 #[derive(Clone, Debug)]
 pub struct Replica {
     consensus: Consensus,
@@ -160,34 +157,34 @@ pub struct Replica {
     apply_at_once: u64,
     messages: MessageBounds,
     now: Instant,
-    /// What time it is for people, in Unix milliseconds, if that was said.
+    /// The wall-clock time in Unix milliseconds, if the driver has set it.
     date_ms: Option<u64>,
     directory: Directory,
     /// The last entry that was applied.
     applied: Index,
-    /// The last entry that is to be applied.
+    /// The last entry known to be committed.
     committed: Index,
-    /// How many more may be in this round.
+    /// How many more entries may be applied in this round.
     room: u64,
     links: Links,
     writes: Writes,
     caller: Caller,
-    /// What this server knows of sessions while it leads.
+    /// The session attachments and timers, present while this server leads.
     leading: Option<Attached>,
-    /// This leader is settled, which counts once this entry is applied: its epoch.
+    /// The epoch in which this leader has settled, and the entry that it must apply before acting on that.
     settles: Option<(Epoch, Index)>,
     following: Option<Following>,
-    /// When a leader was in contact with this server last, as far as that is known (R34).
+    /// The last known time of contact with a leader (R34).
     heard: Instant,
-    /// That time as it was when the clients were told to move.
+    /// The last contact time for which clients were cut off, so that it happens once per outage.
     cut_off: Option<Instant>,
-    /// Before that time no more sessions end.
+    /// The earliest time at which more sessions may be expired.
     expires_from: Instant,
-    /// Before that time nobody looks again at how old messages are.
+    /// The earliest time of the next message retention check.
     tends_from: Instant,
-    /// Requests that are answered by then at the latest, in the order of that time.
+    /// The deadlines of requests and reads, in time order.
     deadlines: VecDeque<(Instant, Waiter)>,
-    /// Reads and the entry each waits for, once known.
+    /// Pending reads, each with its read point once that is known.
     reads: BTreeMap<ReadId, Option<Index>>,
     readable: BTreeSet<(Index, ReadId)>,
     outputs: VecDeque<Output>,
@@ -195,28 +192,28 @@ pub struct Replica {
     relayed: Relayed,
 }
 
-/// How often this server passed something on to a leader, since its start.
+/// Counts of the requests that this server has forwarded to a leader since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Relayed {
-    /// Writes of its clients; one that is passed on again counts again.
+    /// Forwarded client writes. A write that is forwarded again counts again.
     pub writes: u64,
-    /// Links that need a session.
+    /// Session requests forwarded for client connections.
     pub sessions: u64,
-    /// Questions for a read point; one serves all reads that waited for it.
+    /// Read point requests. One request serves all reads that were waiting.
     pub reads: u64,
 }
 
-/// The leader this server reported its links to.
+/// The leader to which this server has reported its client connections.
 #[derive(Clone, Copy, Debug)]
 struct Following {
     leader: NodeId,
     link: PeerLink,
     epoch: Epoch,
-    /// When it did.
+    /// When this server sent the report.
     since: Instant,
 }
 
-/// Who waits until a deadline.
+/// A request or read that has a deadline.
 #[derive(Clone, Copy, Debug)]
 enum Waiter {
     Request(LinkId, RequestId),
@@ -224,10 +221,10 @@ enum Waiter {
 }
 
 impl Replica {
-    /// A server that starts at `now` and finds `stored`.
+    /// Creates a replica that starts at `now` from the persisted state `stored`.
     #[must_use]
     pub fn new(now: Instant, config: Config, stored: Stored) -> Self {
-        // Before the first entry there is nothing, at no revision of any cluster's life.
+        // Until the first entry is applied, the directory is empty and belongs to no cluster incarnation.
         let mut directory = Directory::new(Revision(0), config.consensus.bounds);
         let mut applied = Index(0);
         if let Some(snapshot) = stored.log.snapshot() {
@@ -269,19 +266,19 @@ impl Replica {
         }
     }
 
-    /// Who is online, as far as this server has applied.
+    /// The online users in this server's applied state.
     #[must_use]
     pub const fn users(&self) -> &Users {
         self.directory.users()
     }
 
-    /// The state, as far as this server has applied.
+    /// This server's applied state.
     #[must_use]
     pub const fn directory(&self) -> &Directory {
         &self.directory
     }
 
-    /// How the servers agree.
+    /// The consensus state machine.
     #[must_use]
     pub const fn consensus(&self) -> &Consensus {
         &self.consensus
@@ -304,42 +301,43 @@ impl Replica {
         self.directory.live_sessions()
     }
 
-    /// How long sessions outlive their last link: what the leader was told, as the log says it, and in a new
-    /// cluster what this server was told.
+    /// How long sessions outlive their last connection: the replicated setting, or this server's own until a
+    /// command has been applied.
     #[must_use]
     pub fn grace(&self) -> Duration {
         let is_new = self.directory.applied() == Index(0);
         if is_new { self.consensus.config().timings.grace } else { self.directory.grace() }
     }
 
-    /// What this server has passed on to leaders.
+    /// Counts of the requests that this server has forwarded to leaders.
     #[must_use]
     pub const fn relayed(&self) -> Relayed {
         Relayed { reads: self.consensus.questions(), ..self.relayed }
     }
 
-    /// Until when the state as it is applied now answers reads that arrive, without any input: the
-    /// end of this server's lease, where nothing is held that is not applied (R19). Whoever answers
-    /// by it has been shown the state of this moment, and sees a later answer of this before any
-    /// output that is polled after it has left: what this server says to others may rest on its
-    /// lease being gone, or on it knowing more.
+    /// The time until which the applied state may answer reads without consulting the replica: the end of this
+    /// server's lease, if its read point is applied (R19).
+    ///
+    /// The driver must publish this deadline together with the current state, and publish any later value before
+    /// sending outputs polled after it. Those outputs may rely on the lease having ended, or on this server having
+    /// newer entries.
     #[must_use]
     pub fn readable_until(&self, now: Instant) -> Option<Instant> {
         let (point, end) = self.consensus.read_lease(now)?;
         (point <= self.applied || planted(Fault::ShownWithoutTail)).then_some(end)
     }
 
-    /// Takes in what time it is for people, in Unix milliseconds. It is written down where this server leads;
-    /// nothing is decided by it.
+    /// Sets the wall-clock time in Unix milliseconds. A leader uses it for timestamps in commands, never for
+    /// protocol timeouts.
     pub const fn set_date(&mut self, date_ms: u64) {
         self.date_ms = Some(date_ms);
     }
 
-    /// Changes the members of the cluster, if this server leads. Whether all is so already; else it has happened when
-    /// [`Output::Members`] comes.
+    /// Starts a membership change if this server leads. Returns true if the members already match; otherwise the
+    /// change completes with [`Output::Members`].
     ///
     /// # Errors
-    /// [`Unchanged`] says why not, or not yet.
+    /// [`Unchanged`] gives the reason why the change is not possible, or not yet.
     pub fn change_members(
         &mut self,
         now: Instant,
@@ -349,7 +347,7 @@ impl Replica {
         self.consensus.change_members(now, change)
     }
 
-    /// Takes in what happened at `now`.
+    /// Handles an input that arrived at `now`.
     pub fn handle(&mut self, now: Instant, input: Input) {
         self.now = now;
         let input = match input {
@@ -382,7 +380,7 @@ impl Replica {
         }
     }
 
-    /// Takes in that the time of [`Replica::poll_timeout`] has come.
+    /// Runs the timers. Call it at the time returned by [`Replica::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) {
         self.now = now;
         self.consensus.handle_timeout(now);
@@ -413,7 +411,7 @@ impl Replica {
             .min()
     }
 
-    /// The next output, until there is none.
+    /// Returns the next output, or `None` when there are no more.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             if let Some(output) = self.outputs.pop_front() {
@@ -422,10 +420,12 @@ impl Replica {
             if let Some(output) = self.consensus.poll_output() {
                 self.handle_output(output);
             } else if self.is_behind() && self.room > 0 {
-                // Not before all else was handled: a snapshot may have taken the place of the entries.
+                // Apply only after all consensus outputs are handled, because a snapshot may have replaced the
+                // entries.
                 self.apply_some();
             } else if !self.settle() && !self.answer_owed() && !self.erase() {
-                // A part of the backlog at least, so that it stays bounded whatever comes in a round.
+                // Apply at least a fixed fraction of the backlog, so that it stays bounded however much arrives per
+                // round.
                 let behind = self.committed.0.saturating_sub(self.applied.0);
                 self.room = self.apply_at_once.max(behind / BACKLOG_PART);
                 return None;
@@ -433,7 +433,7 @@ impl Replica {
         }
     }
 
-    /// Whether entries are committed that are not applied yet.
+    /// Whether some committed entries are not yet applied.
     fn is_behind(&self) -> bool {
         self.applied < self.committed
     }
@@ -470,7 +470,7 @@ impl Replica {
             Agreed::ReadPoint { read, point } => self.handle_read_point(read, point),
             Agreed::Session { peer, link, message } => self.handle_session(peer, link, message),
             Agreed::Stop(why) => {
-                // Who waits for what was committed before the end is told.
+                // Apply all committed entries before stopping, so that their clients get a response.
                 self.room = u64::MAX;
                 self.apply_some();
                 self.outputs.push_back(Output::Stop(why));
@@ -505,7 +505,7 @@ impl Replica {
     }
 }
 
-/// What part of the committed entries is applied in a round where they are very many.
+/// A large backlog of committed entries is divided by this to get one round's share.
 const BACKLOG_PART: u64 = 16;
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! What the clients of a server ask, and what they hear: all that those who serve clients and those who
-//! keep the state say to each other about them.
+//! The client requests and responses exchanged between the service layer and a replica or gateway.
 
 use rollcall_shared::id::{ClientId, Device, RequestId, SessionNumber, Subject, Username};
 use serde::{Deserialize, Serialize};
@@ -7,43 +6,43 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Principal, Write, Written};
 pub use crate::consensus::ids::ReadId;
 
-/// A client's link to this server. Never used twice.
+/// Identifies a client connection to this server. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LinkId(pub u64);
 
-/// What clients want.
+/// A client request or connection event.
 #[derive(Clone, Debug)]
 pub enum ClientInput {
-    /// A client's link says whose it is.
+    /// A connection has identified its client.
     Linked {
-        /// The link.
+        /// The new client connection.
         link: LinkId,
-        /// Its client.
+        /// The connection's client id.
         client: ClientId,
-        /// Who stands behind it.
+        /// The principal that the connection authenticated as.
         principal: Principal,
     },
-    /// A linked client wants a session (`Hello`).
+    /// A connected client requests a session (`Hello`).
     Open {
-        /// The link.
+        /// The requesting connection.
         link: LinkId,
-        /// The number of the request.
+        /// The client's request id.
         request: RequestId,
     },
-    /// A linked client writes; its session is opened where there is none.
+    /// A connected client writes. A session is opened if it has none.
     Write {
-        /// The link.
+        /// The requesting connection.
         link: LinkId,
-        /// The number of the request.
+        /// The client's request id.
         request: RequestId,
-        /// What to do.
+        /// The operation to apply.
         write: Write,
         /// See [`crate::command::Command::Write`].
         issued_at_s: Option<u64>,
     },
-    /// Something is to be read; [`ClientOutput::Readable`] says when the state is new enough.
+    /// Starts a read. [`ClientOutput::Readable`] follows when the state is recent enough to answer it.
     Read {
-        /// The read.
+        /// The id of the read.
         read: ReadId,
     },
     /// A client's active connection is silent or closing, so its standby connections must be checked (R31a).
@@ -51,77 +50,77 @@ pub enum ClientInput {
         /// The active connection.
         link: LinkId,
     },
-    /// A client's link has ended.
+    /// A client connection has closed.
     Unlinked {
-        /// The link.
+        /// The closed connection.
         link: LinkId,
     },
 }
 
-/// What is due to clients.
+/// A response or notification for this server's clients.
 #[derive(Clone, Debug)]
 pub enum ClientOutput {
-    /// Answer to [`ClientInput::Open`].
+    /// The response to [`ClientInput::Open`].
     Opened {
-        /// The link.
+        /// The requesting connection.
         link: LinkId,
-        /// The number of the request.
+        /// The id of the answered request.
         request: RequestId,
         /// The session's number.
         session: SessionNumber,
-        /// Above every request applied so far.
+        /// A request id above all that the session has applied.
         next_id: RequestId,
     },
-    /// Answer to [`ClientInput::Write`].
+    /// The response to [`ClientInput::Write`].
     Written {
-        /// The link.
+        /// The requesting connection.
         link: LinkId,
-        /// The number of the request.
+        /// The id of the answered request.
         request: RequestId,
-        /// How it ended.
+        /// The result of the write.
         written: Written,
     },
-    /// Answer to [`ClientInput::Open`] or [`ClientInput::Write`] where it could not be done.
+    /// The failure response to [`ClientInput::Open`] or [`ClientInput::Write`].
     Refused {
-        /// The link.
+        /// The requesting connection.
         link: LinkId,
-        /// The number of the request.
+        /// The id of the failed request.
         request: RequestId,
-        /// Why not.
+        /// Why the request failed.
         why: Refused,
     },
-    /// The state is new enough for a read: it may be answered from here on.
+    /// The state is recent enough to answer a read.
     Readable {
-        /// The read.
+        /// The id of the read.
         read: ReadId,
     },
-    /// A read cannot be answered: there is no leader.
+    /// A read timed out because no leader or log store was available.
     Unreadable {
-        /// The read.
+        /// The id of the read.
         read: ReadId,
     },
-    /// Another session took over a registration of this link's session.
+    /// Another session took over a registration of this connection's session.
     Replaced {
-        /// The link.
+        /// The connection to notify.
         link: LinkId,
-        /// Whose registration.
+        /// The registration's username.
         username: Username,
-        /// Of which device.
+        /// The registration's device.
         device: Device,
     },
-    /// A link is to be closed: its session has ended meanwhile.
+    /// A connection must be closed because its session has ended.
     SessionEnded {
-        /// The link.
+        /// The connection to close.
         link: LinkId,
     },
-    /// A link is to be closed for good: an operator ended its session.
+    /// A connection must be closed permanently because an operator ended its session.
     Ended {
-        /// The link.
+        /// The connection to close.
         link: LinkId,
     },
-    /// This server has heard of no leader for so long that its clients should move: links with a
-    /// session or a subscription are to be closed (R34). Any link of a known client may have got a
-    /// session without asking (R29).
+    /// This server has been without a leader for so long that its clients should move: close all connections that
+    /// have a session or subscription (R34). Any connection of a known client may have a session without having
+    /// requested one (R29).
     CutOff,
     /// The client may have lost its active connection: a standby connection must respond or close (R31a).
     CheckStandby {
@@ -130,30 +129,30 @@ pub enum ClientOutput {
     },
     /// Tokens were revoked: connections that use them must close before they receive later changes (R47).
     Revoked {
-        /// The subject, or `None` after a snapshot, which may contain any revocation.
+        /// The revoked subject, or `None` after a snapshot install, which may contain any revocation.
         subject: Option<Subject>,
     },
 }
 
-/// Why the leader gives a link no session.
+/// Why a connection was denied a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum NoSession {
-    /// Its client id belongs to another principal.
+    /// The client id belongs to another principal.
     Forbidden,
     /// There are too many sessions.
     Full,
 }
 
-/// Why a request was not done.
+/// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Refused {
-    /// The link gets no session; not applied.
+    /// The connection was denied a session; not applied.
     NoSession(NoSession),
     /// There is no leader; not applied.
     NoQuorum,
-    /// Too much waits already; not applied.
+    /// Too many requests are pending; not applied.
     Overloaded,
-    /// It may have been applied, or may yet be: the same request tells.
+    /// The write may have been applied, or may still be. A retry with the same request id reveals the result.
     OutcomeUnknown,
     /// The log is in a format that lacks this write, because not all servers are upgraded; not applied.
     Unsupported,

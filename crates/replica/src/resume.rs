@@ -15,11 +15,11 @@ use crate::history::{History, Kept};
 /// The rooms that a subscription reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Interest<'a> {
-    /// For presence events and deletions, if it receives either.
+    /// The scope for presence events and deletions, if the subscription receives either.
     pub changes: Option<Scope<'a>>,
-    /// For messages.
+    /// The scope for messages.
     pub messages: Scope<'a>,
-    /// For direct messages.
+    /// The username whose direct messages the subscription receives.
     pub inbox: Option<&'a Username>,
 }
 
@@ -66,7 +66,7 @@ impl ResumeIndex {
                 .revisions_by_room(after, interest.messages, interest.inbox)
                 .for_each(|it| merge.add(it));
         }
-        // A list as long as the number of rooms keeps the cost of visiting them constant per event.
+        // Listing as many revisions as rooms were visited keeps the amortized cost per event constant.
         let (visited, limit) = (merge.visited, merge.visited.clamp(MIN_LISTED, MAX_LISTED));
         let mut revisions: VecDeque<_> = merge.by_ref().take(limit).collect();
         if merge.heads.is_empty() && *revisions.back().unwrap_or(&after) < history.newest() {
@@ -124,9 +124,9 @@ impl Iterator for Merge<'_> {
 
 /// Up to this many events are scanned instead of looked up by room.
 const SCANNED: usize = 16;
-/// Changes indexed in one call.
+/// The maximum number of changes indexed in one call.
 const INDEXED_AT_ONCE: usize = 1024;
-/// The length at which a list is cut, for a few rooms.
+/// The maximum length of a revision list for a subscription that covers few rooms.
 const MIN_LISTED: usize = 512;
-/// The same for very many rooms: 128 KiB.
+/// The maximum length of a revision list for a subscription that covers many rooms (128 KiB).
 const MAX_LISTED: usize = 16_384;

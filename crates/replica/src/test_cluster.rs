@@ -1,7 +1,7 @@
-//! A tidy little world for scenarios: links answer at once, as do disks unless a test slows them, and
-//! time passes only when told to.
+//! A deterministic in-memory cluster for scenario tests. Messages arrive instantly, as do disk syncs unless a test
+//! slows them, and time advances only on request.
 //!
-//! Owns no test; random faults are the simulator's, in the crate `rollcall-tests`.
+//! Random faults are covered by the simulator in the `rollcall-tests` crate.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -20,32 +20,32 @@ use crate::consensus::{Consensus, MemberChange, RoleKind, StopReason, Unchanged}
 use crate::directory::{Bounds, FIRST_GRACE};
 use crate::{ClientInput, ClientOutput, Compaction, Config, Input, LinkId, Output, Replica};
 
-/// Servers, what is on its way between them, and what they store.
+/// The test cluster: its servers, their disks and the messages in flight.
 pub(crate) struct World {
     pub(crate) now: Instant,
     pub(crate) members: Vec<u32>,
     pub(crate) servers: BTreeMap<u32, Server>,
-    /// Pairs between which nothing gets through, not even a new link.
+    /// Partitioned pairs of servers, which can neither exchange messages nor reconnect.
     pub(crate) cut: BTreeSet<(u32, u32)>,
-    /// Pairs whose link was closed just now: it takes a moment until there is another.
+    /// Pairs of servers whose connection just closed. They reconnect when the next timer fires.
     pub(crate) resting: BTreeSet<(u32, u32)>,
     pub(crate) wires: VecDeque<(u32, u32, PeerLink, Frame)>,
     pub(crate) next_link: u64,
     pub(crate) next_process: u64,
     pub(crate) requests: u64,
-    /// All that is sent, if wanted.
+    /// If set, collects every frame that is sent.
     pub(crate) record: Option<Vec<Frame>>,
-    /// The limits that servers which start from here on are told.
+    /// The directory limits for servers that start later.
     pub(crate) bounds: Bounds,
-    /// And how long they are told that sessions outlive their last link.
+    /// The session grace period for servers that start later.
     pub(crate) grace: Duration,
-    /// After how many entries servers that start from here on take a snapshot.
+    /// The number of entries between snapshots for servers that start later.
     pub(crate) snapshot_every: u64,
     /// Their other snapshot triggers.
     pub(crate) compaction: Compaction,
-    /// How many entries they apply at once.
+    /// The number of entries per apply round for servers that start later.
     pub(crate) apply_at_once: u64,
-    /// Those that run the first version, as far as new links go.
+    /// Servers whose new connections use the first format, as if they ran the first release.
     pub(crate) old: BTreeSet<u32>,
 }
 
@@ -54,14 +54,14 @@ pub(crate) struct Server {
     pub(crate) disk: Stored,
     pub(crate) links: BTreeMap<u32, PeerLink>,
     pub(crate) lsn: u64,
-    /// What the server said to its clients and shards, since it was asked last.
+    /// The server's outputs for clients and shards that the test has not taken yet.
     pub(crate) outputs: Vec<Output>,
     pub(crate) stopped: Option<StopReason>,
-    /// How long each sync that starts from now on takes.
+    /// The duration of each disk sync that starts from now on.
     pub(crate) sync_time: Duration,
     /// The number of completed syncs.
     pub(crate) syncs: u64,
-    /// The end of the running sync, and how many of the `unsynced` records it covers.
+    /// When the running disk sync ends, and how many of the `unsynced` records it covers.
     syncing: Option<(Instant, usize)>,
     unsynced: Vec<Record>,
 }
@@ -82,7 +82,7 @@ impl Server {
         }
     }
 
-    /// Completes the syncs that are due. Records that arrive during one sync share the next.
+    /// Completes the disk syncs that are due. Records that arrive during one sync are grouped into the next.
     fn sync(&mut self, now: Instant) {
         while !self.unsynced.is_empty() {
             let next = (now + self.sync_time, self.unsynced.len());
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    /// All servers started and linked, until nothing happens any more.
+    /// Creates a cluster with all servers started, connected and idle.
     pub(crate) fn started(members: u32) -> Self {
         let mut world = Self::new(members);
         for id in world.members.clone() {
@@ -131,7 +131,7 @@ impl World {
         world
     }
 
-    /// A new server starts, which is told of all there are and of itself.
+    /// Starts a new, empty server that is configured with all existing servers and itself.
     pub(crate) fn come(&mut self, id: u32) {
         self.servers.insert(id, Server::new(id));
         self.members.push(id);
@@ -139,7 +139,7 @@ impl World {
         self.pass(300);
     }
 
-    /// Asks whoever leads for a change of the members until it has happened, for a second.
+    /// Requests a membership change from the current leader until it succeeds, for up to one second.
     pub(crate) fn change(&mut self, change: &MemberChange) -> Result<(), Unchanged> {
         let (mut last, mut taken) = (Unchanged::NotLeader(None), false);
         for _ in 0..100 {
@@ -204,7 +204,7 @@ impl World {
         self.settle();
     }
 
-    /// Ends a process; its links end too.
+    /// Kills a server's process and closes its connections.
     pub(crate) fn crash(&mut self, id: u32) {
         let server = self.server(id);
         (server.replica, server.syncing, server.unsynced) = (None, None, Vec::new());
@@ -228,7 +228,7 @@ impl World {
         self.settle();
     }
 
-    /// Nothing arrives between two servers any more, and neither is told.
+    /// Drops all messages between two servers without closing their connection.
     pub(crate) fn silence(&mut self, a: u32, b: u32) {
         self.cut.insert((a.min(b), a.max(b)));
     }
@@ -250,10 +250,10 @@ impl World {
         }
     }
 
-    /// Links whom nothing keeps apart, and carries all there is until there is nothing.
+    /// Connects all unpartitioned pairs and delivers messages until the cluster is idle.
     ///
     /// # Panics
-    /// When they never come to rest: a loop that needs no time would eat a real server.
+    /// If the cluster never becomes idle. Such a loop would spin a real server.
     pub(crate) fn settle(&mut self) {
         for _ in 0..SETTLES {
             self.drain();
@@ -334,7 +334,7 @@ impl World {
         }
     }
 
-    /// Lets `millis` milliseconds pass, timer by timer.
+    /// Advances time by `millis` milliseconds, firing each timer in order.
     pub(crate) fn pass(&mut self, millis: u64) {
         let end = Instant::from_micros(self.now.as_micros() + millis * 1000);
         loop {
@@ -358,7 +358,7 @@ impl World {
         self.now = end;
     }
 
-    /// The leader in its own eyes and in those of a commit quorum.
+    /// The settled leader, if there is one.
     pub(crate) fn leader(&self) -> Option<u32> {
         let leads = |server: &&Server| {
             server.replica.as_ref().is_some_and(|replica| replica.consensus().is_settled())
@@ -370,7 +370,7 @@ impl World {
         leader
     }
 
-    /// Writes at `id`; the index of the entry, and whether it is committed by now.
+    /// Proposes a write on server `id`. Returns the entry's index and whether it has committed.
     pub(crate) fn write(&mut self, id: u32) -> Option<(Index, bool)> {
         self.requests += 1;
         let client: ClientId = "c".parse().unwrap();
@@ -384,7 +384,7 @@ impl World {
         Some((index, self.core(id).commit() >= index))
     }
 
-    /// Something is read at `id`; [`World::is_read`] tells whether it was answered.
+    /// Starts a read on server `id`. [`World::is_read`] reports whether it was answered.
     pub(crate) fn read(&mut self, id: u32) -> ReadId {
         self.requests += 1;
         let read = ReadId(self.requests);
@@ -397,19 +397,19 @@ impl World {
         self.servers[&id].outputs.iter().any(answered)
     }
 
-    /// Something happens at `id`, and all that follows from it at once.
+    /// Passes an input to server `id` and runs the cluster until it is idle.
     pub(crate) fn tell(&mut self, id: u32, input: Input) {
         let now = self.now;
         self.server(id).replica.as_mut().unwrap().handle(now, input);
         self.settle();
     }
 
-    /// What `id` said since it was asked last.
+    /// Takes the outputs of server `id` since the last call.
     pub(crate) fn outputs(&mut self, id: u32) -> Vec<Output> {
         std::mem::take(&mut self.server(id).outputs)
     }
 
-    /// A link of `client` at `id`.
+    /// Opens a connection of `client` to server `id`.
     pub(crate) fn link(&mut self, id: u32, client: &str) -> LinkId {
         self.next_link += 1;
         let (link, client) = (LinkId(self.next_link), client.parse::<ClientId>().unwrap());
@@ -418,7 +418,7 @@ impl World {
         link
     }
 
-    /// `to` gets a message on its link from `from`, which did not send it, in its turn.
+    /// Delivers a forged message to `to` on its connection from `from`, with the next frame number.
     pub(crate) fn forge(&mut self, from: u32, to: u32, message: Message) {
         let Some(link) = self.server(to).links.get(&from).copied() else { return };
         let (now, peer) = (self.now, NodeId(from));
@@ -436,5 +436,5 @@ impl World {
     }
 }
 
-/// More messages than any scenario needs until all is quiet.
+/// The step limit of `settle`, above what any scenario needs to become idle.
 const SETTLES: usize = 100_000;

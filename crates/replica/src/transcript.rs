@@ -1,6 +1,6 @@
-//! Transcripts of commands and outputs: the form the tests of this crate are written in.
+//! Transcripts of commands and expected outputs, the format of many of this crate's tests.
 //!
-//! Owns the text of writes, outcomes and changes; the other commands are each test module's.
+//! This module parses writes and formats outcomes and changes. Each test module defines its other commands.
 
 use std::net::SocketAddr;
 
@@ -11,8 +11,8 @@ use rollcall_shared::wire::{Presence, Reason};
 use crate::command::{Applied, Principal, Write, Written};
 use crate::directory::{Change, Event, Registration};
 
-/// Runs the lines that begin with `> `, and wants each to give exactly the lines below it.
-/// Indentation, empty lines and lines that begin with `#` do not matter.
+/// Runs the lines that start with `> ` and asserts that each produces exactly the lines below it. Indentation,
+/// blank lines and lines that start with `#` are ignored.
 pub(crate) fn check(transcript: &str, mut run: impl FnMut(&str) -> Vec<String>) {
     let lines = transcript.lines().map(str::trim);
     let expected: Vec<&str> = lines.filter(|l| !l.is_empty() && !l.starts_with('#')).collect();
@@ -27,7 +27,7 @@ pub(crate) fn check(transcript: &str, mut run: impl FnMut(&str) -> Vec<String>) 
     assert!(actual == expected, "what happened now:\n{}\n", actual.join("\n"));
 }
 
-/// `a` or `a as sam`: a client, and who stands behind it.
+/// Parses a client id and its principal: `a` or `a as sam`.
 pub(crate) fn parse_identity(words: &[&str]) -> (ClientId, Principal) {
     let client = ClientId::new(words[0]).unwrap();
     let principal = match words[1..] {
@@ -38,8 +38,12 @@ pub(crate) fn parse_identity(words: &[&str]) -> (ClientId, Principal) {
     (client, principal)
 }
 
-/// `say ann/phone "hi"`, or to somebody: `say ann/phone "hi" bob`;
-/// `connect ann/phone 10.0.0.1:80 {"a":1}`, at a time if one follows the address, as in `10.0.0.1:80@5000`, `disconnect ann/phone`, `end ann` or `end ann/phone`, `sequence 3`.
+/// Parses a write in one of these forms:
+/// - `say ann/phone "hi"`, or `say ann/phone "hi" bob` for a direct message
+/// - `connect ann/phone 10.0.0.1:80 {"a":1}`, where the address may have a timestamp, as in `10.0.0.1:80@5000`
+/// - `disconnect ann/phone`
+/// - `end ann` or `end ann/phone`
+/// - `sequence 3`
 pub(crate) fn parse_write(words: &[&str]) -> Write {
     match *words {
         ["connect", name, address, ref meta @ ..] => {
@@ -143,7 +147,8 @@ pub(crate) fn change_text(change: &Change) -> String {
     format!("@{revision} {username}/{device} {event}")
 }
 
-/// `10.0.0.1:80 {"a":1}`, with the time as in a command.
+/// Formats a registration like the arguments of `connect`: `10.0.0.1:80 {"a":1}`, with any timestamp after the
+/// address.
 pub(crate) fn place_text(registration: &Registration) -> String {
     let Presence { meta, connected_at_ms, .. } = &registration.presence;
     let address = registration.presence.address().expect("these tests name one");

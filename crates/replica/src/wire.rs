@@ -1,7 +1,6 @@
-//! What servers say to each other, as bytes.
+//! Encodes and decodes peer messages, and enforces the frame size limit.
 //!
-//! Owns the bounds of a frame; the [`Format`] is agreed on by the HTTP upgrade of the link, before the
-//! first frame.
+//! The [`Format`] is negotiated in the connection's HTTP upgrade, before the first frame.
 
 use std::fmt;
 
@@ -9,17 +8,17 @@ use crate::Format;
 use crate::consensus::message::Frame;
 use crate::consensus::peer::Violation;
 
-/// The most bytes of a frame. The largest are parts of a log and batches of entries.
+/// The maximum size of a frame in bytes. The largest frames are log transfers and batches of entries.
 pub const MAX_FRAME_BYTES: usize = 4 * 1024 * 1024;
 
-/// Why bytes are no frame.
+/// Why a peer frame could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadFrame {
-    /// There are more than [`MAX_FRAME_BYTES`].
+    /// The frame exceeds [`MAX_FRAME_BYTES`].
     TooLarge,
-    /// They say nothing that is known.
+    /// The bytes are not a valid frame.
     Malformed,
-    /// Something comes after the frame.
+    /// Extra bytes follow the frame.
     Trailing,
 }
 
@@ -35,24 +34,24 @@ impl fmt::Display for BadFrame {
 
 impl std::error::Error for BadFrame {}
 
-/// The bytes of a frame in the format of its link.
+/// Encodes a frame in its connection's format.
 ///
 /// # Errors
-/// [`Violation::Version`]: it says what that format cannot, because the cluster has gone on meanwhile.
+/// [`Violation::Version`] if that format cannot represent the frame, because the log has advanced to a newer one.
 ///
 /// # Panics
-/// When there are more than [`MAX_FRAME_BYTES`]: no message is made as long as that, and the other
-/// server would refuse it for ever.
+/// If the encoding exceeds [`MAX_FRAME_BYTES`]. No valid message is that large, and the peer would reject it on
+/// every retry.
 pub fn encode(format: Format, frame: &Frame) -> Result<Vec<u8>, Violation> {
     let bytes = format.write(frame, Vec::new()).map_err(|_| Violation::Version)?;
     assert!(bytes.len() <= MAX_FRAME_BYTES, "a message is made too long: {} bytes", bytes.len());
     Ok(bytes)
 }
 
-/// The frame that the bytes say.
+/// Decodes a frame.
 ///
 /// # Errors
-/// [`BadFrame`] says what is wrong with them.
+/// Returns [`BadFrame`] if the bytes are not exactly one valid frame.
 pub fn decode(format: Format, bytes: &[u8]) -> Result<Frame, BadFrame> {
     if bytes.len() > MAX_FRAME_BYTES {
         return Err(BadFrame::TooLarge);

@@ -1,7 +1,7 @@
-//! A backup: the replicated state as a file of its own, to be kept elsewhere.
+//! Backups: the replicated state as one standalone file.
 //!
-//! It is whole or refused. A restore puts it, with a sequence that goes on far enough ahead, into an
-//! empty folder, where it waits for a cluster to begin with it.
+//! An incomplete backup is rejected. A restore writes it into an empty data directory, with the sequence counter
+//! advanced, and the next cluster bootstrap starts from it.
 
 use rollcall_replica::consensus::entry::Op;
 use rollcall_replica::consensus::ids::{ClusterId, Index};
@@ -16,23 +16,23 @@ use crate::frame::{self, FileKind, Preamble};
 use crate::names;
 use crate::snapshot::{Encoder, Pieces, read_file, read_pieces};
 
-/// What a backup is of.
+/// The header of a backup, which describes the state it contains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
-    /// The life of the cluster.
+    /// The cluster incarnation that the backup was taken from.
     pub cluster: ClusterId,
-    /// The last entry it contains.
+    /// The index of the last entry that the backup includes.
     pub index: Index,
-    /// The revision it is true at.
+    /// The directory's revision at the time of the backup.
     pub revision: Revision,
     /// The next sequence number.
     pub next_number: u64,
-    /// When it was taken, milliseconds since 1970 by the clock of the server it was taken from.
+    /// When the backup was taken, in Unix milliseconds by the source server's clock.
     pub taken_at: u64,
 }
 
 impl Backup {
-    /// Of this state, which has all up to `index`, taken at this time.
+    /// The header for a backup of `state`, which includes the entries up to `index`.
     #[must_use]
     pub const fn of(cluster: ClusterId, index: Index, state: &Directory, taken_at: u64) -> Self {
         let (revision, next_number) = (state.revision(), state.next_number());
@@ -40,7 +40,7 @@ impl Backup {
     }
 }
 
-/// The bytes of a backup, part by part: about 128 KiB each. `salt` is random.
+/// Encodes a backup in chunks of about 128 KiB. `salt` must be random.
 pub fn encode(
     salt: u64,
     head: &Backup,
@@ -54,10 +54,10 @@ fn encoder(salt: u64, head: &Backup, directory: &Directory) -> Encoder {
     Encoder::new(FileKind::Backup, Preamble { format: directory.format().for_files(), salt }, head)
 }
 
-/// Reads a backup; `name` is its name in errors.
+/// Decodes a backup. `name` identifies it in errors.
 ///
 /// # Errors
-/// It is damaged, no backup, or of a newer version.
+/// The data is corrupt, is not a backup, or was written by a newer version.
 pub fn read(name: &str, bytes: &[u8]) -> Result<(Backup, Directory), OpenError> {
     if !bytes.starts_with(frame::MAGIC) {
         let expected = FileKind::Backup.name();
@@ -66,8 +66,8 @@ pub fn read(name: &str, bytes: &[u8]) -> Result<(Backup, Directory), OpenError> 
     read_pieces(name, FileKind::Backup, bytes)
 }
 
-/// The state that a log leads to, its end included, whether that was committed or not. None where it has no
-/// beginning, or not all that it begins with.
+/// The state after applying the whole log, including uncommitted entries. Returns `None` if the log has neither
+/// INIT nor a snapshot, or only part of a restored backup.
 #[must_use]
 pub fn last_state(log: &Log) -> Option<Directory> {
     let mut directory = log.snapshot().map(|snapshot| snapshot.directory.clone());
@@ -91,18 +91,17 @@ pub fn last_state(log: &Log) -> Option<Directory> {
     directory.filter(|_| is_whole)
 }
 
-/// Whether a folder with these files holds nothing of a server's state, so that one can be restored to
-/// it.
+/// Whether a data directory with these files contains no server state, so that a backup can be restored into it.
 #[must_use]
 pub fn is_empty(names: &[String]) -> bool {
     names.iter().all(|name| names::is_empty_of_state(name))
 }
 
-/// Puts what a cluster is to begin with into a folder that holds nothing of a server. The sequence
-/// goes on from `head.next_number`. Durable when it returns.
+/// Writes a backup into an empty data directory, for a new cluster to start from. The sequence continues at
+/// `head.next_number`. The file is durable on return.
 ///
 /// # Errors
-/// The disk fails; what was written is removed again then, if the disk lets it be.
+/// The disk fails. The partial file is then removed if possible.
 pub fn restore<F: Folder>(
     folder: &F,
     salt: u64,
@@ -118,13 +117,13 @@ pub fn restore<F: Folder>(
             Ok(false) => {}
             Ok(true) => break,
             Err(failed) => {
-                // That it is there does no harm.
+                // Best effort: a leftover file is harmless.
                 let _ = folder.remove(names::NEXT);
                 return Err(failed);
             }
         }
     }
-    // A server that begins a cluster with it has lost nothing.
+    // Remove the readmission marker, which would keep this server from bootstrapping the restored cluster.
     match folder.remove(names::READMITTED) {
         Err(why) if why.kind() != std::io::ErrorKind::NotFound => {
             return Err(Failed::new("remove", names::READMITTED)(why));
@@ -136,10 +135,10 @@ pub fn restore<F: Folder>(
     folder.sync().map_err(Failed::new("sync", "the data directory"))
 }
 
-/// What a restore put into a folder, if nothing has begun with it.
+/// The restored backup in a data directory, if no cluster has started from it yet.
 ///
 /// # Errors
-/// It is damaged, or the disk fails.
+/// The file is corrupt, or the disk fails.
 pub fn restored<F: Folder>(folder: &F) -> Result<Option<Directory>, OpenError> {
     let names = folder.names().map_err(Failed::new("read", "the data directory"))?;
     if !names.iter().any(|name| name == names::RESTORED) {
@@ -149,8 +148,8 @@ pub fn restored<F: Folder>(folder: &F) -> Result<Option<Directory>, OpenError> {
     Ok(Some(directory.taken_from(head.cluster)))
 }
 
-/// The files of a folder that is given up, in the order in which they are to go, so that at no time the
-/// rest of them looks like a state of its own: what came last goes last. [`give_up`] comes before.
+/// The files to delete when discarding a data directory, with the newest segment last, so that the remaining files
+/// never look like a valid older state. Call [`give_up`] first.
 #[must_use]
 pub fn in_order_of_removal(names: &[String]) -> Vec<String> {
     let mut names: Vec<_> =
@@ -159,7 +158,7 @@ pub fn in_order_of_removal(names: &[String]) -> Vec<String> {
     names.into_iter().cloned().collect()
 }
 
-/// Says that what is in a folder is given up: a server that starts with it begins no cluster.
+/// Marks a data directory's state as discarded, so that a server that starts from it never bootstraps a cluster.
 ///
 /// # Errors
 /// The disk fails.
@@ -183,7 +182,7 @@ mod tests {
     use crate::testing::{NODE, Server};
     use crate::{Journal, Settings, recover};
 
-    /// A backup of a directory that has something in it.
+    /// A backup of a non-empty directory.
     fn backup() -> (Backup, Directory) {
         let mut server = Server::new(7);
         while server.snapshots.last().is_none_or(|last| last.directory.users().registrations() < 9)
@@ -227,14 +226,14 @@ mod tests {
             match read("b", &flipped) {
                 Ok(same) => assert_eq!(same, backup()),
                 Err(OpenError::Damage(damage)) => assert!(damage.offset <= at as u64, "{damage}"),
-                // It does not look like one.
+                // With a corrupt magic number, the file is not recognized as a backup.
                 Err(OpenError::Refused(_)) if at < frame::MAGIC.len() => {}
                 Err(other) => panic!("{at}: {other}"),
             }
         }
     }
 
-    /// The entry that begins a cluster, with what was restored or without.
+    /// The record with a cluster's INIT entry, with or without a restored backup.
     fn init(restored: bool) -> Record {
         let boots = vec![(NODE, Boot(1))];
         let (cluster, first_revision) = (ClusterId(1), Revision(1));
@@ -268,7 +267,7 @@ mod tests {
                 journal.write().unwrap();
                 journal.sync().unwrap();
             }
-            // Where the cluster was there already it is not ours to remove.
+            // If the cluster did not start from the backup, the journal must not delete it.
             let there = folder.names().unwrap().contains(&names::RESTORED.to_owned());
             assert_eq!(there, !begins_with_it);
         }
@@ -311,7 +310,7 @@ mod tests {
         assert!(!is_empty(&names) && !names.contains(&names::READMITTED.to_owned()));
     }
 
-    /// Whatever is still there when a removal breaks off, it is not an older state.
+    /// If the removal is interrupted, the remaining files must not form an older state.
     #[test]
     fn the_newest_goes_last() {
         let names =

@@ -1,4 +1,4 @@
-//! What can go wrong, and whose fault it is: the disk's, the files', or that of who chose the folder.
+//! Storage errors, by cause: a failing disk, corrupt files, or the wrong data directory.
 
 use std::fmt;
 use std::io;
@@ -6,14 +6,14 @@ use std::io;
 use rollcall_replica::Format;
 use rollcall_shared::id::NodeId;
 
-/// The disk did not do what it was told. What it holds then is not known; nothing is tried again.
+/// A disk operation failed. The disk's contents are then unknown, so the operation is not retried.
 #[derive(Debug)]
 pub struct Failed {
-    /// What was to be done: "write", "sync", ….
+    /// The operation that failed, such as "write" or "sync".
     pub doing: &'static str,
-    /// To which file.
+    /// The name of the affected file.
     pub file: String,
-    /// What the system says.
+    /// The operating system's error.
     pub why: io::Error,
 }
 
@@ -42,14 +42,14 @@ impl fmt::Display for Failed {
 
 impl std::error::Error for Failed {}
 
-/// A file is not what was written.
+/// A file is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Which one.
+    /// The name of the corrupt file.
     pub file: String,
-    /// Where in it, bytes from its beginning.
+    /// The byte offset of the corruption.
     pub offset: u64,
-    /// What is wrong there.
+    /// A description of the corruption.
     pub what: String,
 }
 
@@ -62,35 +62,35 @@ impl fmt::Display for Damage {
 
 impl std::error::Error for Damage {}
 
-/// The files are whole, but not for this server.
+/// The files are intact, but this server cannot use them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// A newer version of the program wrote them.
+    /// A newer version of the program wrote the files.
     Newer {
-        /// The file.
+        /// The name of the file with the newer format.
         file: String,
-        /// Its format.
+        /// The file's format.
         format: Format,
     },
-    /// They belong to another server.
+    /// The files belong to another server.
     WrongServer {
-        /// To which.
+        /// The server that the files belong to.
         found: NodeId,
-        /// Who wants to use them.
+        /// The server that tried to open the files.
         expected: NodeId,
     },
-    /// They are of several clusters, or of several lives of one server.
+    /// The files come from different clusters, or from different boot ids of one server.
     Mixed {
-        /// The file that does not belong to the others.
+        /// The file that does not match the others.
         file: String,
     },
-    /// They were written by what this command runs.
+    /// The files were written by this other command: `rollcall serve` or `rollcall gateway`.
     OtherCommand(&'static str),
-    /// It is no file of this kind.
+    /// A file is not of the expected kind.
     OtherKind {
-        /// The file.
+        /// The name of the file.
         file: String,
-        /// What it should be.
+        /// The kind of file that was expected.
         expected: &'static str,
     },
 }
@@ -126,14 +126,14 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// Why a folder cannot be used.
+/// Why a data directory cannot be opened.
 #[derive(Debug)]
 pub enum OpenError {
-    /// The disk does not play along.
+    /// A disk operation failed.
     Failed(Failed),
-    /// A file is not what was written.
+    /// A file is corrupt.
     Damage(Damage),
-    /// The files are not for this server.
+    /// The files are intact, but this server cannot use them.
     Refused(Refused),
 }
 

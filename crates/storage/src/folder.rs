@@ -1,11 +1,11 @@
-//! The folder as the journal sees it: files by name, and what makes them durable.
+//! The file system interface that the journal uses: named files and their durability.
 //!
-//! Owns the interface only. What it promises is what a POSIX file system promises at worst: what was
-//! written or renamed and not synced may be there after a crash, or not, or in part.
+//! It guarantees only the POSIX worst case: after a crash, a write or rename that was not synced may be present,
+//! absent or partly applied.
 
 use std::io;
 
-/// A folder of files. Clones are the same folder.
+/// A directory of files. Clones refer to the same directory.
 pub trait Folder: Clone + Send + 'static {
     /// An open file.
     type File: File;
@@ -13,78 +13,77 @@ pub trait Folder: Clone + Send + 'static {
     /// The names of all files, in any order.
     ///
     /// # Errors
-    /// The folder cannot be read.
+    /// The directory cannot be read.
     fn names(&self) -> io::Result<Vec<String>>;
 
-    /// An empty file with this name, in place of one that there may be. It is durable under its name
-    /// only after [`Folder::sync`].
+    /// Creates an empty file, replacing any with the same name. The name is durable only after [`Folder::sync`].
     ///
     /// # Errors
-    /// It cannot be made.
+    /// The file cannot be created.
     fn create(&self, name: &str) -> io::Result<Self::File>;
 
-    /// The file with this name. What can be read from it is durable, whatever a process that was
-    /// killed, or that gave up after a sync that failed, has left unsynced.
+    /// Opens an existing file. Everything readable from it is durable, even data that an earlier process left
+    /// unsynced because it was killed or its sync failed.
     ///
     /// # Errors
-    /// There is none, or it cannot be opened.
+    /// The file does not exist or cannot be opened.
     fn open(&self, name: &str) -> io::Result<Self::File>;
 
-    /// Gives a file another name, in place of one that has it. Durable after [`Folder::sync`].
+    /// Renames a file, replacing any file named `to`. Durable after [`Folder::sync`].
     ///
     /// # Errors
-    /// It cannot be renamed.
+    /// The file cannot be renamed.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file. Durable after [`Folder::sync`].
     ///
     /// # Errors
-    /// It cannot be removed.
+    /// The file cannot be removed.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Makes all names durable.
+    /// Makes all file creations, renames and removals durable.
     ///
     /// # Errors
-    /// Which names are durable is not known then.
+    /// The sync failed, and it is unknown which changes are durable.
     fn sync(&self) -> io::Result<()>;
 }
 
 /// An open file.
 #[expect(clippy::len_without_is_empty, reason = "an empty file is a short one")]
 pub trait File: Send {
-    /// How long it is, bytes.
+    /// The file's length in bytes.
     ///
     /// # Errors
-    /// That cannot be told.
+    /// The length cannot be read.
     fn len(&self) -> io::Result<u64>;
 
-    /// Makes it this long with room for all of it: what is new reads as zeros.
+    /// Extends the file to `bytes` and reserves disk space for all of it. The new part reads as zeros.
     ///
     /// # Errors
-    /// There is no room.
+    /// The disk is full.
     fn allocate(&mut self, bytes: u64) -> io::Result<()>;
 
-    /// Cuts off what is behind.
+    /// Truncates the file to `bytes`.
     ///
     /// # Errors
-    /// That is not possible.
+    /// The file cannot be truncated.
     fn truncate(&mut self, bytes: u64) -> io::Result<()>;
 
-    /// Fills `buffer` from `offset` on.
+    /// Fills `buffer` with the bytes at `offset`.
     ///
     /// # Errors
-    /// It cannot be read, or is not that long.
+    /// The read fails, or the file is too short.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
     /// Writes all `bytes` at `offset`. Durable after [`File::sync`].
     ///
     /// # Errors
-    /// What is there then is not known.
+    /// The write failed, and the contents of that range are unknown.
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes the content and the length durable.
+    /// Makes the file's contents and length durable.
     ///
     /// # Errors
-    /// What is durable then is not known; to try again proves nothing.
+    /// The sync failed, and it is unknown what is durable. A successful retry would prove nothing.
     fn sync(&mut self) -> io::Result<()>;
 }

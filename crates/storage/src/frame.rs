@@ -1,20 +1,19 @@
-//! A file as a row of frames behind a preamble, each with a checksum.
+//! The file encoding: a preamble followed by checksummed frames.
 //!
 //! All numbers are little-endian. The preamble is the same in all versions:
 //!
-//! | Bytes | What |
+//! | Bytes | Content |
 //! |---|---|
 //! | 8 | `rollcall` |
-//! | 4 | version of the format |
-//! | 4 | kind of file |
-//! | 8 | salt: random, in every checksum of the file |
-//! | 4 | checksum (CRC-32) of the 24 bytes before |
+//! | 4 | format version |
+//! | 4 | file kind |
+//! | 8 | random salt, included in every frame checksum |
+//! | 4 | checksum (CRC-32) of the preceding 24 bytes |
 //! | 4 | zeros |
 //!
-//! A frame: 4 bytes kind, 4 bytes length of its content, 8 bytes its number from 0 on, 4 bytes
-//! checksum of the content, 4 bytes checksum of these 20 bytes; then the content, and zeros up to a
-//! multiple of 8. Both checksums begin with the salt, so that no frame of another file is taken for
-//! one of this.
+//! A frame has a kind (4 bytes), a content length (4), a sequence number from 0 (8), a content checksum (4) and a
+//! checksum of these 20 bytes (4). The content follows, padded with zeros to a multiple of 8. Both checksums start
+//! with the salt, so a frame from another file is never accepted.
 
 use crc32fast::Hasher;
 
@@ -22,23 +21,23 @@ use rollcall_replica::Format;
 
 use crate::fault::{Damage, OpenError, Refused};
 
-/// What begins every file.
+/// The magic number at the start of every file.
 pub(crate) const MAGIC: &[u8; 8] = b"rollcall";
-/// How long the preamble is, bytes.
+/// The length of the preamble, in bytes.
 pub(crate) const PREAMBLE: usize = 32;
-/// How much a frame takes besides its content and what fills it up, bytes.
+/// The length of a frame header, in bytes.
 const FRAME: usize = 24;
-/// Frames begin at multiples of this, bytes.
+/// The alignment of frames, in bytes.
 const ALIGN: usize = 8;
 
-/// What a preamble says besides what kind of file it is.
+/// The fields of a file's preamble, other than the file kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Preamble {
     pub(crate) format: Format,
     pub(crate) salt: u64,
 }
 
-/// What a file is.
+/// The kind of file, as stored in its preamble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileKind {
     Journal = 1,
@@ -58,16 +57,16 @@ impl FileKind {
     }
 }
 
-/// What a frame is. The numbers are part of the format.
+/// The kind of frame. The numbers are part of the file format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameKind {
-    /// What the file begins with.
+    /// The file's header, which is its first frame.
     Head = 1,
-    /// Records of a journal, or none: then it says that all before it is durable.
+    /// A group of journal records. An empty group marks all earlier frames as durable.
     Group = 2,
-    /// The journal goes on in the next segment.
+    /// The end of a segment. The journal continues in the next one.
     Seal = 3,
-    /// A piece of a snapshot.
+    /// A chunk of a snapshot.
     Piece = 4,
     /// The end of a snapshot.
     End = 5,
@@ -77,7 +76,7 @@ impl FrameKind {
     const ALL: [Self; 5] = [Self::Head, Self::Group, Self::Seal, Self::Piece, Self::End];
 }
 
-/// The preamble of a file.
+/// Encodes a file's preamble.
 pub(crate) fn preamble(kind: FileKind, Preamble { format, salt }: Preamble) -> [u8; PREAMBLE] {
     let mut bytes = [0; PREAMBLE];
     bytes[..8].copy_from_slice(MAGIC);
@@ -89,7 +88,7 @@ pub(crate) fn preamble(kind: FileKind, Preamble { format, salt }: Preamble) -> [
     bytes
 }
 
-/// The preamble of a file that begins with these bytes.
+/// Decodes and validates the preamble at the start of `bytes`.
 pub(crate) fn read_preamble(
     file: &str,
     kind: FileKind,
@@ -118,10 +117,10 @@ pub(crate) fn read_preamble(
     Ok(Preamble { format, salt: u64_at(bytes, 16) })
 }
 
-/// Adds a frame to `out`.
+/// Appends a frame to `out`.
 ///
 /// # Panics
-/// When the content has 4 GiB or more: nothing is made as long as that.
+/// If the content is 4 GiB or larger, which no caller produces.
 pub(crate) fn push(out: &mut Vec<u8>, salt: u64, number: u64, kind: FrameKind, content: &[u8]) {
     let length = u32::try_from(content.len()).expect("a frame has less than 4 GiB");
     let begin = out.len();
@@ -135,33 +134,33 @@ pub(crate) fn push(out: &mut Vec<u8>, salt: u64, number: u64, kind: FrameKind, c
     out.resize(begin + size(content.len()), 0);
 }
 
-/// How much room a frame with that much content takes, bytes.
+/// The size in bytes of a frame with `content` bytes of content, including header and padding.
 pub(crate) const fn size(content: usize) -> usize {
     FRAME + content.next_multiple_of(ALIGN)
 }
 
-/// What there is at a place.
+/// The result of reading a frame at a file offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum At<'a> {
-    /// A frame.
+    /// A valid frame.
     Frame(Frame<'a>),
-    /// Nothing was written: zeros, to the end.
+    /// Unwritten space: only zeros up to the end of the file.
     Nothing,
-    /// Something else, and what is wrong with it.
+    /// Invalid data, with a description of the error.
     Broken(&'static str),
 }
 
-/// A frame that is whole.
+/// A complete frame with valid checksums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Frame<'a> {
     pub(crate) kind: FrameKind,
     pub(crate) number: u64,
     pub(crate) content: &'a [u8],
-    /// Where the next one begins.
+    /// The offset of the next frame.
     pub(crate) next: usize,
 }
 
-/// Reads what is at `offset` of a file.
+/// Reads the frame at `offset` of a file.
 pub(crate) fn read(file: &[u8], salt: u64, offset: usize) -> At<'_> {
     match read_frame(file, salt, offset) {
         Ok(frame) => At::Frame(frame),
@@ -170,7 +169,7 @@ pub(crate) fn read(file: &[u8], salt: u64, offset: usize) -> At<'_> {
     }
 }
 
-/// Compares by the page: the unused part of a segment has many megabytes.
+/// Compares page by page for speed, because the unused part of a segment has many megabytes.
 fn is_zero(bytes: &[u8]) -> bool {
     bytes.chunks(4096).all(|page| [0; 4096].starts_with(page))
 }
@@ -193,7 +192,7 @@ fn read_frame(file: &[u8], salt: u64, offset: usize) -> Result<Frame<'_>, &'stat
     Ok(Frame { kind, number: u64_at(head, 8), content, next: offset + size(length) })
 }
 
-/// The first whole frame at or after `offset`, if there is any. Its number is `from` at least.
+/// The offset of the first valid frame at or after `offset` whose number is at least `from`.
 pub(crate) fn find(file: &[u8], salt: u64, offset: usize, from: u64) -> Option<usize> {
     let starts = (offset.next_multiple_of(ALIGN)..file.len()).step_by(ALIGN);
     let looks_like_one = |at: &usize| {
@@ -262,7 +261,7 @@ mod tests {
                     At::Nothing | At::Broken(_) => break true,
                 }
             };
-            // What fills a frame up says nothing.
+            // Padding is not covered by a checksum.
             let filling =
                 (FRAME + 9..FRAME + 16).contains(&(bit / 8)) || bit / 8 >= whole.len() - 5;
             assert!(broken || filling, "bit {bit}");

@@ -1,6 +1,7 @@
-//! The state of a gateway as bytes: what it finds after a restart, and what another one begins with.
+//! Encodes a gateway's state, for its own restart and for starting another gateway.
 //!
-//! The log goes on from there. So a file that is damaged costs nothing but the way to another gateway.
+//! The replicated log continues from this state, so a corrupt file only costs fetching the state from another
+//! gateway.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use crate::frame::{FileKind, Preamble};
 use crate::names;
 use crate::snapshot::{Encoder, Pieces, read_file, read_pieces};
 
-/// What the bytes begin with.
+/// The header of an encoded gateway state.
 #[derive(Serialize, Deserialize)]
 struct Head {
     directory: ClusterId,
@@ -32,7 +33,8 @@ fn encoder(salt: u64, directory: ClusterId, state: &State) -> Encoder {
     Encoder::new(FileKind::Gateway, Preamble { format, salt }, &head)
 }
 
-/// The bytes of a state, part by part: about 128 KiB each. `salt` is random, `directory` is whose state it is.
+/// Encodes a gateway state in chunks of about 128 KiB. `salt` must be random, and `directory` identifies the
+/// cluster that the state belongs to.
 pub fn encode(
     salt: u64,
     directory: ClusterId,
@@ -42,20 +44,21 @@ pub fn encode(
     std::iter::from_fn(move || encoder.poll(&state.directory))
 }
 
-/// Reads a state of this directory; `name` is its name in errors. None if it is another one's.
+/// Decodes a gateway state, or returns `None` if it belongs to a cluster other than `directory`. `name` identifies
+/// it in errors.
 ///
 /// # Errors
-/// It is damaged, something else, or of a newer version.
+/// The data is corrupt, is not a gateway state, or was written by a newer version.
 pub fn read(name: &str, directory: ClusterId, bytes: &[u8]) -> Result<Option<State>, OpenError> {
     let (head, state) = read_pieces::<Head>(name, FileKind::Gateway, bytes)?;
     let Head { directory: of, position, gateways } = head;
     Ok((of == directory).then_some(State { position, gateways, directory: state }))
 }
 
-/// Puts a state in the place of the one that the folder has. Durable when it returns.
+/// Atomically replaces the gateway state in the data directory. It is durable on return.
 ///
 /// # Errors
-/// The disk fails; the one before is there still.
+/// The disk fails. The previous state then remains.
 pub fn store<F: Folder>(
     folder: &F,
     salt: u64,
@@ -69,7 +72,7 @@ pub fn store<F: Folder>(
     let renamed = folder.rename(names::NEXT, names::GATEWAY);
     renamed.map_err(Failed::new("rename", names::NEXT))?;
     folder.sync().map_err(Failed::new("sync", "the data directory"))?;
-    // What was restored is in it.
+    // The saved state includes any restored backup, so that file is no longer needed.
     match folder.remove(names::RESTORED) {
         Err(why) if why.kind() != std::io::ErrorKind::NotFound => {
             Err(Failed::new("remove", names::RESTORED)(why))
@@ -78,10 +81,10 @@ pub fn store<F: Folder>(
     }
 }
 
-/// What a restore put into the folder of a gateway, if nothing has begun with it.
+/// The restored backup in a gateway's data directory, if no gateway has started from it yet.
 ///
 /// # Errors
-/// It is the folder of a server, it is damaged, or the disk fails.
+/// The data directory belongs to a cluster server, the file is corrupt, or the disk fails.
 pub fn restored<F: Folder>(folder: &F) -> Result<Option<Directory>, OpenError> {
     let names = folder.names().map_err(Failed::new("read", "the data directory"))?;
     if names.iter().any(|name| names::journal_number(name).is_some()) {
@@ -90,10 +93,10 @@ pub fn restored<F: Folder>(folder: &F) -> Result<Option<Directory>, OpenError> {
     backup::restored(folder)
 }
 
-/// The state that the folder has, if it is one of this directory.
+/// Loads the gateway state from the data directory, if there is one and it belongs to the cluster `directory`.
 ///
 /// # Errors
-/// It is damaged, or the disk fails.
+/// The file is corrupt, or the disk fails.
 pub fn load<F: Folder>(folder: &F, directory: ClusterId) -> Result<Option<State>, OpenError> {
     let names = folder.names().map_err(Failed::new("read", "the data directory"))?;
     if !names.iter().any(|name| name == names::GATEWAY) {

@@ -1,8 +1,8 @@
-//! The journal as it is written: records gather to a group, a group is one frame, and one sync makes
-//! it durable.
+//! The journal writer, with group commit: records are buffered into a group, the group is written as one frame, and
+//! one sync makes it durable.
 //!
-//! Owns when a segment is full, when a snapshot is due and which files are needed no more; who runs
-//! it decides on which thread. Every call does all it has to do before it returns.
+//! It decides when a segment is full, when a snapshot is due and which files are obsolete. All calls are
+//! synchronous, and the caller chooses the threads.
 
 mod rolling;
 mod start;
@@ -25,16 +25,16 @@ use crate::salts::Salts;
 use crate::segment::{self, Segment};
 use crate::snapshot::{SnapshotJob, SnapshotWriter, Written};
 
-/// How large things get.
+/// The journal's size thresholds.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// The room of a segment, bytes. One that has to take a larger group is larger.
+    /// The size of a segment, in bytes. A segment is larger if a single group needs more.
     pub segment_bytes: u64,
-    /// A snapshot is due after that many bytes of records, or as many as the last snapshot has,
-    /// whichever is more: so what is written for snapshots is no more than what is written anyhow.
+    /// A snapshot is due after this many bytes of records, or after the size of the last snapshot if that is
+    /// larger. Snapshots therefore write no more data than the records do.
     pub snapshot_after: u64,
-    /// When a journal is opened, the last segments that have that many bytes together are written
-    /// anew as one: so starts do not leave ever more of them.
+    /// On opening, the newest segments are merged into one if they total at most this many bytes, so that restarts
+    /// do not accumulate segments.
     pub rewrite_bytes: u64,
 }
 
@@ -58,27 +58,27 @@ impl Default for Settings {
     }
 }
 
-/// A journal that is being written.
+/// A journal that is open for writing.
 pub struct Journal<F: Folder> {
     folder: F,
     settings: Settings,
     salts: Salts,
-    /// What all records together mean, those that are not durable included.
+    /// The state after all appended records, including those that are not durable yet.
     stored: Stored,
-    /// The state before the first record of the group that gathers.
+    /// The state before the first record of the buffered group.
     before: State,
     segment: Segment<F::File>,
-    /// All segments that are needed, the oldest first; the last one is the one that is written to.
+    /// All segments that are still needed, oldest first. The last one is being written.
     segments: VecDeque<Kept>,
     spare: Option<F::File>,
-    /// The records that gather, and their format.
+    /// The encoded records of the buffered group, and their format.
     group: Vec<u8>,
     format: Format,
-    /// The last record that was given, that is written, that is durable.
+    /// The positions of the last appended, the last written and the last durable record.
     given: Lsn,
     written: Lsn,
     durable: Lsn,
-    /// Whether something is written and not synced.
+    /// Whether a group has been written but not synced.
     unsynced: bool,
     snapshots: Snapshots,
     obsolete: Vec<String>,
@@ -90,29 +90,29 @@ pub struct Journal<F: Folder> {
     must_erase: bool,
 }
 
-/// What is known of snapshots.
+/// The journal's snapshots, at each stage from pending to durable.
 #[derive(Default)]
 struct Snapshots {
-    /// The one that counts.
+    /// The snapshot that recovery would start from.
     base: Option<SnapshotRef>,
-    /// One that counts when what is written is durable.
+    /// A snapshot that becomes the base once the written group is synced.
     written: Option<SnapshotRef>,
-    /// One that counts when what gathers is durable.
+    /// A snapshot that becomes the base once the buffered group is written and synced.
     gathered: Option<SnapshotRef>,
-    /// One that may be written once the record at this place is durable.
+    /// The newest in-memory snapshot, which may be written once the record at this position is durable.
     newest: Option<(Lsn, Arc<Snapshot>)>,
-    /// The one that is being written.
+    /// The number of the snapshot file that is being written.
     writing: Option<u64>,
     /// An erasure needs a snapshot of at least this entry.
     required: Index,
-    /// The files there are.
+    /// The numbers of the snapshot files on disk.
     files: BTreeSet<u64>,
     next: u64,
 }
 
 impl<F: Folder> Journal<F> {
-    /// Takes the next record, to be written with the group. A snapshot that it adopts is written and
-    /// durable when this returns.
+    /// Adds a record to the buffered group. If the record adopts a snapshot, the snapshot file is durable on
+    /// return.
     ///
     /// # Errors
     /// The disk fails.
@@ -120,8 +120,7 @@ impl<F: Folder> Journal<F> {
         self.append_in_steps(record, || {})
     }
 
-    /// The same, for one who watches that the disk goes on: says `progress` between the steps of a
-    /// snapshot.
+    /// Like `append`, but calls `progress` between the steps of writing a snapshot, for a disk watchdog.
     ///
     /// # Errors
     /// The disk fails.
@@ -155,7 +154,8 @@ impl<F: Folder> Journal<F> {
         Ok(())
     }
 
-    /// Goes over to the format that the log has come to, with all that has gathered: a group has one.
+    /// Switches to the log's format if it has advanced. The buffered records are re-encoded, because a group has a
+    /// single format.
     fn follow_format(&mut self) {
         let format = self.stored.log.format().for_files();
         if format > self.format {
@@ -167,19 +167,19 @@ impl<F: Folder> Journal<F> {
         }
     }
 
-    /// How many bytes have gathered.
+    /// The size of the buffered group, in bytes.
     #[must_use]
     pub const fn gathered(&self) -> usize {
         self.group.len()
     }
 
-    /// Writes the group that has gathered.
+    /// Writes the buffered group.
     ///
     /// # Errors
     /// The disk fails.
     ///
     /// # Panics
-    /// When the group before was not synced: only one at a time may be left unfinished by a crash.
+    /// If the previous group was not synced. A crash may leave at most one group incomplete.
     pub fn write(&mut self) -> Result<(), Failed> {
         assert!(!self.unsynced, "one group after the other is made durable");
         if !self.group.is_empty() {
@@ -198,10 +198,10 @@ impl<F: Folder> Journal<F> {
         Ok(())
     }
 
-    /// Makes what is written durable; up to which record all is durable now.
+    /// Syncs the written group and returns the position of the last durable record.
     ///
     /// # Errors
-    /// The disk fails; what is durable is not known then.
+    /// The disk fails. It is then unknown what is durable.
     pub fn sync(&mut self) -> Result<Lsn, Failed> {
         if self.unsynced {
             self.segment.sync()?;
@@ -221,9 +221,9 @@ impl<F: Folder> Journal<F> {
         Ok(self.durable)
     }
 
-    /// Leaves a mark that all before it is durable, without making the mark so: what is broken before
-    /// one was damaged, and not left unfinished by a crash. To be called after a sync when nothing
-    /// more is to be written for now.
+    /// Writes an unsynced marker that all earlier frames are durable. Recovery then treats an invalid frame before
+    /// the marker as corruption, not as a write torn by a crash. Call it after a sync when no more records are
+    /// waiting.
     ///
     /// # Errors
     /// The disk fails.
@@ -231,14 +231,14 @@ impl<F: Folder> Journal<F> {
         if self.unsynced { Ok(()) } else { self.segment.mark() }
     }
 
-    /// Whether [`Journal::offer_spare`] is of use. Before there is a log it would only take the room of the
-    /// segment that begins one.
+    /// Whether the journal needs a file from [`Journal::offer_spare`]. Before there is a log, a spare would only
+    /// take the disk space that the log's first segment needs.
     #[must_use]
     pub fn wants_spare(&self) -> bool {
         self.spare.is_none() && self.stored.log.last() > Index(0)
     }
 
-    /// Takes the file that [`Journal::make_spare`] has made, for the next segment.
+    /// Accepts the file from [`Journal::make_spare`], to be used for the next segment.
     pub fn offer_spare(&mut self, file: F::File) {
         self.spare = Some(file);
         self.is_short_of_space = false;
@@ -254,11 +254,11 @@ impl<F: Folder> Journal<F> {
         self.is_short_of_space
     }
 
-    /// Makes the file of a next segment ahead, on any thread; one at a time. Says `progress` between
-    /// steps.
+    /// Preallocates the file for the next segment, calling `progress` between steps. It may run on any thread, but
+    /// only one call at a time.
     ///
     /// # Errors
-    /// The disk fails, or has no room.
+    /// The disk fails or is full.
     pub fn make_spare(
         folder: &F,
         settings: Settings,
@@ -267,26 +267,26 @@ impl<F: Folder> Journal<F> {
         segment::make_spare(folder, settings.segment_bytes, progress)
     }
 
-    /// Removes what is there of a next segment that could not be made.
+    /// Removes the remains of a spare segment whose preallocation failed.
     ///
     /// # Errors
-    /// There is nothing, or the disk fails.
+    /// The file does not exist, or the disk fails.
     pub fn remove_spare(folder: &F) -> Result<(), Failed> {
         folder.remove(names::SPARE).map_err(Failed::new("remove", names::SPARE))
     }
 
-    /// How many bytes of records there are behind the snapshot that counts.
+    /// The bytes of records in the segments that the base snapshot has not made obsolete.
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// How many bytes that snapshot has; 0 where there is none.
+    /// The size of the base snapshot in bytes, or 0 if there is none.
     pub fn snapshot_bytes(&self) -> u64 {
         self.snapshots.base.map_or(0, |base| base.bytes)
     }
 
-    /// A snapshot that is to be written now, one at a time. [`SnapshotWriter`] does it, on any
-    /// thread; [`Journal::snapshot_written`] takes it.
+    /// Returns a snapshot that is due to be written, at most one at a time. [`SnapshotWriter`] writes it on any
+    /// thread, and [`Journal::snapshot_written`] takes the result.
     pub fn poll_snapshot(&mut self) -> Option<SnapshotJob> {
         if self.snapshots.writing.is_some() || !self.is_snapshot_due() {
             return None;
@@ -339,13 +339,14 @@ impl<F: Folder> Journal<F> {
         self.settings
     }
 
-    /// How many times as much is written behind the last snapshot as makes a new one due.
+    /// The bytes written since the last snapshot, as a multiple of the amount at which a new snapshot is due.
     #[must_use]
     pub fn urgency(&self) -> u64 {
         self.bytes() / self.threshold()
     }
 
-    /// Counts on a snapshot once the next group is durable, if none that is newer has come meanwhile.
+    /// Makes a written snapshot the base once the next group is durable, unless a newer one has arrived in the
+    /// meantime.
     pub fn snapshot_written(&mut self, written: Written) {
         let Written(snapshot) = written;
         self.snapshots.writing = None;
@@ -363,8 +364,7 @@ impl<F: Folder> Journal<F> {
         self.snapshots.gathered = Some(snapshot);
     }
 
-    /// Takes in that the snapshot that was being written is not, for want of room: the next one that
-    /// is due is tried.
+    /// Records that writing the snapshot failed for lack of disk space. The next one that is due will be attempted.
     pub fn snapshot_given_up(&mut self) {
         self.snapshots.writing = None;
     }
@@ -375,23 +375,23 @@ impl<F: Folder> Journal<F> {
         self.snapshots.newest = newest.map(|snapshot| (self.given, Arc::clone(snapshot)));
     }
 
-    /// Files that are needed no more, to be removed by anyone.
+    /// Takes the names of obsolete files, which any thread may delete.
     pub fn take_obsolete(&mut self) -> Vec<String> {
         std::mem::take(&mut self.obsolete)
     }
 
-    /// Takes back what [`Journal::take_obsolete`] gave, where nobody could remove it yet.
+    /// Takes back files from [`Journal::take_obsolete`] that could not be deleted yet.
     pub fn keep_obsolete(&mut self, names: Vec<String>) {
         self.obsolete.extend(names);
     }
 
-    /// The folder it is in.
+    /// The data directory that contains the journal.
     #[must_use]
     pub const fn folder(&self) -> &F {
         &self.folder
     }
 
-    /// Up to which record all is durable.
+    /// The position of the last durable record.
     #[must_use]
     pub const fn durable(&self) -> Lsn {
         self.durable
@@ -404,7 +404,7 @@ impl<F: Folder> Journal<F> {
         SnapshotJob { number, salt: self.salts.next(), node, boot, snapshot }
     }
 
-    /// Writes a snapshot that a log is to begin with.
+    /// Writes the snapshot that an adopted log starts from.
     fn stage(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -421,7 +421,7 @@ impl<F: Folder> Journal<F> {
         }
     }
 
-    /// What is not needed any more since this snapshot counts.
+    /// Marks the segments and snapshots that the new base snapshot replaces as obsolete.
     fn forget(&mut self, base: SnapshotRef) {
         // Recovery starts at the same segment.
         let first = self.segments.iter().rposition(|segment| segment.last <= base.index);
@@ -438,7 +438,7 @@ impl<F: Folder> Journal<F> {
 }
 
 impl Snapshots {
-    /// The one that will count when all is durable.
+    /// The snapshot that will be the base once all records are durable.
     fn last(&self) -> Option<SnapshotRef> {
         self.gathered.or(self.written).or(self.base)
     }

@@ -1,27 +1,27 @@
-//! What a server keeps on disk, and how it finds it again: a journal of records in segments, and
-//! snapshots in place of what is too old to be kept.
+//! A server's on-disk state and its recovery: a journal of records in segments, and snapshots that replace old
+//! entries.
 //!
-//! Files, in one folder that belongs to one process at a time:
+//! A data directory belongs to one process at a time, and contains:
 //!
-//! - `journal-N`: a segment. It begins with the state before its first record, so that older ones
-//!   can go. Groups of records follow, each one frame with a checksum and durable before the next
-//!   one is written.
-//! - `snapshot-N`: the replicated state after an entry. It counts once a record of the journal says
-//!   so.
-//! - `spare`: the next segment, made ahead so that no group waits for the room (`next` where there is
-//!   none yet).
-//! - `restored`: what a cluster is to begin with, put there by a restore; gone once it has begun.
-//! - `gateway`: all that a gateway keeps, whose log is elsewhere.
-//! - `readmitted`: what was here was damaged and given up; gone once all is copied from others.
+//! - `journal-N`: a segment. It starts with the state before its first record, so that older segments can be
+//!   deleted. Groups of records follow. Each group is one checksummed frame, and is durable before the next is
+//!   written.
+//! - `snapshot-N`: the replicated state after an entry. It takes effect once a journal record refers to it.
+//! - `spare`: the next segment, preallocated so that no group waits for disk space. If there is no spare, the
+//!   segment is prepared as `next`.
+//! - `restored`: a restored backup for a new cluster to start from. It is deleted once the cluster has started.
+//! - `gateway`: the whole state of a gateway, whose log is in an external store.
+//! - `readmitted`: marks that the earlier state was corrupt and was discarded. It is deleted once the state has
+//!   been copied from other servers.
 //!
-//! A frame that is not whole at the end of the newest segment was never durable: it is cut off. What
-//! does not fit together anywhere else is [`Damage`], and nothing of the folder is used.
+//! An incomplete frame at the end of the newest segment was never durable, and is truncated. Any other
+//! inconsistency is [`Damage`], and the whole data directory is then refused.
 //!
-//! Each file says its [`Format`](rollcall_replica::Format), which is that of the log it belongs to: so an older
-//! version reads it for as long as the log says nothing that is newer. Format 2 is read but not written.
+//! Each file records its [`Format`](rollcall_replica::Format), which is that of its log, so an older version can
+//! read it until the log uses a newer format. Format 2 is read but not written.
 //!
-//! Owns no file: all goes through [`Folder`], which is a real one in the server and a made-up one,
-//! that loses what was not synced, in the simulator.
+//! All file access goes through [`Folder`]. The server uses the real file system, and the simulator an in-memory
+//! one that loses unsynced data.
 //!
 //! This crate is internal to Rollcall and has no stable API.
 

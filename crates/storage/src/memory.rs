@@ -1,8 +1,8 @@
-//! A folder in memory that forgets in a crash what was not synced: for the simulator and for tests.
+//! An in-memory data directory that loses unsynced data in a crash, for the simulator and tests.
 //!
-//! It is as mean as a file system may be. Of the writes that were not synced any sectors may be there
-//! after a crash; of the names that were not synced, those up to any point. What a sync could not
-//! write is lost, though it can be read until the file is opened again.
+//! It models the worst that a file system may do. A crash keeps any subset of the unsynced sectors, and any prefix
+//! of the unsynced directory changes. Data that a failed sync could not write is lost, but stays readable until the
+//! file is reopened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::folder::{File, Folder};
 
-/// The folder. Clones are the same one.
+/// An in-memory data directory. Clones refer to the same directory.
 #[derive(Clone, Debug, Default)]
 pub struct Memory(Arc<Mutex<State>>);
 
-/// A file in it.
+/// An open file in an in-memory data directory.
 #[derive(Debug)]
 pub struct MemoryFile {
     folder: Memory,
@@ -45,7 +45,7 @@ struct Inode {
     content: Vec<u8>,
     durable: Vec<u8>,
     unsynced: Vec<Change>,
-    /// How many open files are this one: without a name it lives as long as they do.
+    /// The number of open handles. An unlinked file exists until the last one is closed.
     handles: usize,
 }
 
@@ -56,8 +56,8 @@ enum Change {
 }
 
 impl Memory {
-    /// The machine loses its power: what was not synced stays or goes, as `keeps` says each time. All
-    /// open files are of no use any more.
+    /// Simulates a power failure. `keeps` decides for each unsynced change whether it survives. All open files
+    /// become invalid.
     pub fn crash(&self, mut keeps: impl FnMut() -> bool) {
         self.with(|state| {
             for inode in state.inodes.values_mut() {
@@ -69,7 +69,7 @@ impl Memory {
             for renaming in state.renames.drain(..).take_while(|_| keeps()) {
                 apply(&mut names, &renaming);
             }
-            // All have new numbers: what was open before finds nothing.
+            // Renumber all inodes, so that handles from before the crash are invalid.
             let mut before = std::mem::take(&mut state.inodes);
             for inode in names.values_mut() {
                 let kept = before.remove(inode).unwrap_or_default();
@@ -82,29 +82,29 @@ impl Memory {
         });
     }
 
-    /// From the operation with this number on, all that changes something fails.
+    /// Makes all modifying operations fail, starting with the one with this number.
     pub fn fail_at(&self, operation: Option<u64>) {
         self.with(|state| state.fails_at = operation);
     }
 
-    /// The most bytes that all files may have together.
+    /// Limits the total size of all files, in bytes.
     pub fn set_room(&self, bytes: Option<u64>) {
         self.with(|state| state.room = bytes);
     }
 
-    /// How many operations there were that change something.
+    /// The number of modifying operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.with(|state| state.operations)
     }
 
-    /// How many bytes all files have together.
+    /// The total size of all files, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.with(|state| state.bytes())
     }
 
-    /// The content of a file; empty if there is none.
+    /// The content of a file, which is empty if the file does not exist.
     #[must_use]
     pub fn content(&self, name: &str) -> Vec<u8> {
         self.with(|state| {
@@ -113,7 +113,7 @@ impl Memory {
         })
     }
 
-    /// Puts a file there, durable.
+    /// Creates or replaces a file, durably.
     pub fn put(&self, name: &str, content: Vec<u8>) {
         self.with(|state| {
             let inode = state.create(name);
@@ -123,7 +123,7 @@ impl Memory {
         });
     }
 
-    /// Another folder with the same files, all durable.
+    /// An independent copy of the directory, with all files durable.
     #[must_use]
     pub fn copy(&self) -> Self {
         let copy = Self::default();
@@ -144,7 +144,7 @@ impl State {
         self.names.values().map(of).sum()
     }
 
-    /// Counts an operation; whether it works.
+    /// Counts an operation, and fails it if a disk failure has been injected.
     fn operate(&mut self) -> io::Result<()> {
         self.operations += 1;
         match self.fails_at {
@@ -180,7 +180,7 @@ impl State {
         self.sweep();
     }
 
-    /// Forgets the files that have no name, may get none back in a crash, and are not open.
+    /// Frees the inodes that have no name, cannot regain one in a crash, and are not open.
     fn sweep(&mut self) {
         let Self { inodes, names, durable_names, renames, .. } = self;
         let made = renames.iter().filter_map(|renaming| match renaming {
@@ -191,7 +191,7 @@ impl State {
         inodes.retain(|number, inode| inode.handles > 0 || named.contains(number));
     }
 
-    /// Opens a file: what can be read of it is durable.
+    /// Opens a file, making its readable content durable.
     fn open(&mut self, name: &str) -> io::Result<u64> {
         let number = self.names.get(name).copied().ok_or(io::ErrorKind::NotFound)?;
         self.operate()?;
@@ -224,7 +224,7 @@ fn apply(names: &mut BTreeMap<String, u64>, renaming: &Renaming) {
 }
 
 impl Inode {
-    /// Keeps what of the unsynced changes `keeps` says.
+    /// Makes those unsynced changes durable that `keeps` selects, and drops the rest.
     fn settle(&mut self, keeps: &mut impl FnMut() -> bool) {
         for change in self.unsynced.drain(..) {
             match change {
@@ -238,7 +238,7 @@ impl Inode {
     }
 }
 
-/// Writes those sectors that are kept. What lies behind the end of the file makes it longer.
+/// Writes the sectors that `keeps` selects. Writing past the end extends the file.
 fn write_sectors(
     content: &mut Vec<u8>,
     offset: u64,
@@ -271,7 +271,7 @@ fn to_usize(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
-/// What a disk writes as a whole, or not at all.
+/// The unit that a disk writes atomically, in bytes.
 const SECTOR: usize = 512;
 
 impl Folder for Memory {
@@ -319,7 +319,7 @@ impl MemoryFile {
             let (works, used, room) = (state.operate(), state.bytes(), state.room);
             let inode = state.inode(self.inode)?;
             if works.is_err() {
-                // What fails may be done in part.
+                // A failed write may be partly applied.
                 match &mut change {
                     Change::Length(_) => return works,
                     Change::Write { bytes, .. } => bytes.truncate(bytes.len() / 2),
@@ -389,7 +389,7 @@ impl File for MemoryFile {
             let inode = state.inode(self.inode)?;
             match works {
                 Ok(()) => inode.settle(&mut || true),
-                // The system does not try again.
+                // The kernel does not retry the writes of a failed sync.
                 Err(_) => inode.unsynced.clear(),
             }
             works
@@ -401,7 +401,7 @@ impl File for MemoryFile {
 mod tests {
     use super::*;
 
-    /// A folder with a file `a` that has these bytes, durable.
+    /// A directory with a durable file `a` that contains these bytes.
     fn folder(bytes: &[u8]) -> (Memory, MemoryFile) {
         let folder = Memory::default();
         let mut file = folder.create("a").unwrap();

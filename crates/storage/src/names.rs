@@ -1,14 +1,14 @@
-//! The names of files.
+//! The names of the files in a data directory.
 
-/// The segment that is made ahead.
+/// The preallocated file for the next segment.
 pub(crate) const SPARE: &str = "spare";
-/// One that is made when there is no spare.
+/// The temporary name of a file being prepared, such as a new segment when there is no spare.
 pub(crate) const NEXT: &str = "next";
 
-/// What a cluster is to begin with, put there by a restore.
+/// A restored backup for a new cluster to start from.
 pub(crate) const RESTORED: &str = "restored";
 
-/// Says that what was here before was damaged, and given up.
+/// A marker that the earlier state was corrupt and has been discarded.
 pub(crate) const READMITTED: &str = "readmitted";
 
 /// The state of a gateway.
@@ -37,7 +37,7 @@ pub(crate) fn snapshot_number(name: &str) -> Option<u64> {
     number(name, SNAPSHOT)
 }
 
-/// Whether a file with this name is one of the journal's.
+/// Whether a file with this name belongs to the storage crate.
 #[must_use]
 pub fn is_ours(name: &str) -> bool {
     matches!(name, SPARE | NEXT | RESTORED | READMITTED | GATEWAY)
@@ -45,14 +45,14 @@ pub fn is_ours(name: &str) -> bool {
         || snapshot_number(name).is_some()
 }
 
-/// Whether a file with this name says nothing of any state.
+/// Whether a file with this name contains no server or gateway state.
 pub(crate) fn is_empty_of_state(name: &str) -> bool {
     !is_ours(name) || matches!(name, SPARE | NEXT | READMITTED)
 }
 
 fn number(name: &str, prefix: &str) -> Option<u64> {
     let digits = name.strip_prefix(prefix)?;
-    // More digits than ever are needed are not ours: a number can always be counted on.
+    // Reject more than 18 digits, so that incrementing a file number can never overflow.
     let plain = (10..=18).contains(&digits.len()) && digits.bytes().all(|b| b.is_ascii_digit());
     let shortest = digits.len() == 10 || !digits.starts_with('0');
     if plain && shortest { digits.parse().ok() } else { None }

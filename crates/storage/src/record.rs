@@ -1,5 +1,5 @@
-//! Records as they lie in a journal. The order of the variants is part of the format: new ones come
-//! last.
+//! The on-disk form of journal records and segment headers. The order of enum variants is part of the format, so
+//! add new ones last.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,41 +11,41 @@ use rollcall_replica::consensus::journal::{Adopt, Base, Record, Stored};
 use rollcall_shared::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A snapshot that a journal counts on.
+/// A journal's reference to a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotRef {
-    /// The number in the name of its file.
+    /// The number in the snapshot's file name.
     pub(crate) number: u64,
-    /// The last entry it contains.
+    /// The index of the last entry that the snapshot includes.
     pub(crate) index: Index,
-    /// That entry's epoch.
+    /// The epoch of the last entry that the snapshot includes.
     pub(crate) epoch: Epoch,
-    /// How long the file is.
+    /// The length of the snapshot file, in bytes.
     pub(crate) bytes: u64,
 }
 
-/// A record in a journal.
+/// A journal record in its on-disk form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Line {
-    /// [`Record::Boot`].
+    /// The stored form of [`Record::Boot`].
     Boot(Boot),
-    /// [`Record::Promise`].
+    /// The stored form of [`Record::Promise`].
     Promise(Epoch),
-    /// [`Record::Append`].
+    /// The stored form of [`Record::Append`].
     Append { first: Index, entries: Vec<Arc<Entry>> },
-    /// [`Record::Adopt`] that keeps what is before.
+    /// A [`Record::Adopt`] that keeps the existing log up to index `keep`.
     Adopt { epoch: Epoch, keep: Index, entries: Vec<Arc<Entry>> },
-    /// [`Record::Adopt`] of a snapshot, whose file was durable before.
+    /// A [`Record::Adopt`] of a snapshot, whose file is already durable.
     AdoptSnapshot { epoch: Epoch, snapshot: SnapshotRef, entries: Vec<Arc<Entry>> },
-    /// [`Record::Voter`].
+    /// The stored form of [`Record::Voter`].
     Voter,
-    /// A snapshot of this log has been written and stands for what is before.
+    /// A snapshot of this log has been written, and replaces the entries that it includes.
     Base(SnapshotRef),
 }
 
 impl Line {
-    /// What is written of a record; `None` of one that only says what may be forgotten. `staged` is
-    /// the file of the snapshot that is adopted.
+    /// The on-disk form of a record, or `None` for `Compact`, which only permits discarding entries. `staged` is
+    /// the file of the adopted snapshot.
     pub(crate) fn new(record: Record, staged: Option<SnapshotRef>) -> Option<Self> {
         Some(match record {
             Record::Boot(boot) => Self::Boot(boot),
@@ -63,50 +63,50 @@ impl Line {
         })
     }
 
-    /// Adds it to a group.
+    /// Encodes the record and appends it to a group.
     ///
     /// # Panics
-    /// When it says more than the format can: a group has that of its log.
+    /// If `format` cannot encode the record. A group always uses the format of its log.
     pub(crate) fn push(&self, format: Format, group: &mut Vec<u8>) {
         let bytes = std::mem::take(group);
         *group = format.write(self, bytes).expect("it is said in the format of its log");
     }
 }
 
-/// The lines of a group.
+/// Decodes the records of a group.
 pub(crate) fn lines(format: Format, group: &[u8]) -> Result<Vec<Line>, &'static str> {
     format.read_all(group).map_err(|_| "cannot decode a record")
 }
 
-/// What a segment begins with.
+/// The header of a journal segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SegmentHead {
-    /// Whose it is.
+    /// The server that the segment belongs to.
     pub(crate) node: NodeId,
-    /// The number in its name.
+    /// The number in the segment's file name.
     pub(crate) number: u64,
-    /// How long the file is while it is the newest one, bytes.
+    /// The file's length in bytes for as long as it is the newest segment.
     pub(crate) bytes: u64,
-    /// Where the segment before it ends, if that is needed.
+    /// Where the previous segment ends, if that segment is still needed.
     pub(crate) previous: Option<End>,
-    /// The state before the first record.
+    /// The persistent state before the segment's first record.
     pub(crate) state: State,
-    /// The snapshot that counts, if there is one.
+    /// The base snapshot when the segment was created, if any.
     pub(crate) snapshot: Option<SnapshotRef>,
 }
 
-/// Where a segment ends.
+/// The identity and end offset of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct End {
-    /// Which one.
+    /// The segment's number.
     pub(crate) number: u64,
-    /// Its salt: one from another folder has another.
+    /// The segment's salt, which distinguishes it from a segment of another data directory.
     pub(crate) salt: u64,
-    /// Behind its last frame, bytes.
+    /// The byte offset after the segment's last frame.
     pub(crate) offset: u64,
 }
 
-/// The stored state but for the log.
+/// A server's persistent state without the log's entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) boot: Option<Boot>,
@@ -114,7 +114,7 @@ pub(crate) struct State {
     pub(crate) established: Epoch,
     pub(crate) pending: BTreeSet<Epoch>,
     pub(crate) voter: bool,
-    /// The last entry of the log.
+    /// The index of the log's last entry.
     pub(crate) last: Index,
 }
 
@@ -160,7 +160,7 @@ mod tests {
         assert!(cut.is_err());
     }
 
-    /// Folders that are in use lie like this.
+    /// Existing data directories use this encoding, so it must not change.
     #[test]
     fn the_bytes_of_a_group_stay() {
         let mut group = Vec::new();

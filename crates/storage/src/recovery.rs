@@ -1,11 +1,10 @@
-//! What the files say: the newest snapshot that counts, and the records behind it.
+//! Recovers the state from the base snapshot and the journal records after it.
 //!
-//! Segments are read from the newest one back to the first that begins at or before the snapshot's
-//! last entry, and replayed from there. Entries that the snapshot stands for are skipped.
+//! Segments are read from the newest back to the first one that starts at or before the snapshot's last entry, and
+//! are replayed from there. Entries that the snapshot includes are skipped.
 //!
-//! What is found is what the records up to some point mean, none that was durable missing; of those
-//! that say what may be forgotten it may know fewer, so the log may begin earlier and its snapshot be
-//! an older one.
+//! The result is the state after a prefix of the records that includes all durable ones. It may be less compacted
+//! than before the restart, with an older snapshot and more entries.
 
 use std::collections::VecDeque;
 
@@ -22,65 +21,65 @@ use crate::names;
 use crate::record::{self, End, Line, SegmentHead, SnapshotRef};
 use crate::snapshot::{self, read_file};
 
-/// What a folder holds.
+/// The result of recovering a data directory.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The state.
+    /// The recovered persistent state.
     pub stored: Stored,
-    /// What was cut off, because a crash came before it was written as a whole.
+    /// The torn tail that was dropped because a crash interrupted its write, if any.
     pub cut: Option<Cut>,
-    /// The segments that are needed, the oldest first.
+    /// The segments that are still needed, oldest first.
     pub(crate) segments: VecDeque<Found>,
-    /// The snapshot that counts.
+    /// The snapshot that the recovered log starts from.
     pub(crate) base: Option<SnapshotRef>,
-    /// The number of the next snapshot.
+    /// The number for the next snapshot file.
     pub(crate) next_snapshot: u64,
 }
 
-/// A segment as it was read.
+/// A segment that recovery has read and decoded.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) format: Format,
     pub(crate) head: SegmentHead,
-    /// Its records, and where the frame of each begins.
+    /// The segment's records, each with the offset of its frame.
     pub(crate) lines: Vec<(u64, Line)>,
     pub(crate) end: End,
     pub(crate) frames: u64,
     sealed: bool,
 }
 
-/// A segment that is needed.
+/// A segment that is still needed for recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Kept {
     pub(crate) number: u64,
-    /// The last entry before it.
+    /// The index of the log's last entry before this segment.
     pub(crate) last: Index,
-    /// How many bytes of it are used.
+    /// The number of bytes used in the segment.
     pub(crate) bytes: u64,
 }
 
-/// The unfinished end of a journal.
+/// The torn tail of a journal, which recovery drops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// The file.
+    /// The name of the segment with the torn tail.
     pub file: String,
-    /// Where it was cut, bytes from its beginning.
+    /// The byte offset at which the torn tail starts.
     pub offset: u64,
-    /// What was there.
+    /// Why the data at that offset is invalid.
     pub what: String,
 }
 
-/// Reads a folder. Nothing in it is changed.
+/// Recovers the state from a data directory without modifying it.
 ///
 /// # Errors
-/// [`OpenError`] says what is wrong with it.
+/// [`OpenError`] says why the data directory is unusable.
 pub fn recover<F: Folder>(folder: &F, node: NodeId) -> Result<Recovered, OpenError> {
     recover_with(folder, node, &InTurn)
 }
 
-/// How two things are done that do not wait for each other.
+/// Runs two independent tasks, possibly in parallel.
 pub trait Together {
-    /// Does both.
+    /// Runs both tasks and returns their results.
     fn run<A: Send, B: Send>(
         &self,
         one: impl FnOnce() -> A + Send,
@@ -88,7 +87,7 @@ pub trait Together {
     ) -> (A, B);
 }
 
-/// One after the other.
+/// Runs two tasks one after the other.
 #[derive(Clone, Copy, Debug)]
 pub struct InTurn;
 
@@ -102,10 +101,10 @@ impl Together for InTurn {
     }
 }
 
-/// The same as [`recover`], with snapshot and journal read as `together` says.
+/// Like [`recover`], but uses `together` to read the snapshot and the journal, possibly in parallel.
 ///
 /// # Errors
-/// [`OpenError`] says what is wrong with the folder.
+/// [`OpenError`] says why the data directory is unusable.
 pub fn recover_with<F: Folder>(
     folder: &F,
     node: NodeId,
@@ -133,7 +132,8 @@ pub fn recover_with<F: Folder>(
         });
     };
     let (newest, cut) = read_newest(folder, node, newest)?;
-    // It names the snapshot that counts: one that an older segment names was durable before.
+    // The newest segment always names the base snapshot, because a snapshot named by an older segment was durable
+    // before it was created.
     let base = newest.snapshot();
     let owner = (node, newest.boot());
     let (of_segments, of_snapshot) = (folder.clone(), folder.clone());
@@ -160,7 +160,7 @@ fn is_readmitted(names: &[String]) -> bool {
 }
 
 impl Found {
-    /// The identity of the stored state, which its first record gives it.
+    /// The boot id, from the segment's header or its `Boot` record.
     fn boot(&self) -> Option<Boot> {
         let of_line = |line: &(u64, Line)| match line.1 {
             Line::Boot(boot) => Some(boot),
@@ -169,7 +169,7 @@ impl Found {
         self.head.state.boot.or_else(|| self.lines.iter().find_map(of_line))
     }
 
-    /// The last snapshot that it says counts.
+    /// The newest base snapshot that this segment refers to.
     fn snapshot(&self) -> Option<SnapshotRef> {
         let newest = self.lines.iter().rev().find_map(|(_, line)| match line {
             Line::Base(snapshot) | Line::AdoptSnapshot { snapshot, .. } => Some(*snapshot),
@@ -187,7 +187,7 @@ impl Found {
     }
 }
 
-/// The newest segment, and what was cut off from it.
+/// Reads the newest segment, and returns it with its torn tail, if any.
 fn read_newest<F: Folder>(
     folder: &F,
     node: NodeId,
@@ -201,7 +201,7 @@ fn read_newest<F: Folder>(
     Ok((newest, cut))
 }
 
-/// The segments that are needed, the oldest first.
+/// Reads the segments that are still needed, and returns them oldest first.
 fn read_segments<F: Folder>(
     folder: &F,
     node: NodeId,
@@ -222,7 +222,7 @@ fn read_segments<F: Folder>(
     Ok(segments)
 }
 
-/// Reads a segment. What it ends with is known for all but the newest.
+/// Reads a segment. `end` is known for every segment except the newest.
 fn read_segment<F: Folder>(
     folder: &F,
     node: NodeId,
@@ -266,8 +266,8 @@ fn read_segment<F: Folder>(
             At::Frame(_) => return Err(damage(offset, "a preceding frame is missing")),
             At::Nothing if end.is_none() => break,
             At::Nothing => return Err(damage(offset, "the file is truncated")),
-            // Groups are written one after the other is durable: what comes before one that is whole
-            // was so once.
+            // A group is written only after the previous one is durable. An invalid frame before a valid one is
+            // therefore corruption, not a torn write.
             At::Broken(what)
                 if end.is_some() || frame::find(&bytes, salt, offset, frames + 1).is_some() =>
             {
@@ -298,7 +298,7 @@ fn read_segment<F: Folder>(
     Ok((Found { format, head, lines, end, frames, sealed }, cut))
 }
 
-/// What the records of the segments make of a state whose log is the snapshot's.
+/// Replays the segments' records onto a state whose log holds only the snapshot.
 fn replay(stored: Stored, segments: &VecDeque<Found>) -> Result<Stored, OpenError> {
     let Some(first) = segments.front() else { return Ok(stored) };
     let mut replay = Replay::new(stored, &first.head);
@@ -318,13 +318,12 @@ fn replay(stored: Stored, segments: &VecDeque<Found>) -> Result<Stored, OpenErro
     })
 }
 
-/// A state on its way through the records. Its log begins behind the snapshot, wherever the records
-/// begin.
+/// The state during replay. Its log starts after the snapshot, even if the records start earlier.
 struct Replay {
     stored: Stored,
-    /// The last entry that the snapshot stands for.
+    /// The index of the last entry that the snapshot includes.
     base: Index,
-    /// The last entry of the log as it was then.
+    /// The log's last index at the time of the record being replayed.
     last: Index,
 }
 
@@ -384,18 +383,18 @@ impl Replay {
         }
         self.last = Index(keep.0 + entries.len() as u64);
         let entries = entries[self.skipped(keep.next(), entries.len())..].to_vec();
-        // Before the snapshot there is nothing to be kept or cut off.
+        // Entries that the snapshot includes can be neither kept nor truncated.
         let last = keep.max(self.base);
         let voter = self.stored.voter;
         let (base, none) = (Base::Keep(last), Vec::new());
         self.stored.apply(&Record::Adopt(Adopt { epoch, base, entries: none }));
-        // The snapshot is there from the first record on, but says only at the end who votes.
+        // The snapshot is installed before replay starts, but must not make this server a voter until `finish`.
         self.stored.voter = voter;
         self.stored.apply(&Record::Append { first: last.next(), entries });
         Ok(())
     }
 
-    /// How many of the entries from `first` on the snapshot stands for.
+    /// How many of `count` entries starting at `first` the snapshot already includes.
     fn skipped(&self, first: Index, count: usize) -> usize {
         let before = self.base.next().0.saturating_sub(first.0);
         usize::try_from(before).unwrap_or(usize::MAX).min(count)
@@ -405,7 +404,7 @@ impl Replay {
         if self.last < self.base {
             return Err("the log ends before the snapshot");
         }
-        // A snapshot that contains the INIT which names this server's boot makes a voter (R26).
+        // A snapshot whose INIT entry lists this server's boot id makes it a voter (R26).
         if let Some((snapshot, boot)) = self.stored.log.snapshot().zip(self.stored.boot) {
             let named = snapshot.admissions.at(self.stored.node, Index(1));
             self.stored.voter |= named == Some((Index(1), boot));

@@ -1,5 +1,5 @@
-//! Removes files that are needed no more, a bit at a time: a disk that is told to forget many megabytes
-//! at once lets the journal wait meanwhile.
+//! Deletes obsolete files incrementally, because freeing many megabytes at once stalls journal writes on the same
+//! disk.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -7,33 +7,33 @@ use std::io::ErrorKind;
 use crate::fault::Failed;
 use crate::folder::{File, Folder};
 
-/// Files on their way out.
+/// A queue of files to delete.
 pub struct Removal<F: Folder> {
     folder: F,
     names: VecDeque<String>,
-    /// The first of them, and how long it is by now.
+    /// The open file at the front of the queue, and its remaining length.
     first: Option<(F::File, u64)>,
 }
 
 impl<F: Folder> Removal<F> {
-    /// None yet.
+    /// Creates an empty deletion queue.
     pub const fn new(folder: F) -> Self {
         Self { folder, names: VecDeque::new(), first: None }
     }
 
-    /// Further ones.
+    /// Queues more files for deletion.
     pub fn add(&mut self, names: Vec<String>) {
         self.names.extend(names);
     }
 
-    /// Whether there are none.
+    /// Whether no files are left to delete.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.names.is_empty()
     }
 
-    /// Makes the first file shorter by a megabyte, or removes it. One that fails is left where it is, for
-    /// the next start.
+    /// Shortens the first queued file by 1 MiB, or deletes it. After a failure the file is left for the next start
+    /// to delete.
     ///
     /// # Errors
     /// The disk fails.
@@ -46,7 +46,7 @@ impl<F: Folder> Removal<F> {
         done.map(drop)
     }
 
-    /// Whether the first file is gone.
+    /// Shortens or deletes the first queued file, and returns whether it is gone.
     fn shorten(&mut self) -> Result<bool, Failed> {
         let Some(name) = self.names.front() else { return Ok(true) };
         let (mut file, length) = match self.first.take() {
@@ -73,7 +73,7 @@ impl<F: Folder> Removal<F> {
     }
 }
 
-/// How much goes at once, bytes.
+/// The number of bytes freed per step.
 const STEP: u64 = 1 << 20;
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Random numbers from one, so that the caller decides all chance.
+//! Derives file salts from a seed, so that the caller controls all randomness.
 
-/// Makes salts (SplitMix64, Steele et al. 2014).
+/// A salt generator (SplitMix64, Steele et al. 2014).
 pub(crate) struct Salts(u64);
 
 impl Salts {

@@ -1,6 +1,6 @@
-//! A segment as a file that is written to.
+//! Creates and writes journal segment files.
 //!
-//! Owns how it comes to be: under another name, with its head durable, before it gets its own.
+//! A segment is prepared under a temporary name, and renamed once its header is durable.
 
 use rollcall_replica::Format;
 
@@ -11,22 +11,22 @@ use crate::names;
 use crate::record::{End, SegmentHead};
 use crate::recovery::Found;
 
-/// How long a segment's file is, unless one record needs more.
+/// The default length of a segment file. A segment is longer if one group needs more.
 pub(crate) const BYTES: u64 = 16 << 20;
 
-/// The segment that is written to.
+/// The segment that is currently being written.
 pub(crate) struct Segment<File> {
     file: File,
     name: String,
     number: u64,
     preamble: Preamble,
-    /// How long the file is.
+    /// The file's allocated length, in bytes.
     bytes: u64,
-    /// Where the next frame goes, and its number.
+    /// The offset and the sequence number of the next frame.
     offset: u64,
     frames: u64,
-    /// Whether there is a mark. It does not count, and the next frame goes over it: it is not
-    /// durable, so nothing may rest on it.
+    /// Whether a durability marker follows the last frame. The next frame overwrites it, because the marker is not
+    /// synced and nothing may depend on it.
     marked: bool,
     buffer: Vec<u8>,
 }
@@ -47,11 +47,11 @@ impl Size {
     }
 }
 
-/// What is kept free for a mark and the seal.
+/// The bytes reserved at the end of a segment for a durability marker and the seal.
 const TAIL_ROOM: u64 = 2 * frame::size(0) as u64;
 
-/// Makes the file of a segment to come. Zeros are written all over it: a disk syncs what was written
-/// before in two thirds of the time that it takes for what was only reserved.
+/// Preallocates the file for a future segment and fills it with zeros. Syncing blocks that were written before
+/// takes two thirds of the time needed for blocks that were only reserved.
 pub(crate) fn make_spare<F: Folder>(
     folder: &F,
     bytes: u64,
@@ -65,7 +65,7 @@ pub(crate) fn make_spare<F: Folder>(
             let count = (bytes - offset).min(PAGE.len() as u64) as usize;
             file.write_at(offset, &PAGE[..count]).map_err(Failed::new("write", name))?;
         }
-        // A bit at a time: a sync of all at the end would hold up the journal's on the same disk.
+        // Sync in steps, because one large sync at the end would stall the journal's syncs on the same disk.
         file.sync().map_err(Failed::new("sync", name))?;
         progress();
     }
@@ -98,7 +98,7 @@ pub(crate) fn make<F: Folder>(
     let Preamble { format, salt } = preamble;
     let encode =
         |head: &SegmentHead| format.write(head, Vec::new()).expect("it says nothing newer");
-    // With the longest number in it, so that the length is right for the shortest too.
+    // Measure the header with the largest length value, so that the actual value is sure to fit.
     head.bytes = u64::MAX;
     let beginning = frame::PREAMBLE + frame::size(encode(&head).len()) + frame::size(group.len());
     let bytes = size.bytes.max(beginning as u64 + next + TAIL_ROOM);
@@ -115,7 +115,7 @@ pub(crate) fn make<F: Folder>(
         frames += 1;
     }
     let offset = buffer.len() as u64;
-    // All of this is durable before the file has its name.
+    // Add a durability marker at once: the whole buffer is durable before the file gets its final name.
     frame::push(&mut buffer, salt, frames, FrameKind::Group, &[]);
     file.write_at(0, &buffer).map_err(Failed::new("write", &name))?;
     file.sync().map_err(Failed::new("sync", &name))?;
@@ -124,7 +124,7 @@ pub(crate) fn make<F: Folder>(
     Ok(Segment { file, name, number, preamble, bytes, offset, frames, marked: true, buffer })
 }
 
-/// Says in a segment that was left by an earlier process that the journal goes on in the next one.
+/// Seals a segment left by an earlier process, recording that the journal continues in the next one.
 pub(crate) fn seal<F: Folder>(folder: &F, found: &Found) -> Result<(), Failed> {
     let Found { format, end: End { number, salt, offset }, frames, .. } = *found;
     let name = names::journal(number);
@@ -135,27 +135,27 @@ pub(crate) fn seal<F: Folder>(folder: &F, found: &Found) -> Result<(), Failed> {
 }
 
 impl<F: File> Segment<F> {
-    /// Behind its last frame.
+    /// The segment's identity and the offset after its last frame.
     pub(crate) const fn end(&self) -> End {
         End { number: self.number, salt: self.preamble.salt, offset: self.offset }
     }
 
-    /// The format of its records.
+    /// The format of the segment's records.
     pub(crate) const fn format(&self) -> Format {
         self.preamble.format
     }
 
-    /// How many bytes are used.
+    /// The number of bytes used in the segment.
     pub(crate) const fn used(&self) -> u64 {
         self.offset
     }
 
-    /// Whether a frame of `size` bytes fits.
+    /// Whether a frame of `size` bytes fits into the segment.
     pub(crate) const fn has_room(&self, size: u64) -> bool {
         self.offset + size + TAIL_ROOM <= self.bytes
     }
 
-    /// Writes a frame.
+    /// Appends a frame, without syncing it.
     pub(crate) fn push(&mut self, kind: FrameKind, content: &[u8]) -> Result<(), Failed> {
         self.write(kind, content)?;
         self.offset += self.buffer.len() as u64;
@@ -179,7 +179,7 @@ impl<F: File> Segment<F> {
         self.file.sync().map_err(Failed::new("sync", &self.name))
     }
 
-    /// Writes a mark behind the last frame, unless there is one.
+    /// Writes a durability marker after the last frame, unless there already is one.
     pub(crate) fn mark(&mut self) -> Result<(), Failed> {
         if !self.marked {
             self.write(FrameKind::Group, &[])?;
@@ -188,17 +188,17 @@ impl<F: File> Segment<F> {
         Ok(())
     }
 
-    /// Ends it: the journal goes on in the next one, which is durable. If this is lost in a crash,
-    /// nothing else is.
+    /// Seals the segment, once the next one is durable. The seal is not synced, because losing it in a crash loses
+    /// no data.
     pub(crate) fn seal(mut self) -> Result<(), Failed> {
         self.push(FrameKind::Seal, &[])?;
         self.file.truncate(self.offset).map_err(Failed::new("cut", &self.name))
     }
 }
 
-/// The zeros of one write.
+/// The zeros for one write when filling a spare segment.
 const PAGE: &[u8] = &[0; 4096];
 /// Bytes of zeros between two syncs.
 const ZEROS: u64 = 1 << 20;
-/// The largest buffer that is kept for the next frame, bytes.
+/// The largest write buffer that is reused for the next frame, in bytes.
 const KEPT_BUFFER: usize = 8 << 20;

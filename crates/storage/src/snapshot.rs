@@ -1,7 +1,7 @@
-//! A snapshot as a file: written piece by piece beside the journal, and read as a whole.
+//! Snapshot files, which are written in chunks alongside the journal and read whole.
 //!
-//! Frames: a head that says of what it is, the pieces of the directory in order, an end. It is
-//! durable, under its name, before any record speaks of it.
+//! A file has a header frame, the directory's chunks in order, and an end frame. It is durable under its final name
+//! before any journal record refers to it.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::frame::{self, At, FileKind, FrameKind, Preamble};
 use crate::names;
 use crate::record::SnapshotRef;
 
-/// A snapshot that is to be written.
+/// A snapshot that is due to be written to disk.
 #[derive(Clone, Debug)]
 pub struct SnapshotJob {
     pub(crate) number: u64,
@@ -29,19 +29,19 @@ pub struct SnapshotJob {
     pub(crate) snapshot: Arc<Snapshot>,
 }
 
-/// A snapshot that is durable, and not in use yet.
+/// A snapshot file that is durable, but that the journal does not refer to yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Written(pub(crate) SnapshotRef);
 
 impl Written {
-    /// How long its file is, bytes.
+    /// The length of the snapshot file, in bytes.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.0.bytes
     }
 }
 
-/// Writes a snapshot, a step at a time.
+/// Writes a snapshot file incrementally.
 pub struct SnapshotWriter<F: Folder> {
     folder: F,
     job: SnapshotJob,
@@ -49,7 +49,7 @@ pub struct SnapshotWriter<F: Folder> {
 }
 
 impl<F: Folder> SnapshotWriter<F> {
-    /// Makes the file.
+    /// Creates the snapshot file.
     ///
     /// # Errors
     /// The disk fails.
@@ -66,7 +66,7 @@ impl<F: Folder> SnapshotWriter<F> {
         Ok(Self { folder, job, pieces })
     }
 
-    /// Writes the next piece: about 128 KiB. Says when all of it is durable.
+    /// Writes the next chunk of about 128 KiB. Returns `Some` once the whole snapshot is durable.
     ///
     /// # Errors
     /// The disk fails.
@@ -80,7 +80,7 @@ impl<F: Folder> SnapshotWriter<F> {
         Ok(Some(Written(SnapshotRef { number: self.job.number, index, epoch, bytes })))
     }
 
-    /// Removes what is written so far.
+    /// Abandons the snapshot and deletes its partial file.
     ///
     /// # Errors
     /// The disk fails.
@@ -90,7 +90,7 @@ impl<F: Folder> SnapshotWriter<F> {
     }
 }
 
-/// What a snapshot begins with.
+/// The header of a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     node: NodeId,
@@ -101,13 +101,13 @@ struct Head {
     admissions: Admissions,
 }
 
-/// A head and the pieces of a directory as the bytes of a file, part by part.
+/// Encodes a header and a directory as the bytes of a file, one chunk at a time.
 pub(crate) struct Encoder {
     preamble: Preamble,
     frames: u64,
-    /// What comes before the next piece.
+    /// The encoded preamble and header, which are emitted with the first chunk.
     begun: Vec<u8>,
-    /// Where the next piece begins; none behind the last one.
+    /// Where the next chunk starts, or `None` after the last one.
     next: Option<Cursor>,
 }
 
@@ -119,7 +119,7 @@ impl Encoder {
         Self { preamble, frames: 1, begun, next: Some(Cursor::start()) }
     }
 
-    /// The next part: about 128 KiB.
+    /// The bytes of the next chunk, about 128 KiB.
     pub(crate) fn poll(&mut self, directory: &Directory) -> Option<Vec<u8>> {
         let piece = directory.piece(&self.next.take()?, PIECE_BYTES);
         let mut bytes = std::mem::take(&mut self.begun);
@@ -139,23 +139,23 @@ impl Encoder {
     }
 }
 
-/// The same, on its way to a file.
+/// Writes the chunks of an `Encoder` to a file.
 pub(crate) struct Pieces<File> {
     file: File,
     name: String,
     encoder: Encoder,
-    /// Where the next part goes.
+    /// The file offset of the next chunk.
     pub(crate) offset: u64,
     unsynced: usize,
 }
 
 impl<F: File> Pieces<F> {
-    /// Of an empty file; `name` is its name in errors.
+    /// Starts writing to an empty file. `name` identifies it in errors.
     pub(crate) const fn new(file: F, name: String, encoder: Encoder) -> Self {
         Self { file, name, encoder, offset: 0, unsynced: 0 }
     }
 
-    /// Writes the next piece; whether all is there, and durable.
+    /// Writes the next chunk, and returns whether the file is complete and durable.
     pub(crate) fn step(&mut self, directory: &Directory) -> Result<bool, Failed> {
         let name = self.name.as_str();
         if let Some(bytes) = self.encoder.poll(directory) {
@@ -164,7 +164,7 @@ impl<F: File> Pieces<F> {
             self.unsynced += bytes.len();
         }
         let whole = self.encoder.is_whole();
-        // A bit at a time: a sync of all at the end would hold up the journal's on the same disk.
+        // Sync in steps, because one large sync at the end would stall the journal's syncs on the same disk.
         if self.unsynced > 0 && (whole || self.unsynced >= SYNC_BYTES) {
             self.file.sync().map_err(Failed::new("sync", name))?;
             self.unsynced = 0;
@@ -173,12 +173,12 @@ impl<F: File> Pieces<F> {
     }
 }
 
-/// About how many bytes a piece has: in tests so few that there are some.
+/// The approximate size of a chunk, in bytes. Tests use a small one so that their snapshots have several chunks.
 const PIECE_BYTES: usize = if cfg!(test) { 1024 } else { 128 * 1024 };
-/// After how many bytes a snapshot is synced while it is written.
+/// The number of bytes between syncs while a snapshot is written.
 const SYNC_BYTES: usize = if cfg!(test) { 2048 } else { 256 << 10 };
 
-/// Reads the snapshot that a journal of this server counts on.
+/// Reads the snapshot that this server's journal refers to, and checks that it matches the reference.
 pub(crate) fn read<F: Folder>(
     folder: &F,
     reference: SnapshotRef,
@@ -199,7 +199,7 @@ pub(crate) fn read<F: Folder>(
     Ok(Arc::new(Snapshot { index, epoch, cluster, admissions, directory }))
 }
 
-/// All of a file.
+/// Reads a whole file. A missing file is reported as corruption.
 pub(crate) fn read_file<F: Folder>(folder: &F, name: &str) -> Result<Vec<u8>, OpenError> {
     let file = folder.open(name).map_err(|why| {
         if why.kind() == std::io::ErrorKind::NotFound {
@@ -219,7 +219,7 @@ pub(crate) fn read_file<F: Folder>(folder: &F, name: &str) -> Result<Vec<u8>, Op
     Ok(bytes)
 }
 
-/// The head and the directory of a file that has nothing else.
+/// Decodes a file that consists of exactly a header and a directory.
 pub(crate) fn read_pieces<H: for<'a> Deserialize<'a>>(
     name: &str,
     kind: FileKind,

@@ -1,7 +1,5 @@
-//! What tests need: records as a server could give them, from a seed, and the comparison of what
-//! comes back with what was given.
-//!
-//! Owns no test.
+//! Test support: generates plausible journal records from a seed, and compares a recovered state with the records
+//! that were appended.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -21,10 +19,10 @@ use rollcall_shared::wire::Presence;
 
 use crate::salts::Salts;
 
-/// Whose records they are.
+/// The id of the simulated server.
 pub(crate) const NODE: NodeId = NodeId(2);
 
-/// Chance that is the same each time.
+/// A deterministic random number generator.
 pub(crate) struct Random(Salts);
 
 impl Random {
@@ -40,7 +38,7 @@ impl Random {
         self.0.next() % end
     }
 
-    /// Once in so many times.
+    /// Returns `true` with a probability of 1 in `times`.
     pub(crate) const fn one_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
@@ -50,24 +48,24 @@ impl Random {
     }
 }
 
-/// A server as its storage sees it: gives records, each of which follows from those before.
+/// A simulated server that generates random records, each consistent with the earlier ones.
 pub(crate) struct Server {
     pub(crate) random: Random,
-    /// What all records together mean.
+    /// The state after all generated records.
     pub(crate) stored: Stored,
-    /// Entries up to here are committed, and this is what they make.
+    /// The commit index, and the directory and admissions that result from the committed entries.
     commit: Index,
     directory: Directory,
     admissions: Admissions,
-    /// The identity of the stored state to come.
+    /// The boot id that the first record will store.
     pub(crate) boot: Boot,
-    /// All snapshots that there ever were.
+    /// Every snapshot generated so far.
     pub(crate) snapshots: Vec<Arc<Snapshot>>,
     requests: u64,
 }
 
 impl Server {
-    /// One with an empty disk.
+    /// A simulated server with an empty disk.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             random: Random::new(seed),
@@ -81,7 +79,7 @@ impl Server {
         }
     }
 
-    /// Goes on from what it found stored.
+    /// Continues from a recovered state.
     pub(crate) fn restart(&mut self, stored: Stored) {
         (self.commit, self.directory, self.admissions) = match stored.log.snapshot() {
             Some(snapshot) => {
@@ -94,7 +92,7 @@ impl Server {
         self.stored = stored;
     }
 
-    /// The next record.
+    /// Generates the next record and applies it.
     pub(crate) fn record(&mut self) -> Record {
         let record = self.choose();
         self.stored.apply(&record);
@@ -123,7 +121,8 @@ impl Server {
         }
     }
 
-    /// What an empty server gives: it is in INIT or not, and gets it in one way or another.
+    /// The record with an empty server's first log. INIT may or may not list the server, and arrives by an append,
+    /// an adopted log or a snapshot.
     fn first_log(&mut self, boot: Boot) -> Record {
         let epoch = self.stored.established;
         let mine = if self.random.one_in(2) { boot } else { Boot(1) };
@@ -149,7 +148,7 @@ impl Server {
                 let snapshot = self.snapshot_of(Index(0), vec![init]);
                 self.take_snapshot(risen, snapshot)
             }
-            // The log of a leader that is as empty.
+            // Adopt the log of a leader that is also empty.
             _ => {
                 let (base, entries) = (Base::Keep(Index(0)), Vec::new());
                 Record::Adopt(Adopt { epoch: risen, base, entries })
@@ -157,7 +156,7 @@ impl Server {
         }
     }
 
-    /// Commits some of what it holds.
+    /// Commits a random number of the uncommitted entries.
     fn advance(&mut self) {
         let last = self.stored.log.last();
         let to = Index(self.commit.0 + self.random.below(last.0 - self.commit.0 + 1));
@@ -173,7 +172,7 @@ impl Server {
         Record::Promise(Epoch(self.stored.promised.0 + 1 + self.random.below(3)))
     }
 
-    /// The epoch of a log that it may adopt.
+    /// A random epoch whose log this server may adopt.
     fn next_epoch(&mut self) -> Epoch {
         let Stored { established, promised, voter, .. } = self.stored;
         let most = if voter { promised } else { promised.max(Epoch(established.0 + 2)) };
@@ -184,7 +183,7 @@ impl Server {
         let epoch = self.next_epoch();
         let (from, last) =
             (self.commit.max(self.stored.log.first().previous()), self.stored.log.last());
-        // The first entry of a log is INIT, and stays.
+        // Never truncate entry 1, which is INIT.
         let from = from.max(Index(1)).min(last);
         let keep = Index(from.0 + self.random.below(last.0 - from.0 + 1));
         let least = self.stored.log.epoch_at(keep).unwrap_or_default();
@@ -197,7 +196,7 @@ impl Server {
         Record::Adopt(Adopt { epoch, base: Base::Keep(keep), entries })
     }
 
-    /// A log that begins with a snapshot, whose entries this server has or never had.
+    /// Adopts a log that starts with a snapshot, which may include entries that this server never had.
     fn adopt_snapshot(&mut self) -> Record {
         let epoch = self.next_epoch();
         while self.commit == Index(0) {
@@ -224,7 +223,7 @@ impl Server {
         Record::Adopt(Adopt { epoch, base: Base::Snapshot(snapshot), entries })
     }
 
-    /// What is committed, and then these entries.
+    /// A snapshot of the committed state with `entries` applied on top.
     fn snapshot_of(&self, after: Index, entries: Vec<Arc<Entry>>) -> Snapshot {
         let (mut directory, mut admissions) = (self.directory.clone(), self.admissions.clone());
         let mut index = after;
@@ -310,8 +309,8 @@ fn apply(directory: &mut Directory, admissions: &mut Admissions, index: Index, e
     }
 }
 
-/// What is different in what was found, if it is not what these records mean. It may have forgotten
-/// less.
+/// Describes how the recovered state `found` differs from the expected state `meant`, if it does. The recovered
+/// state may be less compacted.
 pub(crate) fn difference(
     found: &Stored,
     meant: &Stored,
@@ -362,8 +361,8 @@ fn same(one: &Snapshot, other: &Snapshot) -> bool {
     facts(one) == facts(other)
 }
 
-/// The number of the first of these states on that was found: `start`, what the first record makes
-/// of it, and so on. Those before `durable` do not count.
+/// The length of the shortest prefix of `records` that turns `start` into the recovered state. Prefixes shorter
+/// than `durable` are not accepted.
 pub(crate) fn prefix(
     found: &Stored,
     start: &Stored,

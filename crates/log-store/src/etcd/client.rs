@@ -1,6 +1,6 @@
-//! One connection to one member of etcd, and another one to another member when that does not answer.
+//! A connection to one etcd member, which fails over to another member when a request fails.
 //!
-//! Each kind of work has a client of its own, so that nothing waits behind what another one does.
+//! Each kind of operation has its own client, so that different kinds never block each other.
 
 mod login;
 
@@ -25,13 +25,13 @@ use crate::{
 };
 use login::Login;
 
-/// What all clients share.
+/// The state shared by all etcd clients of one log.
 #[derive(Debug)]
 pub(crate) struct Access {
     members: Vec<Endpoint>,
     login: Option<Arc<Login>>,
     pub(crate) reached: Reached,
-    /// Why work does not get through, by its kind.
+    /// The current error for each kind of operation that is failing.
     pub(crate) troubles: Troubles,
 }
 
@@ -49,25 +49,24 @@ impl Access {
 #[derive(Debug)]
 pub(crate) struct Client {
     access: Arc<Access>,
-    /// The kind of work.
+    /// The name of the operation that this client serves, for error reports.
     work: &'static str,
     member: usize,
     connection: Grpc<Channel>,
-    /// Who has left something unanswered last, and until when others are asked instead.
+    /// The member that timed out most recently, and the time until which it is skipped.
     avoided: (usize, Instant),
-    /// How often something failed since the last answer, and how often because no answer came.
+    /// The numbers of failures and of timeouts since the last successful request.
     failures: usize,
     silences: usize,
     /// How many of the failures were refused credentials or permissions.
     refusals: usize,
-    /// How long a member has for an answer.
+    /// The request timeout, which adapts to the observed latency.
     pub(crate) patience: Duration,
 }
 
 impl Client {
-    /// For this kind of work.
     pub(crate) fn new(access: &Arc<Access>, work: &'static str) -> Self {
-        // All gateways have the same list, and not all should go to the first.
+        // Start at a random member, because all gateways have the same list and would otherwise all use the first.
         let chance = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), work);
         let member = (chance % access.members.len() as u64) as usize;
         let connection = connect(&access.members[member]);
@@ -85,7 +84,7 @@ impl Client {
         }
     }
 
-    /// Asks until there is an answer, one member after the other.
+    /// Retries a request on each member in turn until it succeeds.
     pub(crate) async fn insist<A: Ask>(&mut self, request: &A) -> A::Answer {
         loop {
             match self.ask(request.clone()).await {
@@ -95,7 +94,7 @@ impl Client {
         }
     }
 
-    /// The same for somebody who waits: gives up when it is clear that there will be none, or after a while.
+    /// Retries a request for a caller that is waiting. Gives up on a permanent error, or after `OPENING`.
     pub(crate) async fn try_to<A: Ask>(&mut self, request: &A) -> Result<A::Answer, OpenError> {
         let deadline = Instant::now() + OPENING;
         loop {
@@ -106,7 +105,7 @@ impl Client {
             let error = OpenError::new(&why);
             let may_pass = match error {
                 OpenError::Unreachable { .. } => Instant::now() < deadline,
-                // The token may have been too old.
+                // Retry once, because the auth token may have expired.
                 _ => self.failures == 0,
             };
             if !may_pass {
@@ -116,7 +115,8 @@ impl Client {
         }
     }
 
-    /// Asks a few times for what is no misfortune where it fails. With this code etcd says that it is so already.
+    /// Tries a best-effort request a few times. The status code `already` means that there is nothing to do, and
+    /// counts as success.
     pub(crate) async fn attempt<A: Ask>(
         &mut self,
         request: &A,
@@ -137,13 +137,14 @@ impl Client {
         }
     }
 
-    /// Asks the present member, once.
+    /// Sends a request once, to the current member.
     pub(crate) async fn ask<A: Ask>(&mut self, request: A) -> Result<A::Answer, Status> {
         let (asked, before) = (Instant::now(), self.access.reached.before()?);
         let answer = in_time(self.patience, async {
             let mut answers = self.call(request).await?;
             let answer = answers.message().await?;
-            // To the end, which has come with the answer: else etcd is told that nobody wants it any more.
+            // Read the end of the stream, which arrived with the response. Dropping the stream earlier would send
+            // etcd a cancellation.
             answers.message().await?;
             answer.ok_or_else(|| Status::unavailable("stream closed without a response"))
         });
@@ -151,14 +152,14 @@ impl Client {
         if let Some(newest) = A::newest(&answer) {
             self.access.reached.check(before, newest)?;
         }
-        // What takes long must not be asked for again and again.
+        // Adapt the timeout to the latency, so that slow requests do not time out and repeat forever.
         let enough = (self.patience * 7 / 8).max(asked.elapsed() * 4);
         self.patience = enough.clamp(PATIENCE, PATIENCE_MAX);
         self.is_fine();
         Ok(answer)
     }
 
-    /// Asks the present member for answers that do not end.
+    /// Opens a streaming request to the current member.
     pub(crate) async fn open<A: Ask>(
         &mut self,
         request: A,
@@ -167,7 +168,7 @@ impl Client {
         in_time(self.patience, self.call(request)).await
     }
 
-    /// Takes in that the log has told what is at this position.
+    /// Records that the log has delivered the entry at this position.
     pub(crate) fn was_told(&self, position: u64) {
         self.access.reached.has(revision(position));
     }
@@ -192,7 +193,7 @@ impl Client {
         send(&mut self.connection, request, token).await
     }
 
-    /// Takes in that work gets through.
+    /// Resets the failure counters and clears this operation's reported error.
     pub(crate) fn is_fine(&mut self) {
         (self.silences, self.refusals) = (0, 0);
         if std::mem::take(&mut self.failures) > 0 {
@@ -200,7 +201,7 @@ impl Client {
         }
     }
 
-    /// Takes in that something failed, and turns to another member.
+    /// Records a failure, pauses, and switches to the next member.
     pub(crate) async fn recover(&mut self, why: &Status) {
         let members = &self.access.members;
         self.failures += 1;
@@ -238,7 +239,7 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        // Work that nobody does is no trouble.
+        // Clear the reported error, because the operation is no longer being attempted.
         self.is_fine();
     }
 }
@@ -268,7 +269,7 @@ impl From<Lost> for Status {
     }
 }
 
-/// What it would be if the member had said that it takes too long.
+/// The status for a request that timed out on the client side.
 pub(crate) fn silence() -> Status {
     Status::deadline_exceeded("request timed out")
 }
@@ -280,30 +281,30 @@ async fn in_time<T>(
     timeout(patience, answer).await.unwrap_or_else(|_| Err(silence()))
 }
 
-/// The connection is made when it is first needed. What a member sends and nobody reads is bounded by its windows.
+/// Connects lazily, on first use. HTTP/2 flow control bounds the unread data from a member.
 fn connect(member: &Endpoint) -> Grpc<Channel> {
     Grpc::new(member.connect_lazy()).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
-/// How long a member has for an answer where they come quickly. It has to be less than an election takes: what was on its
-/// way to the leader is lost then, and nobody says so.
+/// The minimum request timeout. It must be shorter than an etcd election, because requests on their way to the old
+/// leader are lost without an error.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// The same where nobody answers: etcd itself gives up a request after 7 s.
+/// The maximum request timeout, reached while no member responds. etcd itself abandons a request after 7 s.
 const PATIENCE_MAX: Duration = Duration::from_secs(8);
 
-/// Between two attempts, as while a leader is elected.
+/// The delay between attempts, for example during an etcd election.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long others are asked instead of a member that did not answer: about as long as an election takes, in which they
-/// fail at once.
+/// How long a member is skipped after a timeout. This is about the length of an election, during which the other
+/// members fail immediately.
 const AVOIDED: Duration = Duration::from_secs(2);
 
-/// How often to try what may fail.
+/// The number of attempts for a best-effort request.
 const ATTEMPTS: usize = 3;
 
-/// How long to try to open a log: an election may be under way, or etcd be about to start.
+/// How long to retry opening a log, in case etcd is electing a leader or still starting.
 const OPENING: Duration = Duration::from_secs(3);
 
-/// Parts of a watch have 2 MiB at most, unless etcd is told to take larger requests.
+/// The maximum response size. Watch fragments have at most 2 MiB, unless etcd is configured for larger requests.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -1,4 +1,5 @@
-//! Tells the log from a position on: whatever breaks, without a gap and each entry once.
+//! Follows the log in etcd from a position, delivering each entry once and without gaps despite connection
+//! failures.
 
 use bytes::Bytes;
 use rollcall_shared::id::NodeId;
@@ -17,7 +18,7 @@ use crate::{
     interface::{Entry, Event, Gateway},
 };
 
-/// Returns when what comes next has been trimmed.
+/// Sends the entries after `after` to `events`. Returns if the next entry has been trimmed.
 pub(super) async fn tell(worker: &mut Worker, after: u64, events: &Sender<Event>) {
     let mut progress = Progress::after(after);
     worker.client.was_told(after);
@@ -38,7 +39,7 @@ pub(super) async fn tell(worker: &mut Worker, after: u64, events: &Sender<Event>
     }
 }
 
-/// Which gateways there were at a revision, if no batch had come between this position and that.
+/// Lists the gateways at revision `at`, or returns `None` if a batch was appended between `after` and `at`.
 async fn who_was_there(
     Worker { client, keys, .. }: &mut Worker,
     after: u64,
@@ -57,19 +58,21 @@ async fn who_was_there(
     Ok(is_there.then_some(gateways))
 }
 
-/// What its key says of a gateway.
+/// Builds a gateway's description from its etcd key and value.
 pub(super) fn gateway(node: NodeId, pair: Pair) -> Gateway {
     Gateway { node, joined_at: position(pair.created_at), about: pair.value }
 }
 
-/// The same as long as one member tells it. Returns the revision before which all is forgotten.
+/// Delivers entries from one watch on one etcd member until it fails. If the entries were compacted, returns the
+/// compaction revision.
 async fn watch(
     worker: &mut Worker,
     progress: &mut Progress,
     events: &Sender<Event>,
 ) -> Result<i64, Status> {
     let Range { key, end, .. } = worker.keys.entries();
-    // Again from the last position that was told, not from the next one: if that has been trimmed, nothing is missing.
+    // Restart at the last delivered position, not the next one: if only that position was compacted, no entry is
+    // missing.
     let from = revision(progress.at.max(1));
     let create = Create { key, end, from, in_parts: true };
     let mut answers = worker.client.open(Watch { create: Some(create) }).await?;
@@ -83,9 +86,9 @@ async fn watch(
     loop {
         let answer = match timeout(worker.client.patience, answers.message()).await {
             Ok(answer) => answer?.ok_or_else(|| Status::unavailable("etcd closed the watch"))?,
-            // It had as long again to tell what there is.
+            // The watch had another full timeout to deliver an entry that is known to exist.
             Err(_) if newest > progress.at => return Err(silence()),
-            // A member that is cut off is as silent as one that has nothing to tell.
+            // An idle watch looks the same as one on a partitioned member, so check whether the log has advanced.
             Err(_) => {
                 newest = position(worker.newest_batch().await?);
                 continue;
@@ -107,7 +110,7 @@ async fn watch(
     }
 }
 
-/// Turns the changes of one watch into evidence.
+/// Turns the changes of one watch into rollback evidence: the entries that the store must still contain.
 struct Seen {
     versions: Option<Versions>,
     last: Option<Mark>,
@@ -139,24 +142,24 @@ impl Seen {
     }
 }
 
-/// How far the log has been told.
+/// How far the log has been delivered.
 #[derive(Debug)]
 struct Progress {
-    /// The last position.
+    /// The position of the last delivered change.
     at: u64,
-    /// How many of its changes were told.
+    /// The number of changes at that position that were delivered.
     told: usize,
-    /// How many of them come again.
+    /// The number of delivered changes that a reopened watch will repeat, and that must be skipped.
     again: usize,
 }
 
 impl Progress {
-    /// As if all of that position had been told.
+    /// Starts as if all changes at position `at` had been delivered.
     const fn after(at: u64) -> Self {
         Self { at, told: usize::MAX, again: 0 }
     }
 
-    /// The entry that a change is, unless it was told before or is none.
+    /// Converts a change to a log entry. Returns `None` if the change was already delivered or is not an entry.
     fn take(&mut self, change: Change, keys: &Keys) -> Option<(u64, Entry)> {
         let Change { kind, pair: Some(pair) } = change else { return None };
         let at = position(pair.changed_at);
@@ -169,7 +172,7 @@ impl Progress {
         self.told += 1;
         let entry = match (keys.read(&pair.key)?, kind) {
             (Key::Gateway(node), DELETED) => Entry::Gone { node },
-            // Kept for long, unlike the message it came in.
+            // Copied, because the metadata lives long and would otherwise keep the whole response buffer alive.
             (Key::Gateway(node), _) if pair.created_at == pair.changed_at => {
                 Entry::Joined { node, about: Bytes::copy_from_slice(&pair.value) }
             }
@@ -187,7 +190,7 @@ const DELETED: i32 = 1;
 mod tests {
     use super::*;
 
-    /// What is told of a deletion of gateways at these positions.
+    /// Simulates a new watch with these `(node, position)` gateway deletions, and returns those that are delivered.
     fn told(progress: &mut Progress, changes: &[(u32, i64)]) -> Vec<(u64, u32)> {
         progress.again = progress.told;
         let keys = Keys::new("x");
@@ -206,9 +209,9 @@ mod tests {
     fn what_is_told_again_is_left_out() {
         let mut progress = Progress::after(7);
         assert_eq!(told(&mut progress, &[(1, 7), (2, 7), (3, 8), (4, 9)]), [(8, 3), (9, 4)]);
-        // It broke within a position.
+        // The previous watch ended in the middle of a position.
         assert_eq!(told(&mut progress, &[(4, 9), (5, 9), (6, 10)]), [(9, 5), (10, 6)]);
-        // The last position has gone, as its keys were deleted and it was trimmed.
+        // The last position is not repeated, because its keys were deleted and it was compacted.
         assert_eq!(told(&mut progress, &[(7, 11), (8, 11)]), [(11, 7), (11, 8)]);
         assert_eq!(told(&mut progress, &[(7, 11), (8, 11)]), []);
     }

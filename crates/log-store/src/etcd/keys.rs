@@ -1,10 +1,10 @@
-//! The keys of a directory in etcd.
+//! The layout of a directory's keys in etcd.
 
 use rollcall_shared::id::NodeId;
 
 use super::messages::Range;
 
-/// All begin alike.
+/// Builds the keys of one directory from their common prefix.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys(String);
 
@@ -45,32 +45,32 @@ impl Keys {
         format!("{}horizon", self.0).into()
     }
 
-    /// Where the log begins.
+    /// The key of the log's base, whose creation marks the start of the log.
     pub(crate) fn base(&self) -> Vec<u8> {
         format!("{}base", self.0).into()
     }
 
-    /// The newest batch.
+    /// The key that holds the newest batch.
     pub(crate) fn log(&self) -> Vec<u8> {
         format!("{}log", self.0).into()
     }
 
-    /// Asks how far the log is.
+    /// A request for the revision of the newest batch, without its value.
     pub(crate) fn newest_batch(&self) -> Range {
         Range::one(self.log()).keys_only()
     }
 
-    /// What a gateway says of itself.
+    /// The key that holds a gateway's metadata.
     pub(crate) fn gateway(&self, node: NodeId) -> Vec<u8> {
         format!("{}gateway/{node}", self.0).into()
     }
 
-    /// All gateways.
+    /// A request for the keys of all gateways.
     pub(crate) fn gateways(&self) -> Range {
         Range::below(&format!("{}gateway/", self.0))
     }
 
-    /// Which key it is.
+    /// Parses a key. Returns `None` unless it is this directory's log key or a gateway key.
     pub(crate) fn read(&self, key: &[u8]) -> Option<Key> {
         let name = std::str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
         match name.strip_prefix("gateway/") {
@@ -80,7 +80,7 @@ impl Keys {
     }
 }
 
-/// A key whose changes are entries.
+/// An etcd key whose changes are log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Gateway(NodeId),

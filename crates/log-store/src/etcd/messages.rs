@@ -1,23 +1,23 @@
-//! What is said to etcd and what it answers: of its published interface (version 3) the fields that are needed here.
+//! The protobuf messages of etcd's v3 API, reduced to the fields that this crate uses.
 
 use bytes::Bytes;
 use prost::Message;
 
-/// A request: where it goes, and what answers it.
+/// An etcd request, with its gRPC path and response type.
 pub(crate) trait Ask: Message + Clone + 'static {
     const PATH: &'static str;
-    /// Whether answers come for as long as the request lasts.
+    /// Whether responses keep streaming for as long as the request is open.
     const GOES_ON: bool = false;
     type Answer: Message + Default + 'static;
 
-    /// How far the log was when this was answered, where all members say the same. Of leases and watches each says how
-    /// far it is itself.
+    /// The store's revision at the time of the response, if it is linearizable. Lease and watch responses carry
+    /// only the member's own revision, and return `None`.
     fn newest(_: &Self::Answer) -> Option<i64> {
         None
     }
 }
 
-/// Messages with their fields: name, type, and what they are in etcd's interface.
+/// Declares protobuf messages. Each field has a name, a Rust type and its `prost` attributes.
 macro_rules! messages {
     ($($(#[$doc:meta])* $name:ident { $($(#[$note:meta])* $field:ident: $type:ty = $kind:tt,)* })*) => {
         $($(#[$doc])*
@@ -28,7 +28,7 @@ macro_rules! messages {
     };
 }
 
-/// Where requests go, and what answers them.
+/// Declares the gRPC path and the response type of each request.
 macro_rules! asks {
     ($($request:ty => $path:literal => $answer:ty $(, $header:ident)?;)*) => {
         $(impl Ask for $request {
@@ -58,11 +58,11 @@ impl Ask for Watch {
 }
 
 messages! {
-    /// Asks for a key, or for all up to another one. Never `serializable`, so that the answer has all that was written before.
+    /// Reads one key or a range of keys. It is never `serializable`, so the response includes all earlier writes.
     Range {
         key: Vec<u8> = (bytes = "vec", tag = "1"),
         end: Vec<u8> = (bytes = "vec", tag = "2"),
-        /// As it was then; 0 for now.
+        /// The revision to read at, or 0 for the current one.
         at: i64 = (int64, tag = "4"),
         keys_only: bool = (bool, tag = "8"),
     }
@@ -120,26 +120,27 @@ messages! {
     Header {
         revision: i64 = (int64, tag = "3"),
     }
-    /// Lets the history go before a position.
+    /// Discards etcd's history before a revision.
     Compact {
         revision: i64 = (int64, tag = "1"),
     }
 
-    /// Asks for what changes.
+    /// Subscribes to changes of a range of keys.
     Watch {
         create: Option<Create> = (message, optional, tag = "1"),
     }
     Create {
         key: Vec<u8> = (bytes = "vec", tag = "1"),
         end: Vec<u8> = (bytes = "vec", tag = "2"),
-        /// The first position, 1 or more.
+        /// The first revision to deliver, at least 1.
         from: i64 = (int64, tag = "3"),
-        /// Whether changes that are large together may come in several messages. Else a thousand of them come in one.
+        /// Whether etcd may split a large response into fragments. Otherwise one message holds up to a thousand
+        /// changes.
         in_parts: bool = (bool, tag = "8"),
     }
     Changes {
         is_refused: bool = (bool, tag = "4"),
-        /// Where the history begins, if it was asked for earlier ones.
+        /// The compaction revision, if the watch asked for revisions before it.
         trimmed_to: i64 = (int64, tag = "5"),
         why: String = (string, tag = "6"),
         /// Whether the next message may continue the last revision of this one.
@@ -147,7 +148,7 @@ messages! {
         changes: Vec<Change> = (message, repeated, tag = "11"),
     }
     Change {
-        /// 0: it was put; 1: it was deleted.
+        /// 0: put; 1: delete.
         kind: i32 = (int32, tag = "1"),
         pair: Option<Pair> = (message, optional, tag = "2"),
     }
@@ -163,7 +164,7 @@ messages! {
     }
     Lease {
         id: i64 = (int64, tag = "2"),
-        /// How long it lasts from now on; 0 where there is no such lease.
+        /// The lease's remaining time to live, or 0 if the lease does not exist.
         seconds: i64 = (int64, tag = "3"),
     }
 
@@ -181,10 +182,10 @@ impl Range {
         Self { key, end: Vec::new(), at: 0, keys_only: false }
     }
 
-    /// All keys that begin with this text, which ends with a slash.
+    /// A request for all keys with this prefix, which must end with a slash.
     pub(crate) fn below(folder: &str) -> Self {
         let before = folder.strip_suffix('/').expect("folders end with a slash");
-        // What comes after a slash in ASCII.
+        // `0` follows `/` in ASCII.
         Self { key: folder.into(), end: format!("{before}0").into(), at: 0, keys_only: false }
     }
 
@@ -205,7 +206,7 @@ impl Txn {
         Self { steps: vec![step], ..Self::default() }
     }
 
-    /// Puts a key that is not there yet.
+    /// A transaction that puts a key only if it does not exist yet.
     pub(crate) fn create(put: Put) -> Self {
         Self { conditions: vec![Compare::absent(put.key.clone())], ..Self::of(Step::write(put)) }
     }
@@ -256,12 +257,12 @@ impl Outcome {
     }
 }
 
-/// Revisions are not negative.
+/// Converts an etcd revision, which is never negative, to a log position.
 pub(crate) fn position(revision: i64) -> u64 {
     revision.try_into().unwrap_or_default()
 }
 
-/// No log is that long.
+/// Converts a log position to an etcd revision. Real positions never exceed `i64::MAX`.
 pub(crate) fn revision(position: u64) -> i64 {
     position.try_into().unwrap_or(i64::MAX)
 }

@@ -46,7 +46,7 @@ impl Worker {
         txn.conditions.extend(required.map(|name| Compare::since(keys.record(name), 1)));
         if let Write::Base { old, .. } = write {
             txn.conditions.push(Compare::holds(keys.base(), old.to_vec()));
-            // After a compaction, `Entry::There` would list these to some readers only.
+            // Delete the gateway keys too: after a compaction, `Entry::There` would list them to some readers only.
             txn.steps.push(Step::remove(keys.gateways()));
         }
         let is_done = self.transact(txn).await?.is_done;

@@ -57,7 +57,7 @@ fn check_issuer(issuer: &Certificate, depth: usize, now: UnixTime) -> Result<(),
     check_common(issuer, now)?;
     let is_ca = match issuer.body.get::<BasicConstraints>() {
         Ok(Some((_, it))) => it.ca && it.path_len_constraint.is_none_or(|max| depth <= max.into()),
-        // Old roots have no basic constraints.
+        // Old root certificates have no basic constraints extension.
         Ok(None) if is_self_signed(issuer) => {
             issuer.body.version == Version::V1
                 || matches!(issuer.body.get::<KeyUsage>(), Ok(Some(_)))
@@ -88,7 +88,7 @@ fn check_common(certificate: &Certificate, now: UnixTime) -> Result<(), Certific
     }
 }
 
-/// Whether the key usage and the Netscape certificate type, where present, allow a TLS server.
+/// Whether the key usage and the Netscape certificate type, where present, allow use by a TLS server.
 fn is_server(leaf: &Certificate) -> bool {
     let mut types = leaf.body.extensions.iter().flatten().filter(|it| it.extn_id == NETSCAPE_TYPE);
     let has_server_bit = |bits: BitString| bits.bits().nth(1) == Some(true);

@@ -22,7 +22,7 @@ pub(super) struct Crl {
     this_update: Time,
     next_update: Option<Time>,
     revoked: Vec<RevokedCert>,
-    /// False for delta and partitioned lists, which mark themselves with a critical extension.
+    /// False for delta and partitioned CRLs, which are marked by a critical extension.
     is_complete: bool,
     signed: Signed,
 }
@@ -35,7 +35,7 @@ impl Crl {
         lists.map_err(|error| io::Error::other(format!("invalid revocation list: {error}")))
     }
 
-    /// RFC 5280, section 5.1.
+    /// Parses a DER-encoded CRL (RFC 5280, section 5.1).
     fn parse(der: &[u8]) -> der::Result<Self> {
         let signed = Signed::parse(der)?;
         let body = signed.body.clone();

@@ -158,7 +158,8 @@ fn describe(keyword: &str) -> String {
     }
 }
 
-/// libpq's default is chosen at build time: Linux distributions use the first, other builds the second.
+/// libpq's default is chosen at build time: Linux distributions use `/var/run/postgresql`, and other builds use
+/// `/tmp`.
 pub(super) fn default_socket_directory() -> &'static str {
     let packaged = "/var/run/postgresql";
     if Path::new(packaged).is_dir() { packaged } else { "/tmp" }

@@ -41,9 +41,10 @@ pub(super) struct Verifier {
 #[derive(Debug)]
 pub(super) struct Trust {
     pub(super) certificates: Vec<Certificate>,
-    /// The system's CAs get none of the exceptions for PostgreSQL's manual.
+    /// Whether these are the system's CA certificates, which get none of the exceptions for certificates made as in
+    /// PostgreSQL's manual.
     pub(super) is_system: bool,
-    /// Read at every handshake, because revocation lists expire while a gateway runs.
+    /// The CRL file. It is read at every handshake, because revocation lists expire while a gateway runs.
     pub(super) crl_file: Option<PathBuf>,
     pub(super) checks_name: bool,
 }
@@ -76,7 +77,8 @@ impl ServerCertVerifier for Verifier {
         let leaf = Certificate::parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
         let intermediates = Certificate::parse_all(intermediates);
         let path = chain::build(&leaf, &intermediates, &trust.certificates, now)?;
-        // rustls applies name constraints only to alternative names, so the exceptions would bypass them.
+        // rustls applies name constraints only to subject alternative names, so the exceptions for libpq
+        // compatibility would bypass them.
         let allows_exceptions =
             !trust.is_system && path[1..].iter().all(|it| it.permits(|_: NameConstraints| false));
         if !(allows_exceptions && (path.len() == 1 || leaf.body.version == Version::V1)) {

@@ -42,10 +42,10 @@ impl Certificate {
     }
 }
 
-/// The envelope of a certificate or a revocation list.
+/// The signed envelope of a certificate or a revocation list.
 #[derive(Debug)]
 pub(super) struct Signed {
-    /// The signed bytes.
+    /// The bytes that the signature covers.
     pub(super) body: Vec<u8>,
     algorithm: AlgorithmIdentifierOwned,
     signature: BitString,

@@ -1,6 +1,6 @@
-//! A connection to the server that takes writes, made anew whenever it breaks.
+//! A connection to the PostgreSQL primary, reopened after any failure.
 //!
-//! Each kind of work has one of its own, so that nothing waits behind what another one does.
+//! Each kind of operation has its own connection, so that different kinds never block each other.
 
 mod session;
 
@@ -31,17 +31,17 @@ use crate::{
     settings::Settings,
 };
 
-/// What all connections share.
+/// The state shared by all PostgreSQL connections of one log.
 #[derive(Debug)]
 pub(super) struct Access {
     dialer: Dialer,
     /// For each host, whether it has been checked for transaction pooling since its last failure.
     checked: Vec<AtomicBool>,
     checking: Mutex<()>,
-    /// The host that was reached last.
+    /// The index of the host that most recently accepted a connection.
     last: AtomicUsize,
-    /// The newest timeline that any host was on: each copy that takes over begins the next one. A server on an older one
-    /// was replaced, though it may not know.
+    /// The newest PostgreSQL timeline seen on any host. Each promoted standby starts a new one, so a server on an
+    /// older timeline has been replaced, even if it still accepts writes.
     timeline: AtomicU32,
     /// How many of [`TIMELINE_QUERIES`] the server has denied.
     denied: AtomicUsize,
@@ -57,7 +57,8 @@ impl Access {
         Ok(Self { dialer, checked, checking, last, timeline, denied, reached, troubles })
     }
 
-    /// Finds out which hosts take writes, where there are several: of two the newer one counts.
+    /// With several hosts, connects to each to learn the newest timeline, so that the newer of two primaries is
+    /// used.
     pub(super) async fn look_around(&self) {
         if self.dialer.host_count() > 1 {
             let heard = Arc::default();
@@ -132,7 +133,7 @@ impl Access {
     }
 }
 
-/// Moves what is said until the connection ends, and tells of notifications.
+/// Drives the connection's I/O until it closes, and signals each `NOTIFY` that arrives.
 async fn drive<S, T>(mut connection: Connection<S, T>, heard: Arc<Notify>)
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -149,34 +150,33 @@ where
 struct Open {
     client: Connected,
     timeline: u32,
-    /// Ends with this.
+    /// The connection's I/O task, which is aborted on drop.
     _driver: JoinSet<()>,
 }
 
 #[derive(Debug)]
 pub(super) struct Client {
     access: Arc<Access>,
-    /// The kind of work.
+    /// The name of the operation that this client serves, for error reports.
     work: &'static str,
     host: usize,
     open: Option<Open>,
-    /// Whether it wants to be told when something was appended.
+    /// Whether the connection uses `LISTEN` to be notified of new entries.
     pub(super) listens: bool,
     pub(super) heard: Arc<Notify>,
-    /// Since when everything got through.
+    /// The time since which all requests have succeeded.
     pub(super) works_since: Instant,
-    /// How often something failed since it last worked.
+    /// The number of failures since the last successful request.
     failures: usize,
     /// How many consecutive failures need an operator's action, such as a wrong password.
     refusals: usize,
     /// The last error from each host, so that a repeated error is logged once.
     errors: BTreeMap<usize, String>,
-    /// How long the server has for an answer.
+    /// The request timeout, which adapts to the observed latency.
     patience: Duration,
 }
 
 impl Client {
-    /// For this kind of work.
     pub(super) fn new(access: &Arc<Access>, work: &'static str) -> Self {
         Self {
             access: Arc::clone(access),
@@ -193,7 +193,7 @@ impl Client {
         }
     }
 
-    /// Does something until it is done.
+    /// Retries an operation until it succeeds.
     pub(super) async fn insist<T>(
         &mut self,
         act: impl AsyncFn(&mut Connected) -> Result<T, Trouble>,
@@ -206,7 +206,8 @@ impl Client {
         }
     }
 
-    /// The same for somebody who waits: gives up when it is clear that it will not be done, or after a while.
+    /// Retries an operation for a caller that is waiting. Gives up on an error that needs an operator, or at a
+    /// deadline.
     pub(super) async fn try_to<T>(
         &mut self,
         act: impl AsyncFn(&mut Connected) -> Result<T, Trouble>,
@@ -229,14 +230,14 @@ impl Client {
         }
     }
 
-    /// Does something once. A connection on which it fails is not used again.
+    /// Runs an operation once. After a failure the connection is discarded.
     pub(super) async fn attempt<T>(
         &mut self,
         act: impl AsyncFnOnce(&mut Connected) -> Result<T, Trouble>,
     ) -> Result<T, Trouble> {
         let begun = Instant::now();
         let done = timeout(self.patience, async {
-            // Nothing more is said to who has another log.
+            // Send no requests once the store has lost entries and the log is halted.
             self.access.reached.before()?;
             let open = match &mut self.open {
                 Some(open) if open.timeline == self.access.timeline.load(Ordering::Relaxed) => open,
@@ -252,7 +253,7 @@ impl Client {
         });
         let done = done.await.unwrap_or_else(|_| Err(Trouble::silence()));
         if done.is_ok() {
-            // What takes long must not be asked for again and again.
+            // Adapt the timeout to the latency, so that slow requests do not time out and repeat forever.
             self.patience = (begun.elapsed() * 4).clamp(PATIENCE, PATIENCE_MAX);
             self.is_fine();
         } else {
@@ -262,7 +263,7 @@ impl Client {
         done
     }
 
-    /// Takes in that something failed, and turns to the next host.
+    /// Records a failure, switches to the next host, and pauses.
     pub(super) async fn recover(&mut self, why: Trouble) {
         let hosts = self.access.dialer.host_count();
         self.failures += 1;
@@ -279,7 +280,8 @@ impl Client {
         if why.is_silence && self.failures.is_multiple_of(hosts) {
             self.patience = (self.patience * 2).min(PATIENCE_MAX);
         }
-        // A connection may have ended long before somebody needed it, which is no trouble.
+        // Report an outage only after every host has failed: the first error may come from an idle connection that
+        // closed long ago.
         if self.failures > hosts {
             let (work, why) = (self.work, format!("PostgreSQL ({}): {}", self.work, why.why));
             self.access.troubles.send_if_modified(|all| all.insert(work, why).is_none());
@@ -299,16 +301,16 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        // Work that nobody does is no trouble.
+        // Clear the reported error, because the operation is no longer being attempted.
         self.is_fine();
     }
 }
 
-/// Why something was not done.
+/// The error of a failed PostgreSQL request.
 #[derive(Debug)]
 pub(crate) struct Trouble {
     why: String,
-    /// What a person can do about it; nothing where it may pass.
+    /// Advice for the operator, or `None` if the error may be transient.
     help: Option<&'static str>,
     is_silence: bool,
 }
@@ -339,7 +341,7 @@ impl Trouble {
         Self { why, help: Some(help), is_silence: false }
     }
 
-    /// Another server has taken over from this one.
+    /// The error for a server that a promoted standby has replaced.
     fn replaced() -> Self {
         let why = "the server's timeline is older than one seen before; stop this server if a standby has replaced it, \
                    or restart the gateway if this is a new database";
@@ -414,14 +416,14 @@ const UNAVAILABLE: [SqlState; 4] = [
     SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
 ];
 
-/// How long the server has for an answer where they come quickly, a new connection included.
+/// The minimum request timeout, including the time to connect.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The same where nobody answers.
+/// The maximum request timeout, reached while no host responds.
 const PATIENCE_MAX: Duration = Duration::from_secs(16);
 
-/// Between two attempts.
+/// The minimum delay between attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long to try to open a log: the server may be about to start.
+/// How long to retry opening a log, in case the server is still starting.
 const OPENING: Duration = Duration::from_secs(3);

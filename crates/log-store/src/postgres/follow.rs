@@ -1,4 +1,5 @@
-//! Tells the log from a position on: whatever breaks, without a gap and each entry once.
+//! Follows the log in PostgreSQL from a position, delivering each entry once and without gaps despite connection
+//! failures.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::{
     reached::Reached,
 };
 
-/// Returns when what comes next has been trimmed.
+/// Sends the entries after `after` to `events`. Returns if the next entry has been trimmed.
 pub(super) async fn tell(
     client: &mut Client,
     name: &str,
@@ -29,12 +30,12 @@ pub(super) async fn tell(
     loop {
         let read = async |client: &mut Connected| read(client, name, reached, at).await;
         let (newest, entries) = client.insist(read).await;
-        // Each position has one entry.
+        // Each position has exactly one entry, so a gap means that the log was trimmed.
         if entries.first().map_or(newest, |(next, _)| next - 1) > at {
             return;
         }
         if entries.is_empty() {
-            // Who is cut off hears of nothing, and finds out then.
+            // A broken connection delivers no notifications. The query after the timeout detects that.
             let _ = timeout(LOOK_AGAIN, client.heard.notified()).await;
         }
         for (next, entry) in entries {
@@ -44,7 +45,7 @@ pub(super) async fn tell(
     }
 }
 
-/// The position of the newest entry, and the first ones after this position, all of one moment.
+/// Reads the newest position and the next entries after `after`, from one consistent snapshot.
 async fn read(
     client: &Connected,
     name: &str,
@@ -76,8 +77,8 @@ const READ: &str = "\
     SELECT head, at, id, node, said FROM verified LEFT JOIN \
     (SELECT * FROM rollcall.entry WHERE directory = $1 AND at > $6 ORDER BY at LIMIT $7) next ON true ORDER BY at";
 
-/// So many entries are read at once, of a megabyte each at most.
+/// The number of entries read per query. Each has at most 1 MiB.
 const AT_ONCE: i64 = 8;
 
-/// How long nothing may be heard before somebody looks.
+/// How long to wait for a notification before querying the log anyway.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);

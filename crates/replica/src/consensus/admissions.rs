@@ -1,6 +1,6 @@
-//! Which stored state of each server counts: the boots that the log admitted (R26–R28).
+//! Tracks the boot ids that the log has admitted, which determine which disk of each server may vote (R26–R28).
 //!
-//! Owns the table; what an acknowledgement counts for is decided by `commit`.
+//! The `commit` module uses this table to decide which acknowledgements count.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use super::entry::{Entry, Op};
 use super::ids::{Boot, Index};
 use crate::command::Command;
 
-/// All boots of each server in the order of their admission, and the entries that admitted them.
+/// Each server's boot ids in order of admission, with the indexes of the entries that admitted them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Admissions(BTreeMap<NodeId, Vec<(Index, Boot)>>);
 
 impl Admissions {
-    /// Takes in the entry at `index`.
+    /// Records any admissions in the entry at `index`.
     pub fn apply(&mut self, index: Index, entry: &Entry) {
         match &entry.op {
             Op::Init(init) => {
@@ -34,7 +34,7 @@ impl Admissions {
         }
     }
 
-    /// Takes back all entries after `last`.
+    /// Removes the admissions made by entries after `last`.
     pub fn truncate(&mut self, last: Index) {
         for boots in self.0.values_mut() {
             boots.retain(|(index, _)| *index <= last);
@@ -42,26 +42,26 @@ impl Admissions {
         self.0.retain(|_, boots| !boots.is_empty());
     }
 
-    /// The servers that the cluster began with, the lowest id first.
+    /// The servers that bootstrapped the cluster, in ascending order of id.
     pub fn first(&self) -> impl Iterator<Item = NodeId> + '_ {
         let begins = |boots: &Vec<(Index, Boot)>| boots.first().is_some_and(|it| it.0 == Index(1));
         self.0.iter().filter(move |(_, boots)| begins(boots)).map(|(node, _)| *node)
     }
 
-    /// The newest boot of `node` and the entry that admitted it.
+    /// The newest boot id of `node`, and the index of the entry that admitted it.
     #[must_use]
     pub fn newest(&self, node: NodeId) -> Option<(Index, Boot)> {
         self.0.get(&node)?.last().copied()
     }
 
-    /// The boot of `node` that the log up to `index` admitted last, and by which entry.
+    /// The last boot id of `node` admitted at or before `index`, and the index of the entry that admitted it.
     #[must_use]
     pub fn at(&self, node: NodeId, index: Index) -> Option<(Index, Boot)> {
         let boots = self.0.get(&node)?;
         boots.iter().rev().find(|(at, _)| *at <= index).copied()
     }
 
-    /// The entries after `index` that admit somebody.
+    /// The indexes of the entries after `index` that admit a server.
     pub fn after(&self, index: Index) -> impl Iterator<Item = Index> + '_ {
         let newer = move |(at, _): &&(Index, Boot)| *at > index;
         self.0
@@ -70,20 +70,20 @@ impl Admissions {
             .map(|(at, _)| *at)
     }
 
-    /// Whether `boot` of `node` was ever admitted.
+    /// Whether this boot id of `node` was ever admitted.
     #[must_use]
     pub fn contains(&self, node: NodeId, boot: Boot) -> bool {
         self.0.get(&node).is_some_and(|boots| boots.iter().any(|(_, b)| *b == boot))
     }
 
-    /// Whether another boot of `node` was admitted after `boot` (R28). A table that lacks `boot` is
-    /// merely old.
+    /// Whether another boot id of `node` was admitted after `boot` (R28). A table that does not contain `boot` is
+    /// merely outdated.
     #[must_use]
     pub fn supersedes(&self, node: NodeId, boot: Boot) -> bool {
         self.replaced(node, boot, Index(u64::MAX))
     }
 
-    /// The same for the table up to `index`: an admission of `boot` that comes later does not count.
+    /// Whether `boot` was superseded by another boot id of `node`, considering only admissions up to `index`.
     #[must_use]
     pub fn replaced(&self, node: NodeId, boot: Boot, index: Index) -> bool {
         let Some(boots) = self.0.get(&node) else { return false };

@@ -69,5 +69,5 @@ const INTERVAL: Duration = Duration::from_millis(2);
 const MAX_ENTRIES: usize = 32;
 /// The period over which load is measured.
 const RECENT: Duration = Duration::from_millis(10);
-/// The messages in that period from which waiting is likely to gather more.
+/// The number of messages within `RECENT` from which waiting is likely to produce a larger batch.
 const BUSY_MESSAGES: usize = 4;

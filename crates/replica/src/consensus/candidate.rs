@@ -1,7 +1,7 @@
-//! Promises and the choice of the log (R7–R10, R15): from PREPARE to leading.
+//! The candidate's side of an election (R7–R10, R15): sends PREPARE, collects promises, selects the best log and
+//! starts leading.
 //!
-//! Owns the candidate's part; the answer to PREPARE is in `follower`, the copying of a log in
-//! `transfer`.
+//! The response to PREPARE is in `follower`, and log transfer is in `transfer`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -28,45 +28,45 @@ use crate::fault::{Fault, planted};
 /// exits when a write takes 10 s.
 const VOTER_DISK_WAIT: Duration = Duration::from_secs(20);
 
-/// A server that asks for promises.
+/// The state of a candidate, which collects promises in order to lead an epoch.
 #[derive(Clone, Debug)]
 pub(super) struct Candidate {
     pub(super) epoch: Epoch,
     phase: Phase,
     promises: BTreeMap<NodeId, Reply>,
-    /// Servers whose log was to be fetched and that are gone.
+    /// Servers that disconnected when the candidate needed to fetch their log.
     gone: BTreeSet<NodeId>,
     /// Servers that restarted after promising this epoch, and now refuse it (R7).
     pub(super) refused: BTreeSet<NodeId>,
-    /// When the phase began.
+    /// When the current election phase began.
     since: Instant,
-    /// Whether its own sync has outlasted the retry interval in this phase (R8a).
+    /// Whether the candidate's own disk sync has outlasted the retry interval in this phase (R8a).
     pub(super) stalled: bool,
 }
 
-/// How far a candidate is.
+/// The stage that a candidate has reached.
 #[derive(Clone, Debug)]
 enum Phase {
-    /// Its own promise is on its way to the disk.
+    /// The candidate is waiting for its own promise to become durable.
     Storing,
-    /// It waits for promises.
+    /// The candidate is collecting promises from the other servers.
     Gathering,
-    /// It copies the best log.
+    /// The candidate is fetching the best log from another server.
     Fetching { staging: Box<Staging>, elected: Elected },
-    /// That log is on its way to the disk.
+    /// The candidate is waiting for the selected log to become durable.
     Adopting { elected: Elected },
 }
 
-/// What the electing set says for the time as leader.
+/// What the new leader takes from the promises that elected it.
 #[derive(Clone, Debug)]
 pub(super) struct Elected {
-    /// The highest commit index of the set.
+    /// The highest commit index among the electors.
     pub(super) commit: Index,
-    /// When no lease can rest on acknowledgements of the set any more (R15).
+    /// The time by which every lease supported by the electors' acknowledgements has expired (R15).
     pub(super) leases_end: Instant,
 }
 
-/// A promise as it was taken in.
+/// A promise that the candidate has received.
 #[derive(Clone, Debug)]
 struct Reply {
     boot: Boot,
@@ -74,12 +74,12 @@ struct Reply {
     last: Index,
     commit: Index,
     admissions: Admissions,
-    /// When no lease can rest on this server's acknowledgements any more.
+    /// The time by which every lease supported by the promising server's acknowledgements has expired.
     leases_end: Instant,
 }
 
 impl Candidate {
-    /// See [`Consensus::digest`].
+    /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest<H: Hasher>(&self, now: Instant, hasher: &mut H) {
         (2, self.epoch, &self.gone).hash(hasher);
         for (node, reply) in &self.promises {
@@ -97,7 +97,7 @@ impl Candidate {
         }
     }
 
-    /// The log it copies.
+    /// The log transfer in progress, if the candidate is fetching a log.
     pub(super) const fn staging(&mut self) -> Option<&mut Staging> {
         match &mut self.phase {
             Phase::Fetching { staging, .. } => Some(staging),
@@ -107,7 +107,7 @@ impl Candidate {
 }
 
 impl Consensus {
-    /// Becomes the candidate of `epoch`: promises it itself, then asks the others (R7).
+    /// Becomes the candidate for `epoch`: persists its own promise first, then sends PREPARE (R7).
     pub(super) fn prepare(&mut self, epoch: Epoch) {
         self.raise(epoch);
         self.promised_to = Some(self.config.process);
@@ -125,7 +125,7 @@ impl Consensus {
         self.extend_retry();
     }
 
-    /// Goes on where a record was waited for.
+    /// Resumes the election once the record that the candidate was waiting for is durable.
     pub(super) fn candidate_stored(&mut self) {
         let promised = self.is_durable(self.marks.promise);
         let adopted = self.is_durable(self.marks.adopt);
@@ -167,15 +167,15 @@ impl Consensus {
         }
     }
 
-    /// While PREPARE must wait for the disk, sends a DISAGREE that answers no proposal, so that the
-    /// candidate of a lower epoch yields (R8a). Proposals are numbered from 1.
+    /// While PREPARE must wait for the disk, sends an unsolicited DISAGREE, so that the candidate of a lower epoch
+    /// yields (R8a). It uses round 0, because proposals are numbered from 1.
     pub(super) fn announce_candidacy(&mut self, node: NodeId) {
         if matches!(&self.role, Role::Candidate(Candidate { phase: Phase::Storing, .. })) {
             self.send(node, Message::Opinion(self.opinion(0)));
         }
     }
 
-    /// Why `candidate` has not won yet.
+    /// Why `candidate` has not won the election yet.
     pub(super) fn candidate_delay(&self, candidate: &Candidate) -> Delay {
         match candidate.phase {
             Phase::Storing | Phase::Adopting { .. } => Delay::OwnDisk,
@@ -245,7 +245,8 @@ impl Consensus {
         }
     }
 
-    /// The promises that count: no log of any of them admits another boot after theirs (R28).
+    /// The servers whose promises count: neither the candidate's log nor any promiser's log admits a later boot id
+    /// for them (R28).
     fn unsuperseded(&self) -> BTreeSet<NodeId> {
         let Role::Candidate(candidate) = &self.role else { return BTreeSet::new() };
         let counts = |(&node, reply): (&NodeId, &Reply)| {
@@ -261,12 +262,12 @@ impl Consensus {
         self.unsuperseded().len() == self.config.members.count()
     }
 
-    /// If the promises elect, takes the best log: the one with the highest (established epoch, last
-    /// index), never that of the last entry's epoch (R9).
+    /// If the promises form an election quorum, selects the log with the highest (established epoch, last index).
+    /// The epoch of the last entry is irrelevant (R9).
     fn count_promises(&mut self) {
         let counted = self.unsuperseded();
         let Role::Candidate(candidate) = &self.role else { return };
-        // One that was replaced does not lead, even if the others would do (R28).
+        // A superseded server must not lead, even if the other promises form a quorum (R28).
         if !matches!(candidate.phase, Phase::Gathering) || !counted.contains(&self.config.me) {
             return;
         }
@@ -304,7 +305,7 @@ impl Consensus {
         }
     }
 
-    /// Makes progress: the election may take a while longer (R8).
+    /// Moves to the next phase and restarts the election timeout, because the election is making progress (R8).
     fn enter(&mut self, phase: Phase) {
         let syncs = matches!(phase, Phase::Adopting { .. });
         if let Role::Candidate(candidate) = &mut self.role {
@@ -316,7 +317,8 @@ impl Consensus {
         }
     }
 
-    /// Goes on without a server whose log was to be fetched: any other set that elects will do (R10).
+    /// Continues the election without the server whose log was to be fetched. Any other election quorum is
+    /// sufficient (R10).
     fn without(&mut self, node: NodeId) {
         self.break_off_copy();
         if let Role::Candidate(candidate) = &mut self.role {
@@ -326,7 +328,7 @@ impl Consensus {
         }
     }
 
-    /// The best log is here: stores it as that of the new epoch, in one record (R10).
+    /// Persists the fetched log as the new epoch's log, in one record (R10).
     pub(super) fn adopt_fetched(&mut self, base: Base, entries: Vec<Arc<Entry>>) {
         let Role::Candidate(candidate) = &self.role else { return };
         let Phase::Fetching { elected, .. } = &candidate.phase else { return };
@@ -335,7 +337,7 @@ impl Consensus {
         self.enter(Phase::Adopting { elected });
     }
 
-    /// The log was fetched from `node`, whose link has ended.
+    /// Handles the loss of the connection to `node`, if the candidate was fetching its log.
     pub(super) fn abandon_candidate_source(&mut self, node: NodeId) {
         let Role::Candidate(candidate) = &mut self.role else { return };
         if candidate.staging().is_some_and(|staging| staging.source == node) {
@@ -343,7 +345,7 @@ impl Consensus {
         }
     }
 
-    /// Makes the log that of `epoch`, in one record.
+    /// Adopts `base` plus `entries` as the log of `epoch`, in one atomic record.
     pub(super) fn adopt(&mut self, epoch: Epoch, base: Base, entries: Vec<Arc<Entry>>) {
         let first = match &base {
             Base::Keep(last) => {
@@ -367,7 +369,7 @@ impl Consensus {
             Base::Keep(_) => None,
         };
         self.store(Record::Adopt(Adopt { epoch, base, entries }));
-        // The log is whole, and no snapshot is needed any more.
+        // The log is complete, so a partially received snapshot is no longer needed.
         self.copies.aside.clear();
         if let Some(snapshot) = installed {
             let index = snapshot.index;

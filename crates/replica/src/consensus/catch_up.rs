@@ -25,8 +25,8 @@ impl Consensus {
         self.missed_change() && self.contact.is_none() && self.copies.copying.is_none()
     }
 
-    /// Handles the proposal of `voter` on a server that cannot vote yet. The response to a proposal
-    /// of its own tells this server the epoch of the voter's log.
+    /// Handles a pre-vote request from `voter` on a server that cannot vote yet. The server sends its own PROPOSE,
+    /// whose response reveals the epoch of the voter's log.
     pub(super) fn seek_vote(&mut self, voter: NodeId) {
         if self.needs_source() {
             self.send(voter, Message::Propose { round: self.election.round });
@@ -35,13 +35,14 @@ impl Consensus {
         }
     }
 
-    /// Starts copying from `node` if it is a voter that has no leader either.
+    /// Starts copying the log of `node` if it is a voter that has no leader either.
     pub(super) fn start_catch_up(&mut self, node: NodeId, opinion: &Opinion) {
         let epoch = opinion.established;
         let is_source = opinion.agrees && epoch >= self.config.members.first_epoch();
         if is_source && opinion.round == self.election.round && self.needs_source() {
             self.election.round += 1;
-            // A later leader that is gone was promised nothing; a restart would forget it too.
+            // Forget any later leader, which is gone. This is safe because it received no promise, and a restart
+            // would forget it too.
             self.followed = epoch;
             self.copy_from(node, epoch, Index(0));
         }
@@ -58,7 +59,7 @@ impl Consensus {
             && self.is_durable(self.marks.adopt)
     }
 
-    /// Abandons a copy that its source refuses, so that the next proposal starts another.
+    /// Abandons a log transfer that its source refuses, so that the next proposal starts another.
     pub(super) fn handle_refused_copy(&mut self, node: NodeId, epoch: Epoch) {
         let copy = self.copies.copying.as_ref();
         if self.missed_change() && copy.is_some_and(|it| it.source == node && it.epoch == epoch) {

@@ -1,4 +1,4 @@
-//! The commit rule (R13, R15, R27, R28): when an entry can no longer be lost.
+//! The commit rule (R13, R15, R27, R28), which decides when an entry can no longer be lost.
 
 use rollcall_shared::id::NodeId;
 
@@ -9,14 +9,14 @@ use super::{Consensus, Output, Role};
 use crate::fault::{Fault, planted};
 
 impl Consensus {
-    /// Commits what can be committed (R13).
+    /// Advances the commit index as far as R13 allows.
     pub(super) fn advance_commit(&mut self) {
         for node in self.leases.drop_ended(self.now) {
             if matches!(self.role, Role::Leader(_)) {
                 self.penalise(node);
             }
         }
-        // An admission that is committed makes acknowledgements count: look again.
+        // Loop, because committing an admission makes that server's acknowledgements count.
         while let Some(index) = self.committable() {
             self.committed(index);
         }
@@ -24,7 +24,7 @@ impl Consensus {
         self.settle();
     }
 
-    /// The last entry above the commit index that all three conditions of R13 hold for.
+    /// The highest index above the commit index that satisfies all three conditions of R13.
     fn committable(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         if self.now < leader.commit_from {
@@ -34,7 +34,7 @@ impl Consensus {
         let mut steps: Vec<_> =
             followers.flat_map(|(received, durable)| [received, durable]).collect();
         steps.push(self.marks.durable);
-        // What an acknowledgement counts for changes where somebody is admitted.
+        // The set of acknowledgements that count changes at each admission, so also try the index before it.
         steps.extend(self.admissions.after(self.commit).map(Index::previous));
         steps.sort_unstable_by(|a, b| b.cmp(a));
         steps.into_iter().filter(|index| *index > self.commit).find(|&index| {
@@ -44,7 +44,7 @@ impl Consensus {
         })
     }
 
-    /// R13.1: durable at more than half of the voters, or at half of them with the leader.
+    /// R13.1: whether the entry is durable on a majority of the members, or on half of them including the leader.
     fn is_durable_in_quorum(&self, index: Index) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let mine = self.marks.durable >= index && self.is_admitted(index);
@@ -59,7 +59,8 @@ impl Consensus {
         commits(&self.config.members, count, mine)
     }
 
-    /// R13.2: every server that may answer reads has it, on the link its lease was given on.
+    /// R13.2: whether every follower with a read lease has received the entry, on the connection over which the
+    /// lease was granted.
     fn is_received_by_lease_holders(&self, index: Index) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if planted(Fault::NoWaitForLeaseHolders) {
@@ -73,9 +74,9 @@ impl Consensus {
         })
     }
 
-    /// Whether an acknowledgement of `node` counts for the entry at `index`: its boot is the last
-    /// one admitted at or before it (R28), and that admission is committed, without its help, or
-    /// the server has stored that it is a voter, which it knew to be committed (R27).
+    /// Whether an acknowledgement from `node` counts for the entry at `index`. Its boot id must be the last one
+    /// admitted up to that entry (R28), and the admission must be committed. A peer that reports being a voter
+    /// proves that commit (R27).
     pub(super) fn counts_for(&self, node: NodeId, index: Index) -> bool {
         let Some(peer) = self.peers.get(&node) else { return false };
         let Some(hello) = peer.hello.as_ref().filter(|_| self.is_member(node)) else {
@@ -87,19 +88,19 @@ impl Consensus {
         })
     }
 
-    /// Whether this server is the one that was admitted last at or before the entry at `index`: one
-    /// that was replaced, and does not know it yet, counts for nothing either (R28).
+    /// Whether this server's boot id is the last one admitted up to `index`. A server that was superseded, and does
+    /// not know it yet, must not count itself (R28).
     pub(super) fn is_admitted(&self, index: Index) -> bool {
         let admitted = self.admissions.at(self.config.me, index).map(|(_, boot)| boot);
         admitted.is_some() && admitted == self.stored.boot
     }
 
-    /// Whether an acknowledgement of `node` counts for what is no entry, such as a heartbeat.
+    /// Whether an acknowledgement from `node` counts for something other than an entry, such as a heartbeat.
     pub(super) fn counts_now(&self, node: NodeId) -> bool {
         self.counts_for(node, Index(u64::MAX))
     }
 
-    /// Sets the timer for the end of what commits wait for, if entries wait.
+    /// If uncommitted entries are waiting for a lease to expire, sets the commit timer to that expiry.
     fn await_leases(&mut self) {
         let now = self.now;
         self.timers.stop(Timer::Commit);
@@ -134,8 +135,8 @@ impl Consensus {
         }
     }
 
-    /// A leader whose initial log a commit quorum acknowledged is settled, even if that log is empty;
-    /// one of a new cluster serves clients once all servers are there (R26).
+    /// Marks the leader as settled once a commit quorum has acknowledged its initial log, even one without new
+    /// entries. The leader of a new cluster serves clients only after all servers have joined (R26).
     fn settle(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let (epoch, init, settled) = (leader.epoch, leader.init, leader.settled);
@@ -160,7 +161,7 @@ impl Consensus {
         }
     }
 
-    /// Takes in that all up to `index` is committed.
+    /// Advances the commit index to `index` and reports it.
     pub(super) fn committed(&mut self, index: Index) {
         if index <= self.commit {
             return;

@@ -1,6 +1,4 @@
-//! What a server must know before it starts: who the members are and how long it waits for them.
-//!
-//! Owns the defaults of the timings, and what they mean for one another.
+//! A server's consensus configuration: members, timings and random inputs, and the hash that peers compare.
 
 use rollcall_shared::id::{NodeId, Revision};
 
@@ -9,27 +7,27 @@ pub use super::member_list::{InvalidMembers, MAX_MEMBERS, Members};
 use super::timings::Timings;
 use crate::directory::{Bounds, FIRST_GRACE};
 
-/// What a server must know before it starts.
+/// The configuration with which a server starts.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This server; one of `members`.
+    /// This server's id, which is one of `members`.
     pub me: NodeId,
-    /// All servers.
+    /// All servers of the cluster.
     pub members: Members,
-    /// How long to wait for what.
+    /// The protocol's timeouts and intervals.
     pub timings: Timings,
-    /// The most of everything in the directory; what the leader was told counts, by the log.
+    /// The directory's size limits. The leader's values apply to all servers, through the log.
     pub bounds: Bounds,
-    /// A random number of this start of the process.
+    /// A random id for this process, different on every start.
     pub process: ProcessId,
-    /// A random number: the boot of this server if its storage is empty.
+    /// A random boot id, used if this server's storage is empty.
     pub new_boot: Boot,
-    /// What begins if this server is the one to begin a cluster.
+    /// The initial values to use if this server bootstraps the cluster.
     pub genesis: Genesis,
-    /// The seed of all random waits.
+    /// The seed for all randomized timeouts.
     pub seed: u64,
-    /// About how many bytes a piece of a snapshot has that this server sends. Each server's own:
-    /// whoever copies takes pieces of any size.
+    /// The approximate size of the snapshot chunks that this server sends, in bytes. It may differ between servers,
+    /// because receivers accept any size.
     pub piece_bytes: usize,
 }
 
@@ -37,9 +35,10 @@ impl Config {
     /// The default of `piece_bytes`.
     pub const PIECE_BYTES: usize = 128 * 1024;
 
-    /// What must be equal on all servers, as a hash (FNV-1a): members and timings. Grace and bounds may
-    /// differ, for what counts is in the log; they are hashed as what servers are told that are told
-    /// nothing, since those that knew no such command compare them too.
+    /// An FNV-1a hash of the settings that must be equal on all servers: members and timings.
+    ///
+    /// The grace period and the bounds may differ, because the values in the log apply. Their defaults are hashed
+    /// instead, for compatibility with older versions that compare them.
     #[must_use]
     pub fn settings(&self) -> u64 {
         let Timings {
@@ -67,12 +66,12 @@ impl Config {
     }
 }
 
-/// The beginning of a cluster's life.
+/// The initial values of a new cluster incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Genesis {
-    /// A random number: the cluster's identity.
+    /// The cluster's random id.
     pub cluster: ClusterId,
-    /// The revision before the first change: above every one of an earlier life.
+    /// The revision before the first change. It is higher than every revision of earlier incarnations.
     pub first_revision: Revision,
 }
 
@@ -101,7 +100,7 @@ mod tests {
         assert_ne!(settings(4, timings, bounds), usual);
         let hold = timings.hold + Duration::from_micros(1);
         assert_ne!(settings(3, Timings { hold, ..timings }, bounds), usual);
-        // What servers say that compare grace and bounds too, and were told nothing of them.
+        // The hash that older versions, which also compare grace and bounds, send with default settings.
         assert_eq!(usual, 0x22b9_c369_1e38_775c);
     }
 }

@@ -1,9 +1,8 @@
-//! What a model checker needs: to end timers and begin elections at any time, and to know what of a server's state
-//! makes a difference to what follows: two states with equal digests need not be explored twice.
+//! Support for the model checker: firing timers and starting elections at any time, and hashing the state that
+//! affects future behaviour. States with equal digests need to be explored only once.
 //!
-//! Left out is what only counts or names: numbers of links and of messages on them, places in the
-//! journal, random waits, and how long ago past times were (a checker ends timers itself). Nothing
-//! of production depends on a digest.
+//! A digest omits values that only count or identify: connection and message numbers, journal positions, random
+//! timeouts, and the age of past events (the checker fires timers itself). Production code does not use digests.
 
 use std::hash::{Hash, Hasher};
 
@@ -15,13 +14,13 @@ use super::timers::Timer;
 use super::{Consensus, PromiseDue, Role};
 
 impl Consensus {
-    /// Whether `timer` runs.
+    /// Whether `timer` is set.
     #[must_use]
     pub fn is_running(&self, timer: Timer) -> bool {
         self.timers.is_set(timer)
     }
 
-    /// Ends `timer` at `now`, whenever it was due.
+    /// Fires `timer` at `now`, regardless of its deadline.
     pub fn expire(&mut self, now: Instant, timer: Timer) {
         self.now = now;
         self.timers.stop(timer);
@@ -30,8 +29,8 @@ impl Consensus {
         }
     }
 
-    /// Becomes the candidate of `epoch` without asking whether others agree: more than R3–R6 and R12a ever allow, so
-    /// what holds here holds for them. Whether it did.
+    /// Becomes the candidate for `epoch` without a pre-vote, and returns whether it did. This allows more elections
+    /// than R3–R6 and R12a do, so invariants verified with it also hold under those rules.
     pub fn campaign(&mut self, now: Instant, epoch: Epoch) -> bool {
         self.now = now;
         let mine = self.config.members.leader(epoch) == self.config.me;
@@ -42,7 +41,7 @@ impl Consensus {
         may
     }
 
-    /// Feeds `hasher` with this state. To be taken when all outputs were polled.
+    /// Hashes the consensus state. Call it only after all outputs have been polled.
     pub fn digest<H: Hasher>(&self, hasher: &mut H) {
         self.digest_stored(hasher);
         (self.commit, &self.config.members).hash(hasher);
@@ -75,7 +74,7 @@ impl Consensus {
         (stored.boot, stored.promised, stored.established, stored.voter).hash(hasher);
         stored.pending.hash(hasher);
         digest_log(&stored.log, hasher);
-        // Which of what was given to the storage is durable.
+        // Hash which of the emitted records are durable.
         let marks = &self.marks;
         let open = |mark| !self.is_durable(mark);
         [marks.boot, marks.promise, marks.adopt, marks.voter, marks.cluster].map(open).hash(hasher);
@@ -84,13 +83,13 @@ impl Consensus {
     }
 }
 
-/// Feeds `hasher` with a log: what it holds, and from where on.
+/// Hashes a log's first index, snapshot index and entries.
 fn digest_log<H: Hasher>(log: &Log, hasher: &mut H) {
     (log.first(), log.snapshot_index()).hash(hasher);
     log.entries(log.first(), usize::MAX).for_each(|entry| entry.hash(hasher));
 }
 
-/// A deadline as the digest sees it: how far ahead it is, or that it is over.
+/// The microseconds until a deadline, or 0 if it has passed, so that digests do not depend on absolute time.
 pub(super) fn ahead(at: Instant, now: Instant) -> u128 {
     at.since(now).as_micros()
 }

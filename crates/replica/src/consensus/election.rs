@@ -1,7 +1,7 @@
-//! Suspicion, proposal and agreement (R3–R6): who should be the next candidate.
+//! Failure detection and pre-vote (R3–R6), which choose the next candidate.
 //!
-//! Nothing here is stored and nothing here is safety: whatever is decided, the candidate still needs
-//! the promises of `candidate`. So a server that flaps, or is cut off one way, disturbs no leader.
+//! Nothing here is persisted or affects safety: the chosen server must still collect promises (see `candidate`). A
+//! server with a flapping connection or a one-way partition therefore cannot disrupt the leader.
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
@@ -17,40 +17,41 @@ use super::retry::Delay;
 use super::timers::Timer;
 use super::{Consensus, Follower, Role};
 
-/// A leader or candidate that was heard of lately.
+/// A leader or candidate that this server has heard from recently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Contact {
-    /// Which server.
+    /// The id of the leader or candidate.
     pub(super) with: NodeId,
-    /// Whether it leads already.
+    /// Whether that server is a leader rather than a candidate.
     pub(super) leads: bool,
 }
 
-/// What this server remembers of elections, whatever its role.
+/// Election state that outlives role changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Election {
-    /// The highest epoch that any server was heard to have promised.
+    /// The highest epoch that any server has reported as promised.
     pub(super) seen: Epoch,
-    /// How many tries in a row have failed.
+    /// The number of consecutive failed election attempts.
     pub(super) failures: u32,
-    /// The number of the last proposal.
+    /// The number of the most recent pre-vote round.
     pub(super) round: u64,
-    /// When this server last gave a promise to its storage.
+    /// When this server last passed a promise to its storage.
     pub(super) promised_at: Instant,
-    /// The time allowed for another sync: twice what that promise took, or zero until it is durable.
+    /// The time allowed for another disk sync: twice as long as the last promise took to persist, or zero until
+    /// that promise is durable.
     pub(super) sync_allowance: Duration,
     /// See [`Consensus::election_delays`].
     pub(super) delays: Option<(u64, Delay)>,
 }
 
 impl Election {
-    /// Starts timing the sync of a promise.
+    /// Starts timing the disk sync of a promise.
     pub(super) const fn begin_sync(&mut self, now: Instant) {
         (self.promised_at, self.sync_allowance) = (now, Duration::ZERO);
     }
 }
 
-/// A server that asks whether the leader is gone for others too.
+/// The state of a server in a pre-vote, which asks the other servers whether they have lost the leader too.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Proposer {
     pub(super) round: u64,
@@ -60,7 +61,7 @@ pub(super) struct Proposer {
 }
 
 impl Proposer {
-    /// See [`Consensus::digest`].
+    /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest(&self) -> impl Hash {
         let opinions = self.opinions.iter().map(|(node, opinion)| (*node, opinion.agrees));
         (self.decided, opinions.collect::<Vec<_>>())
@@ -68,13 +69,13 @@ impl Proposer {
 }
 
 impl Consensus {
-    /// Waits for a leader as long as one may be silent.
+    /// Restarts the timer after which a silent leader is suspected.
     pub(super) fn await_contact(&mut self) {
         let wait = self.patience() + self.random.up_to(self.config.timings.suspect_jitter);
         self.timers.set(Timer::Suspect, self.now + wait);
     }
 
-    /// The leader or candidate said nothing for too long (R3).
+    /// Handles a timeout of the leader or candidate (R3).
     pub(super) fn suspect(&mut self) {
         if self.awaits_own_promise() {
             self.timers.set(Timer::Suspect, self.now + self.config.timings.elect_retry);
@@ -87,7 +88,7 @@ impl Consensus {
         self.lose_contact();
     }
 
-    /// The leader or candidate counts as gone (R3).
+    /// Treats the leader or candidate as lost, and starts a pre-vote if this server can vote (R3).
     pub(super) fn lose_contact(&mut self) {
         self.contact = None;
         self.timers.stop(Timer::Suspect);
@@ -96,7 +97,7 @@ impl Consensus {
         }
     }
 
-    /// Asks all whether the leader is gone for them too (R4).
+    /// Starts a pre-vote: asks all connected servers whether they have lost the leader too (R4).
     pub(super) fn propose_election(&mut self) {
         self.election.round += 1;
         let round = self.election.round;
@@ -113,7 +114,7 @@ impl Consensus {
     }
 
     pub(super) fn handle_propose(&mut self, node: NodeId, round: u64) {
-        // Who proposes does not lead and does not try to (R3).
+        // A server that sends PROPOSE is no longer a leader or candidate (R3).
         if self.contact.is_some_and(|contact| contact.with == node) {
             self.contact = None;
             self.role = Role::Follower(Follower::default());
@@ -169,8 +170,8 @@ impl Consensus {
         self.timers.set(Timer::Suspect, self.now + wait);
     }
 
-    /// Chooses a candidate as soon as all who are linked have answered, or a moment after enough
-    /// have: servers with equal views choose the same one (R6).
+    /// Chooses a candidate once all connected servers have responded, or one heartbeat after enough have, so that
+    /// proposers with the same view choose the same one (R6).
     fn weigh_opinions(&mut self) {
         let Role::Proposer(proposer) = &self.role else { return };
         if proposer.decided || self.agreement(proposer).is_none() {
@@ -184,7 +185,7 @@ impl Consensus {
         }
     }
 
-    /// Chooses a candidate among those who agree, if they are enough.
+    /// Chooses a candidate among the agreeing servers, if they form an election quorum.
     pub(super) fn elect_from_opinions(&mut self) {
         let Role::Proposer(proposer) = &self.role else { return };
         let Some((epoch, candidate)) = self.agreement(proposer).filter(|_| !proposer.decided)
@@ -202,11 +203,11 @@ impl Consensus {
         }
     }
 
-    /// The next epoch and its leader, if those who agree can elect it (R5, R6).
+    /// The next epoch and its leader, if the agreeing servers can elect it (R5, R6).
     fn agreement(&self, proposer: &Proposer) -> Option<(Epoch, NodeId)> {
         let agreeing = || proposer.opinions.iter().filter(|(_, opinion)| opinion.agrees);
         let highest = agreeing().map(|(_, opinion)| opinion.snapshot).max().unwrap_or(Index(0));
-        // A first try skips those who would have to load a snapshot before they could lead.
+        // The first attempt skips servers that would have to install a snapshot before they could lead.
         let ready = |opinion: &Opinion| self.election.failures > 0 || opinion.commit >= highest;
         let candidates = agreeing().filter(|(_, opinion)| ready(opinion)).map(|(node, _)| *node);
         let seen = self.election.seen.max(self.stored.promised);
@@ -222,12 +223,13 @@ impl Consensus {
 
     pub(super) fn handle_elect(&mut self, node: NodeId, epoch: Epoch) {
         let mine = self.config.members.leader(epoch) == self.config.me;
-        // Whoever chose it may see more servers than it does: it would hold up those that can elect.
+        // The proposer may reach more servers than this one does. A candidate without a reachable quorum would only
+        // delay the election.
         let too_few = 2 * (self.linked().len() + 1) < self.config.members.count();
         if !self.is_voter() || !mine || epoch <= self.stored.promised || too_few {
             return;
         }
-        // The leader itself is always obeyed: it hands over (R24).
+        // ELECT from the current leader is always accepted, because it is a leadership transfer (R24).
         let from_leader = self.contact == Some(Contact { with: node, leads: true });
         let busy = matches!(self.role, Role::Candidate(_) | Role::Leader(_));
         if from_leader || (self.contact.is_none() && !busy) {

@@ -1,4 +1,4 @@
-//! The steps of the replicated state, as the log has them.
+//! The entries of the replicated log.
 
 use rollcall_shared::id::{NodeId, Revision};
 use serde::{Deserialize, Serialize};
@@ -8,16 +8,16 @@ use crate::command::{Call, Command, Publication, Write};
 use crate::directory::{Bounds, Directory, LOAD_BYTES};
 use crate::{Format, Since};
 
-/// What an entry does.
+/// The operation that a log entry carries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Op {
-    /// Begins the cluster's life (R26). Always entry 1.
+    /// Starts a cluster incarnation (R26). Always entry 1.
     Init(Init),
     /// Makes a server that lost its disk a voter again (R27).
     Admit {
-        /// Which server.
+        /// The server being readmitted.
         node: NodeId,
-        /// Its stored state.
+        /// The boot id of the server's new persistent state.
         boot: Boot,
     },
     /// Changes the directory.
@@ -27,26 +27,24 @@ pub enum Op {
 /// The first entry of every log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Init {
-    /// The identity of the cluster's life.
+    /// The id of the cluster incarnation.
     pub cluster: ClusterId,
-    /// The stored state of every server at the beginning.
+    /// Every server's boot id at bootstrap.
     pub boots: Vec<(NodeId, Boot)>,
     /// The revision before the first change.
     pub first_revision: Revision,
-    /// Whether the cluster begins with what a backup held: commands that load it stand behind this
-    /// entry.
+    /// Whether the cluster starts from a backup. If so, the commands that load the backup follow this entry.
     pub restored: bool,
-    /// How many of everything there may be at first. What is refused for want of room is decided when
-    /// an entry is applied, which happens again at every start: so it is in the log, and not what a
-    /// server is told when it starts.
+    /// The directory's initial size limits. They are in the log instead of the local configuration, because limits
+    /// are enforced when entries are applied, and entries are replayed at every start.
     pub bounds: Bounds,
-    /// The format of what the log says, until a command changes it (R38).
+    /// The log's format, until a command changes it (R38).
     #[serde(with = "Since::<2>")]
     pub format: Format,
 }
 
 impl Init {
-    /// What a cluster begins with.
+    /// The directory with which the cluster starts.
     #[must_use]
     pub fn directory(&self) -> Directory {
         let Self { first_revision: first, bounds, .. } = *self;
@@ -60,7 +58,7 @@ impl Init {
 }
 
 impl Entry {
-    /// About how many bytes it takes, in memory and on its way.
+    /// The entry's approximate size in bytes, in memory and on the wire.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         FIXED_BYTES
@@ -81,8 +79,9 @@ impl Entry {
     }
 }
 
-/// How many bytes may wait for commit, or for the leader's disk, where a command is still taken. People who say a lot
-/// neither hold up who comes and goes nor fill the log for them: even the smallest messages leave some entries free.
+/// The backlog size, in bytes awaiting commit or the leader's disk, at which this command is rejected. Messages
+/// have a lower limit, so that a flood cannot delay or block registrations: even the smallest messages leave room
+/// for other entries.
 pub(super) const fn most_bytes_before(command: &Command) -> u64 {
     match command {
         Command::Write { write: Write::Say { .. } | Write::Publish { .. }, .. } => 12 << 20,
@@ -91,14 +90,14 @@ pub(super) const fn most_bytes_before(command: &Command) -> u64 {
     }
 }
 
-/// What an entry has on average besides what can be large.
+/// The average size of an entry without its variable-length payload.
 const FIXED_BYTES: u64 = 256;
 
-/// One step of the replicated state. Its index is its place in the log.
+/// An entry of the replicated log. Its index is implied by its position in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry {
-    /// The epoch in which it was appended first.
+    /// The epoch in which the entry was first appended.
     pub epoch: Epoch,
-    /// What it does.
+    /// The entry's operation.
     pub op: Op,
 }

@@ -1,5 +1,5 @@
-//! The follower's part: whom it obeys, what it promises and what it acknowledges (R1, R1a, R7, R11,
-//! R13, R16).
+//! The follower's side of the protocol: accepting leaders, making promises and acknowledging entries (R1, R1a, R7,
+//! R11, R13, R16).
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use super::transfer::{Staging, follows_from};
 use super::{Consensus, Output, PromiseDue, Role};
 use crate::fault::{Fault, planted};
 
-/// A server that follows a leader or waits for one.
+/// The state of a server that follows a leader or waits for one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Follower {
-    /// What it acknowledged last.
+    /// The most recent acknowledgement sent to the leader.
     acked: Option<Acked>,
 }
 
-/// An acknowledgement: the same one is not sent twice.
+/// An acknowledgement that was sent, remembered to avoid sending duplicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Acked {
     link: PeerLink,
@@ -37,14 +37,14 @@ struct Acked {
 }
 
 impl Follower {
-    /// See [`Consensus::digest`].
+    /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest(&self) -> impl Hash {
         self.acked.map(|acked| (acked.epoch, acked.received, acked.durable, acked.voter))
     }
 }
 
 impl Consensus {
-    /// Promises `epoch`, whoever asked: nothing lower is obeyed from here on (R1, R7).
+    /// Promises `epoch` and becomes a follower. Messages from lower epochs are rejected afterwards (R1, R7).
     pub(super) fn raise(&mut self, epoch: Epoch) {
         if !planted(Fault::LeaseOutlivesPromise) {
             self.leases.read = None;
@@ -60,8 +60,8 @@ impl Consensus {
         self.store(Record::Promise(epoch));
     }
 
-    /// Whether a message of `epoch` from `node`, which says that it leads or will lead it, is obeyed
-    /// (R1). A server without a vote promises nothing: it only follows.
+    /// Whether to accept a message that `node` sends as the leader or candidate of `epoch` (R1). A voter first
+    /// promises a higher epoch; a non-voter only follows it.
     fn obeys(&mut self, node: NodeId, epoch: Epoch) -> Result<bool, Violation> {
         if self.config.members.leader(epoch) != node {
             return Err(Violation::Leader);
@@ -82,12 +82,13 @@ impl Consensus {
         Ok(true)
     }
 
-    /// The epoch below which this server obeys nobody: what it promised, or, without a vote, heard.
+    /// The lowest epoch that this server accepts: its highest promise or, for a non-voter, the highest epoch it has
+    /// followed.
     pub(super) fn obliged(&self) -> Epoch {
         if self.has_vote() { self.stored.promised } else { self.stored.promised.max(self.followed) }
     }
 
-    /// Takes `node` as the leader.
+    /// Follows `node` as the leader.
     fn follow(&mut self, node: NodeId) {
         if !matches!(self.role, Role::Follower(_)) {
             self.role = Role::Follower(Follower::default());
@@ -119,8 +120,8 @@ impl Consensus {
             self.promised_to = Some(process);
         } else if epoch < promised || self.promised_to != Some(process) {
             self.announce_candidacy(node);
-            // A candidate that restarted does not resume: its promises may be those of entries it
-            // no longer has (R7).
+            // A restarted candidate must not resume its epoch: it may have sent entries in that epoch that it no
+            // longer has (R7).
             self.send(node, Message::Nack { epoch, promised });
             return Ok(());
         } else if matches!(self.role, Role::Proposer(_)) {
@@ -128,7 +129,7 @@ impl Consensus {
             self.timers.stop(Timer::Retry);
             self.timers.stop(Timer::Gather);
         }
-        // A candidate's word counts as contact until it could have tried again (R3).
+        // PREPARE counts as contact with the candidate for one election retry interval (R3).
         if self.contact != Some(Contact { with: node, leads: true }) {
             self.contact = Some(Contact { with: node, leads: false });
             let wait = self.retry_wait();
@@ -139,7 +140,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// Answers PREPARE once the promise is stored.
+    /// Responds to PREPARE once the promise is durable.
     pub(super) fn send_promise_due(&mut self) {
         if !self.is_durable(self.marks.promise) && !planted(Fault::PromiseBeforeDurable) {
             return;
@@ -160,8 +161,8 @@ impl Consensus {
         self.send(to, Message::Promise(promise));
     }
 
-    /// What this server's log is worth: the epoch that stamps the whole of it, not its last entry's
-    /// (R9).
+    /// The epoch by which this server's log is ranked in an election: the established epoch, not that of the last
+    /// entry (R9).
     pub(super) fn stamp(&self) -> Epoch {
         let log = &self.stored.log;
         match log.epoch_at(log.last()).filter(|_| planted(Fault::LogByLastEntry)) {
@@ -191,7 +192,7 @@ impl Consensus {
                 self.leases.read = Some(ReadLease { epoch, until: echo + grant });
             }
         }
-        // Acknowledged only under a promise that is stored (R16): the leader's lease rests on it.
+        // Acknowledge only under a durable promise (R16), because the leader's lease depends on it.
         if self.has_vote() && (self.stored.promised != epoch || !self.promise_is_durable()) {
             return Ok(());
         }
@@ -205,7 +206,7 @@ impl Consensus {
         self.is_durable(self.marks.promise)
     }
 
-    /// Makes sure that the leader hears of the clients linked here before any acknowledgement (R32).
+    /// Ensures that this server reports its client connections to the leader before any acknowledgement (R32).
     fn report_links(&mut self, leader: NodeId, epoch: Epoch) {
         let Some(peer) = self.peers.get_mut(&leader) else { return };
         if peer.reported != Some(epoch) {
@@ -233,7 +234,7 @@ impl Consensus {
         self.leave_if_removed();
         self.reads.ask_anew();
         self.break_off_copy();
-        // Who leads copies nothing.
+        // The new leader no longer needs a snapshot from this server.
         self.copies.offers.end(node);
         let adopted = self.adopted() == Some(epoch);
         if adopted && self.stored.log.last() >= outline.base.0 {
@@ -246,14 +247,14 @@ impl Consensus {
         Ok(())
     }
 
-    /// Begins to copy the log of `node`, which leads `epoch` and had entries up to `init` then.
+    /// Starts fetching the log of `epoch` from `node`, up to at least the index `init`.
     pub(super) fn copy_from(&mut self, node: NodeId, epoch: Epoch, init: Index) {
         self.copies.copying = Some(Box::new(Staging::new(epoch, node, init)));
         let from = Position::Outline(self.stored.log.outline());
         self.send(node, Message::Fetch { epoch, from });
     }
 
-    /// The epoch whose log this server holds; none while it holds nothing.
+    /// The epoch whose log this server holds, or `None` if it has no log yet.
     pub(super) fn adopted(&self) -> Option<Epoch> {
         self.stored.log.cluster().map(|_| self.stored.established)
     }
@@ -273,7 +274,8 @@ impl Consensus {
         if self.adopted() != Some(epoch) || first > next || first.0 == 0 {
             return Err(Violation::Log);
         }
-        // What is held already is the same: the log is a prefix of the leader's.
+        // Skip the entries that this server already has. They are identical, because its log is a prefix of the
+        // leader's.
         let held = usize::try_from(next.0 - first.0).unwrap_or(usize::MAX).min(entries.len());
         entries.drain(..held);
         if !follows_from(next, &entries, epoch) {
@@ -292,15 +294,15 @@ impl Consensus {
         Ok(())
     }
 
-    /// Takes in a commit index of `epoch`: only for a log of that very epoch, and only as far as it
-    /// goes (R1a).
+    /// Accepts a commit index from `epoch` only if this server holds that epoch's log, and only up to its last
+    /// entry (R1a).
     fn learn_commit(&mut self, epoch: Epoch, commit: Index) {
         if self.adopted() == Some(epoch) || planted(Fault::CommitOfOtherEpoch) {
             self.committed(commit.min(self.stored.log.last()));
         }
     }
 
-    /// Acknowledges what the leader's log and this one have in common, if that has changed.
+    /// Acknowledges the received and durable entries to the leader, if they have changed.
     pub(super) fn send_ack(&mut self) {
         let epoch = self.obliged();
         let leader = self.config.members.leader(epoch);

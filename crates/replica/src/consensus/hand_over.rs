@@ -1,5 +1,4 @@
-//! A leader that is to go lets another server lead first (R24): because its own shuts down, or is emptied before
-//! that.
+//! Leadership transfer (R24), for a leader that is shutting down or being drained.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,11 +8,11 @@ use super::message::Message;
 use super::timers::Timer;
 use super::{Consensus, Role};
 
-/// How long it seeks one.
+/// How long a leader waits for a successor.
 const LEAVE: Duration = Duration::from_secs(1);
 
 impl Consensus {
-    /// Begins to shut down: a leader hands over first.
+    /// Starts shutting down. A leader first transfers its leadership.
     pub(super) fn handle_shutdown(&mut self) {
         self.timers.stop(Timer::Stay);
         if !self.seek_successor(Timer::Leave) {
@@ -21,15 +20,16 @@ impl Consensus {
         }
     }
 
-    /// Lets another server lead, if this one does. It stays, as a follower; or as the leader, if nobody takes over
-    /// in time.
+    /// Transfers leadership if this server leads. It then stays as a follower, or keeps leading if no server takes
+    /// over in time.
     pub(super) fn handle_hand_over(&mut self) {
         if !self.timers.is_set(Timer::Leave) {
             self.seek_successor(Timer::Stay);
         }
     }
 
-    /// Seeks a successor until this timer ends. Whether there can be one.
+    /// Looks for a successor until `timer` fires. Returns `false` if this server is not the leader or is the only
+    /// member.
     fn seek_successor(&mut self, timer: Timer) -> bool {
         match &mut self.role {
             Role::Leader(leader) if self.config.members.count() > 1 => {
@@ -42,13 +42,13 @@ impl Consensus {
         }
     }
 
-    /// Whether this server leads and seeks a successor.
+    /// Whether this server is a leader that is transferring its leadership.
     #[must_use]
     pub const fn is_handing_over(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.leaving)
     }
 
-    /// Asks the next server in turn that is there to take over, once it has the whole log.
+    /// Asks the next connected voter in turn to take over, once it has persisted the whole log.
     pub(super) fn hand_over(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         if !leader.leaving {
@@ -66,14 +66,14 @@ impl Consensus {
         }
     }
 
-    /// Nobody took over in time: this server leads on.
+    /// Resumes leading after no successor took over in time.
     pub(super) fn lead_on(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.leaving = false;
         }
     }
 
-    /// A server that shuts down ends when another one leads.
+    /// Completes a pending shutdown, because another server has become the leader.
     pub(super) fn leave_if_replaced(&mut self) {
         if self.timers.is_set(Timer::Leave) {
             self.stop(StopReason::Shutdown);

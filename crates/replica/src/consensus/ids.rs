@@ -1,12 +1,10 @@
-//! Numbers and names of the replication protocol.
-//!
-//! Owns their types and plain arithmetic; what they mean for safety is the rules' business.
+//! The numeric id and position types of the replication protocol.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A number with a meaning of its own.
+/// Declares a `u64` newtype.
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -24,47 +22,48 @@ macro_rules! number {
 }
 
 number!(
-    /// The number of a leadership: 0, 1, 2, ….
+    /// A numbered period with at most one leader, like a Raft term: 0, 1, 2, ….
     Epoch
 );
 number!(
-    /// The place of an entry in the log: 1, 2, …; 0 is before the first.
+    /// The index of a log entry, starting at 1. Index 0 precedes the first entry.
     Index
 );
 number!(
-    /// The random identity of a server's stored state. A server that lost its disk has another one.
+    /// A boot id: the random id of a server's persistent state. A server that loses its disk gets a new one.
     Boot
 );
 number!(
-    /// The random identity of one start of a server's process.
+    /// The random id of a server process, different on every start.
     ProcessId
 );
 number!(
-    /// The random identity of one life of the cluster.
+    /// The random id of a cluster incarnation.
     ClusterId
 );
 number!(
-    /// The number of a link between two servers, unique within one start of a process.
+    /// The id of a connection between two servers, unique within one process.
     PeerLink
 );
 number!(
-    /// The place of a record in a server's journal: 1, 2, …; 0 is before the first.
+    /// A log sequence number: the position of a record in a server's journal, starting at 1. 0 precedes the first
+    /// record.
     Lsn
 );
 number!(
-    /// The place of an entry in a log that is kept elsewhere. They rise, with gaps.
+    /// The position of an entry in an external log store. Positions increase but may have gaps.
     Position
 );
 number!(
-    /// A read that waits for its read point, unique within one start of a process.
+    /// The id of a read that is waiting for its read point, unique within one process.
     ReadId
 );
 
 impl Epoch {
-    /// How many epochs each list of members has (R41).
+    /// The number of epochs reserved for each member list (R41).
     pub(super) const OF_MEMBERS: u64 = 1_000_000_000;
 
-    /// To which list of members it belongs.
+    /// The number of the member list that this epoch belongs to.
     pub(super) const fn members(self) -> u64 {
         self.0 / Self::OF_MEMBERS
     }
@@ -83,7 +82,7 @@ impl Index {
         Self(self.0.saturating_add(1))
     }
 
-    /// The index before this one, 0 before the first.
+    /// The index before this one, saturating at 0.
     #[must_use]
     pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))

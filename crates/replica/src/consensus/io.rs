@@ -1,6 +1,4 @@
-//! What goes into the consensus core and what comes out of it.
-//!
-//! Owns the types alone.
+//! The input and output types of the consensus state machine.
 
 use std::sync::Arc;
 
@@ -15,156 +13,155 @@ use super::peer::CloseReason;
 use crate::Format;
 use crate::sessions::message::SessionMessage;
 
-/// What happens to the server.
+/// An event that the consensus state machine handles.
 #[derive(Clone, Debug)]
 #[allow(
     clippy::large_enum_variant,
     reason = "most inputs are frames; boxing would allocate for each"
 )]
 pub enum Input {
-    /// There is a link to another server, ready to carry messages. One that was there before has
-    /// ended.
+    /// A connection to another server is ready. It replaces any previous connection to that server.
     LinkUp {
-        /// To which server.
+        /// The server at the other end.
         peer: NodeId,
-        /// The link.
+        /// The id of the new connection.
         link: PeerLink,
-        /// What both ends of it understand.
+        /// The newest format that both servers support.
         format: Format,
     },
-    /// A link has ended.
+    /// A connection to another server has closed.
     LinkDown {
-        /// To which server.
+        /// The server at the other end.
         peer: NodeId,
-        /// The link.
+        /// The id of the closed connection.
         link: PeerLink,
     },
-    /// A message came on a link.
+    /// A message arrived from another server.
     Received {
-        /// From which server.
+        /// The server that sent the message.
         peer: NodeId,
-        /// The link.
+        /// The connection on which the message arrived.
         link: PeerLink,
-        /// The message.
+        /// The message and its sequence number.
         frame: Frame,
     },
     /// All records up to this one are durable. Records are numbered 1, 2, … in the order in which
     /// [`Output::Store`] was polled.
     Stored {
-        /// The last one.
+        /// The last durable record.
         through: Lsn,
     },
-    /// A record could not be stored. Nothing is tried again: what the disk has now is not known, so
-    /// the server ends (section 2 of docs/internals/replication.md).
+    /// A record could not be stored. The write is not retried because the disk's contents are unknown, so the
+    /// server stops (section 2 of docs/internals/replication.md).
     StorageFailed,
-    /// The server is to shut down: a leader hands over first (R24). Ends with [`Output::Stop`].
+    /// Shuts the server down, ending with [`Output::Stop`]. A leader first transfers its leadership (R24).
     Shutdown,
-    /// Another server is to lead, if this one does: it will shut down later (R24).
+    /// Transfers leadership to another server if this one leads, ahead of a later shutdown (R24).
     HandOver,
 }
 
-/// What is to be done, in order.
+/// An action or event for the caller. Outputs must be handled in order.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// A message is due to another server.
+    /// Send a message to another server.
     Send {
-        /// To which server.
+        /// The server to send the message to.
         peer: NodeId,
-        /// On which link.
+        /// The connection to send the message on.
         link: PeerLink,
-        /// The message.
+        /// The message and its sequence number.
         frame: Frame,
     },
-    /// A link is to be closed; nothing of it counts any more.
+    /// Close a peer connection. Further messages from it are ignored.
     Close {
-        /// To which server.
+        /// The server at the other end.
         peer: NodeId,
-        /// The link.
+        /// The connection to close.
         link: PeerLink,
-        /// Why.
+        /// The reason for closing the connection.
         why: CloseReason,
     },
-    /// A link has ended, whoever ended it.
+    /// A peer connection was closed by either side.
     Unlinked {
-        /// To which server.
+        /// The server at the other end.
         peer: NodeId,
-        /// The link.
+        /// The id of the closed connection.
         link: PeerLink,
     },
-    /// A record is to be stored, behind all before it.
+    /// Append a record to the journal, after all earlier records.
     Store(Record),
-    /// This server leads.
+    /// This server has become the leader.
     Leading {
-        /// The epoch.
+        /// The epoch that this server leads.
         epoch: Epoch,
     },
-    /// The leader's log counts: a commit quorum has it.
+    /// The leader is settled: a commit quorum has its initial log.
     Settled {
-        /// The epoch.
+        /// The epoch that this server leads.
         epoch: Epoch,
     },
-    /// This server leads no longer.
+    /// This server is no longer the leader.
     Resigned {
-        /// The epoch it led.
+        /// The epoch that this server led.
         epoch: Epoch,
-        /// Whether another one is on its way to lead, rather than nobody being heard any more (R21).
+        /// Whether the leader stepped down for a successor, rather than because it lost its quorum (R21).
         replaced: bool,
     },
-    /// This server follows a leader, on this link for the first time in this epoch. What is to reach
-    /// the leader before any acknowledgement of this epoch is given to [`Consensus::report`](super::Consensus::report) now
-    /// (R32).
+    /// This server follows a leader for the first time on this connection and in this epoch. Messages that must
+    /// reach the leader before any acknowledgement must be passed to
+    /// [`Consensus::report`](super::Consensus::report) immediately (R32).
     Following {
-        /// The leader.
+        /// The leader's id.
         leader: NodeId,
-        /// The link to it.
+        /// The connection to the leader.
         link: PeerLink,
-        /// Its epoch.
+        /// The leader's epoch.
         epoch: Epoch,
     },
-    /// Entries up to this one are committed.
+    /// All entries up to this index are committed.
     Committed(Index),
-    /// These are the servers from here on. All links have ended.
+    /// The member list has changed to this one. All peer connections have been closed.
     Members(Members),
-    /// The state is that of a snapshot now, whatever was applied before.
+    /// A snapshot was installed, and replaces the applied state.
     Installed(Arc<Snapshot>),
     /// A read may be answered when the entry at `point` has been applied (R19).
     ReadPoint {
-        /// The read.
+        /// The id of the waiting read.
         read: ReadId,
-        /// The entry.
+        /// The index that must be applied before the read is answered.
         point: Index,
     },
-    /// A message about sessions came.
+    /// A message about client sessions arrived from another server.
     Session {
-        /// From which server.
+        /// The server that sent the message.
         peer: NodeId,
-        /// On which link.
+        /// The connection on which the message arrived.
         link: PeerLink,
-        /// The message.
+        /// The session message.
         message: SessionMessage,
     },
-    /// The server ends. Nothing comes after this.
+    /// The server has stopped. This is the last output.
     Stop(StopReason),
 }
 
-/// Why a server ends.
+/// Why a server stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StopReason {
-    /// It was asked to.
+    /// A shutdown was requested.
     Shutdown,
-    /// Another server was admitted in its place (R28).
+    /// Another server with the same id was admitted to replace this one (R28).
     Superseded,
-    /// It is no member of the cluster any more (R40).
+    /// The server was removed from the cluster (R40).
     Removed,
     /// A record could not be stored.
     Storage,
 }
 
-/// Why a command is not taken.
+/// Why a command was not appended to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Rejected {
-    /// This server does not lead, or not yet, or no longer.
+    /// This server is not the leader, or is a leader that is not accepting commands.
     NotLeader,
-    /// Too many entries wait to be committed.
+    /// Too many entries are waiting to be committed or persisted.
     Overloaded,
 }

@@ -1,9 +1,9 @@
-//! What a server stores, and what it finds stored when it starts.
+//! A server's persistent state, and the records that change it.
 //!
-//! One sequential journal of [`Record`]s: a record is durable only after all before it are. The
-//! storage may keep it in whatever form, as long as what it gives back is what [`Stored::apply`]
-//! makes of some prefix of the records that contains all durable ones. Changing the log to that of
-//! a new epoch is one record, so no crash leaves half of it.
+//! The journal is a sequence of [`Record`]s, and a record is durable only once all earlier ones are. Storage may
+//! use any representation, provided that recovery yields the result of [`Stored::apply`] on a prefix of the records
+//! that includes all durable ones. Switching to a new epoch's log is a single record, so a crash cannot leave it
+//! half done.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,29 +18,29 @@ use crate::command::Command;
 use crate::directory::Directory;
 use crate::fault::{Fault, planted};
 
-/// One atomic change of the stored state.
+/// One atomic change to a server's persistent state.
 #[derive(Clone, Debug)]
 pub enum Record {
-    /// The identity of this stored state; always the first record.
+    /// The boot id that identifies this persistent state. Always the first record.
     Boot(Boot),
     /// An epoch was promised (R7).
     Promise(Epoch),
     /// Entries were added at the end of the log.
     Append {
-        /// The place of the first one.
+        /// The index of the first appended entry.
         first: Index,
-        /// The entries.
+        /// The appended entries.
         entries: Vec<Arc<Entry>>,
     },
-    /// The log became that of a new epoch (R10, R11).
+    /// The server adopted the log of a new epoch (R10, R11).
     Adopt(Adopt),
-    /// This server is a voter (R27).
+    /// This server became a voter (R27).
     Voter,
-    /// A snapshot stands for the entries up to its index; those before `keep` may go.
+    /// A snapshot replaces the entries up to its index. Entries before `keep` may be discarded.
     Compact {
-        /// The snapshot.
+        /// The new snapshot.
         snapshot: Arc<Snapshot>,
-        /// The first entry that is kept.
+        /// The index of the first entry to retain.
         keep: Index,
     },
     /// The storage must write the newest snapshot, and then delete all older snapshots and all entries except those
@@ -51,45 +51,45 @@ pub enum Record {
 /// Payload of [`Record::Adopt`].
 #[derive(Clone, Debug)]
 pub struct Adopt {
-    /// The epoch.
+    /// The epoch whose log is adopted.
     pub epoch: Epoch,
-    /// What stays of the log before it.
+    /// The prefix of the old log, or the snapshot, that the new log starts from.
     pub base: Base,
-    /// The entries after that.
+    /// The entries that follow the base.
     pub entries: Vec<Arc<Entry>>,
 }
 
-/// What a log goes on from.
+/// The starting point of an adopted log.
 #[derive(Clone, Debug)]
 pub enum Base {
-    /// The entries up to this one.
+    /// The existing entries up to and including this index.
     Keep(Index),
-    /// A snapshot; of the log before, nothing stays.
+    /// A snapshot, which replaces the whole previous log.
     Snapshot(Arc<Snapshot>),
 }
 
-/// The stored state: what all records together mean.
+/// A server's persistent state: the result of applying all journal records.
 #[derive(Clone, Debug)]
 pub struct Stored {
-    /// Whose it is.
+    /// The server that this state belongs to.
     pub node: NodeId,
-    /// Its identity; none before the first record.
+    /// The boot id that identifies this state, or `None` before the first record.
     pub boot: Option<Boot>,
     /// The highest epoch promised (`prom`).
     pub promised: Epoch,
-    /// The newest epoch whose initial log was adopted (`est`). It stamps the whole log.
+    /// The newest epoch whose initial log was adopted (`est`). Elections rank the whole log by it.
     pub established: Epoch,
-    /// All epochs promised since (`pend`).
+    /// All epochs promised since the established one (`pend`).
     pub pending: BTreeSet<Epoch>,
     /// Whether this server is a voter.
     pub voter: bool,
-    /// The log.
+    /// This server's copy of the replicated log.
     pub log: Log,
-    /// What a cluster is to begin with, if this server begins one: put there by a restore, of no
-    /// meaning to a log that has begun.
+    /// A restored backup, which the cluster starts from if this server bootstraps it. Ignored once the log has
+    /// entries.
     pub restored: Option<Directory>,
-    /// Whether this server lost what it had stored, as its operator said: an empty disk is then no sign
-    /// of a first start, and it begins no cluster.
+    /// Whether the operator declared that this server lost its data. An empty disk then does not indicate a first
+    /// start, so the server never bootstraps a cluster.
     pub readmitted: bool,
 }
 
@@ -110,8 +110,7 @@ impl Stored {
         }
     }
 
-    /// The servers by which its log counts, once that is known: those that INIT names, until an entry
-    /// names others (R40).
+    /// The member list of this log, if known: the servers named in INIT, until a later entry names others (R40).
     #[must_use]
     pub fn members(&self) -> Option<Members> {
         let log = &self.log;
@@ -137,11 +136,10 @@ impl Stored {
         Members::new(first).ok()
     }
 
-    /// Takes in one record.
+    /// Applies one journal record.
     ///
     /// # Panics
-    /// When the record does not follow from those before it: that is our bug, or storage that gave
-    /// back something else than it was given.
+    /// If the record is inconsistent with the earlier ones, which indicates a bug or corrupt storage.
     pub fn apply(&mut self, record: &Record) {
         match record {
             Record::Boot(boot) => self.boot = Some(*boot),
@@ -175,8 +173,8 @@ impl Stored {
         }
     }
 
-    /// Whether the log can become that of `epoch`. A server without a vote promises nothing; what it adopts is its word
-    /// all the same, and so is the first epoch of other members (R41).
+    /// Whether this server may adopt the log of `epoch`. A voter must have promised the epoch, unless it belongs to
+    /// a newer member list (R41). For a non-voter, adopting the log acts as the promise.
     #[must_use]
     pub fn may_adopt(&self, epoch: Epoch) -> bool {
         let promised = epoch <= self.promised || !self.voter;
@@ -185,7 +183,7 @@ impl Stored {
 
     fn append(&mut self, entries: &[Arc<Entry>]) {
         for entry in entries {
-            // A server becomes a voter by storing the INIT that names its boot (R26).
+            // A server becomes a voter by persisting an INIT entry that lists its boot id (R26).
             if let Op::Init(init) = &entry.op {
                 let named =
                     |&(node, boot): &(NodeId, Boot)| node == self.node && Some(boot) == self.boot;
@@ -195,14 +193,14 @@ impl Stored {
         }
     }
 
-    /// A snapshot that contains the INIT which names this boot makes a voter too (R26).
+    /// A snapshot whose INIT entry lists this server's boot id also makes it a voter (R26).
     fn take_snapshot_admission(&mut self) {
         let Some((snapshot, boot)) = self.log.snapshot().zip(self.boot) else { return };
         self.voter |= snapshot.admissions.at(self.node, Index(1)) == Some((Index(1), boot));
     }
 }
 
-/// How much of the journal is durable.
+/// Tracks which journal records have been issued and which are durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Journal {
     issued: Lsn,
@@ -210,19 +208,19 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// The next record's place.
+    /// Allocates the journal position of the next record.
     pub(super) fn issue(&mut self) -> Lsn {
         self.issued = Lsn(self.issued.0 + 1);
         self.issued
     }
 
-    /// The last record that is durable.
+    /// The position of the last durable record.
     pub(super) const fn durable(&self) -> Lsn {
         self.durable
     }
 
-    /// Takes in that all up to `lsn` is durable. An answer that comes twice, late, or for a record
-    /// never given changes nothing.
+    /// Records that all records up to `lsn` are durable. Returns `false` and changes nothing if the report is a
+    /// duplicate, is outdated, or names a record that was never issued.
     pub(super) fn stored(&mut self, lsn: Lsn) -> bool {
         if lsn <= self.durable || lsn > self.issued {
             return false;

@@ -1,7 +1,7 @@
-//! The leader's part: heartbeats and grants, feeding followers, stepping down, handing over (R11,
-//! R12a, R16–R18, R21, R24).
+//! The leader's side of the protocol: heartbeats, read lease grants, replication and stepping down (R11, R12a,
+//! R16–R18, R21, R24).
 //!
-//! When an entry is committed is decided in `commit`.
+//! The commit rule is in `commit`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -28,80 +28,81 @@ use super::{Consensus, Output, Role};
 use crate::command::Command;
 use crate::fault::{Fault, planted};
 
-/// A server that orders the writes.
+/// The state of a server while it is the leader.
 #[derive(Clone, Debug)]
 pub(super) struct Leader {
     pub(super) epoch: Epoch,
-    /// The last entry of its initial log.
+    /// The last index of the leader's initial log.
     pub(super) init: Index,
-    /// Whether its log counts: a commit quorum acknowledged the initial log.
+    /// Whether a commit quorum has acknowledged the initial log.
     pub(super) settled: bool,
-    /// Whether it may serve clients: the cluster was in use before, or all servers are there (R26).
+    /// Whether the leader may serve clients: the cluster was already in use, or all servers have joined (R26).
     pub(super) complete: bool,
-    /// Whether it was said that it is both.
+    /// Whether `Output::Settled` has been emitted, which requires both `settled` and `complete`.
     pub(super) announced: bool,
-    /// Before that time nothing is committed: leases of earlier epochs may run (R15).
+    /// Nothing is committed before this time, because leases from earlier epochs may still be valid (R15).
     pub(super) commit_from: Instant,
-    /// The newest heartbeat that a commit quorum acknowledged, by its send time.
+    /// The send time of the newest heartbeat that a commit quorum has acknowledged.
     acknowledged: Instant,
-    /// When that was heard, or since when it leads.
+    /// When the newest quorum acknowledgement arrived, or when this leadership began if there is none.
     pub(super) confirmed: Instant,
-    /// Since when it leads.
+    /// When this server became the leader.
     since: Instant,
-    /// Whose promises it has, superseded ones left out.
+    /// The servers that promised this epoch, excluding superseded ones.
     promised: BTreeSet<NodeId>,
     pub(super) followers: BTreeMap<NodeId, Progress>,
-    /// When the last entries were appended, oldest first (R18).
+    /// The append times and indexes of recent entries, oldest first (R18).
     appended: VecDeque<(Instant, Index)>,
-    /// The first entry that is not given to the storage yet.
+    /// The first entry that has not been passed to storage yet.
     unstored: Index,
     pub(super) batch: Batch,
-    /// A follower promised a higher epoch: since when that is known, and which (R12a).
+    /// Set if a follower has promised a higher epoch: when the leader learned of it, and that epoch (R12a).
     stuck: Option<(Instant, Epoch)>,
-    /// Whether it hands over (R24).
+    /// Whether the leader is transferring its leadership (R24).
     pub(super) leaving: bool,
 }
 
-/// What a leader knows of a follower, on one link and in one epoch.
+/// The leader's view of a follower's progress, valid for one connection and one epoch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress {
-    /// The last entry received and the last durable one; none before the first acknowledgement.
+    /// The follower's last received and last durable index, or `None` before its first acknowledgement.
     pub(super) acked: Option<(Index, Index)>,
     /// The next entry to send.
     next: Index,
-    /// The commit index it was told last.
+    /// The commit index most recently sent to the follower.
     told: Index,
-    /// The send time of the newest heartbeat it acknowledged, by this server's clock.
+    /// The send time of the newest heartbeat that the follower acknowledged, by the leader's clock.
     echo: Option<Instant>,
-    /// When it sent that acknowledgement, by its own clock.
+    /// When the follower sent its newest heartbeat acknowledgement, by the follower's clock.
     sent: Option<Instant>,
-    /// The entry before the first one that was held when it was told what this log is.
+    /// The base index of the leader's log when NEWEPOCH was last sent to the follower.
     greeted: Index,
-    /// Its question for a read point, while this server has no lease.
+    /// The follower's pending read point request, which waits until the leader has a lease.
     pub(super) asks: Option<ReadId>,
 }
 
-/// A follower that made a write wait to the end of its read lease gets none for a while (R18).
+/// A period without read leases for a follower that made a write wait until its lease expired (R18).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Penalty {
     until: Instant,
     lasts: Duration,
 }
 
-/// The most entries sent to a follower and not acknowledged.
+/// The maximum number of unacknowledged entries in flight to a follower.
 const WINDOW: u64 = 16_384;
-/// The most bytes of them: heartbeats come behind these on the same link.
+/// The maximum bytes of unacknowledged entries in flight to a follower. Heartbeats queue behind them on the same
+/// connection.
 const WINDOW_BYTES: u64 = 8 << 20;
-/// The most entries sent to a follower whose disk has not taken them yet: what waits for it is in its
-/// memory. One that is so far behind falls out of the way of writes (R18).
+/// The maximum number of entries sent to a follower that are not durable there yet, and so occupy its memory. A
+/// follower this far behind loses its read lease and stops delaying writes (R18).
 const UNSTORED: u64 = 65_536;
-/// The most bytes of them.
+/// The maximum bytes of entries sent to a follower that are not durable there yet.
 const UNSTORED_BYTES: u64 = 256 << 20;
 const PENALTY: Duration = Duration::from_secs(1);
 const PENALTY_MAX: Duration = Duration::from_secs(30);
 
 impl Leader {
-    /// See [`Consensus::digest`].
+    /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest<H: Hasher>(&self, now: Instant, hasher: &mut H) {
         (3, self.epoch, self.init, self.unstored, &self.promised).hash(hasher);
         (self.settled, self.complete, self.announced, self.leaving).hash(hasher);
@@ -112,7 +113,7 @@ impl Leader {
         }
     }
 
-    /// The first entry that some linked follower has not received.
+    /// The first entry that some connected follower has not received.
     pub(super) fn first_unreceived(&self) -> Option<Index> {
         let received = self.followers.values().filter_map(|follower| follower.acked);
         received.map(|(received, _)| received.next()).min()
@@ -120,7 +121,7 @@ impl Leader {
 }
 
 impl Consensus {
-    /// Leads `epoch`, from its stored initial log on (R10, R15).
+    /// Starts leading `epoch`, with the persisted log as its initial log (R10, R15).
     pub(super) fn lead(
         &mut self,
         epoch: Epoch,
@@ -160,7 +161,7 @@ impl Consensus {
         self.advance_commit();
     }
 
-    /// Ends this server's leadership, if it has one.
+    /// Steps down if this server is the leader.
     pub(super) fn resign(&mut self, replaced: bool) {
         if let Role::Leader(leader) = &self.role {
             let (epoch, commit_from) = (leader.epoch, leader.commit_from);
@@ -172,7 +173,7 @@ impl Consensus {
         }
     }
 
-    /// Whether the log holds more than the beginning of a cluster.
+    /// Whether the cluster is in use: the log has commands beyond those of bootstrap and restore.
     fn was_in_use(&self) -> bool {
         let log = &self.stored.log;
         log.snapshot().is_some_and(|snapshot| snapshot.directory.applied() > Index(0))
@@ -181,25 +182,25 @@ impl Consensus {
             })
     }
 
-    /// Whether commands of clients are taken.
+    /// Whether this server is a leader that accepts client commands.
     pub(super) fn takes_commands(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.complete && !leader.leaving)
             && !self.is_closed()
     }
 
-    /// Whether this server leads and a commit quorum has its log.
+    /// Whether this server is the leader, a commit quorum has its initial log, and it may serve clients.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.settled && leader.complete)
     }
 
-    /// Whether every other member has acknowledged something to this leader, on the link that it has now. Before that it
-    /// told of all its clients (R32).
+    /// Whether every other member has sent this leader an acknowledgement on its current connection. Each of them
+    /// has then already reported all its clients (R32).
     #[must_use]
     pub fn hears_everyone(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let (me, members) = (self.config.me, &self.config.members);
-        // One that was removed when this epoch began may not know it yet.
+        // A server that was removed at the start of this epoch may not know it yet, and may still have clients.
         let is_one_gone = members.number() > 0 && members.first_epoch() == leader.epoch;
         let hears = |id| leader.followers.get(&id).is_some_and(|it| it.acked.is_some());
         !is_one_gone && members.ids().all(|id| id == me || hears(id))
@@ -224,7 +225,7 @@ impl Consensus {
         index
     }
 
-    /// Gives the entries appended since the last time to the storage.
+    /// Passes the entries appended since the last call to storage.
     pub(super) fn store_appended(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let (first, last) = (leader.unstored, self.stored.log.last());
@@ -239,7 +240,7 @@ impl Consensus {
         self.outputs.push_back(Output::Store(Record::Append { first, entries }));
     }
 
-    /// Tells a newly linked follower what this leader's log is (R11).
+    /// Sends a newly connected follower NEWEPOCH with the outline of the leader's log (R11).
     pub(super) fn greet_follower(&mut self, node: NodeId) {
         let outline = self.stored.log.outline();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -269,14 +270,13 @@ impl Consensus {
     }
 
     fn beat_as_leader(&mut self) {
-        // A leader that is a quorum by itself gets no acknowledgement that would tell it.
+        // Check on every heartbeat, because a leader that is a quorum by itself may receive no acknowledgements.
         let heard = self.confirm();
         self.recover_stuck(heard);
         let Role::Leader(leader) = &self.role else { return };
-        // Without acknowledgements of a commit quorum it steps down for good, so that a leader that
-        // can send but not receive is replaced (R21). How long they were on their way does not matter:
-        // where all are slow, nobody else would be quicker.
-        // One whose links to a commit quorum have ended knows that at once.
+        // Step down without acknowledgements from a commit quorum, so that a leader that can send but not receive
+        // is replaced (R21). Their latency is irrelevant: if all servers are slow, another leader would be no
+        // faster. If its connections to a commit quorum have closed, an established leader steps down at once.
         let alone = heard == Instant::default();
         let confirmed = if alone { leader.since } else { leader.confirmed };
         if self.now.since(confirmed) >= self.patience() {
@@ -295,7 +295,8 @@ impl Consensus {
         let grant = self.grant_to(node);
         let Role::Leader(leader) = &self.role else { return };
         let epoch = leader.epoch;
-        // What it echoes proves contact with a leader (R34), which this one is while it is confirmed.
+        // An echo proves contact with a leader (R34), so it is sent only while a quorum has recently confirmed this
+        // one.
         let heard = self.quorum_time(self.now).unwrap_or_default();
         let is_confirmed = self.now.since(heard) < self.config.timings.echoes();
         let echo = leader.followers.get(&node).and_then(|follower| follower.sent);
@@ -309,8 +310,8 @@ impl Consensus {
         self.send(node, Message::Heartbeat(Heartbeat { epoch, commit, sent, echo, grant }));
     }
 
-    /// How long `node` may answer reads: not beyond this leader's own lease, and only if it keeps up
-    /// with the log, for every commit waits for it meanwhile (R13.2, R18).
+    /// The duration of the read lease to grant to `node`. It never outlasts the leader's own lease, and is zero
+    /// unless the follower keeps up, because every commit waits for lease holders (R13.2, R18).
     fn grant_to(&self, node: NodeId) -> Duration {
         let Role::Leader(leader) = &self.role else { return Duration::ZERO };
         let timings = &self.config.timings;
@@ -322,8 +323,8 @@ impl Consensus {
         let due = leader.appended.iter().rev().find(old).map_or(leader.init, |(_, last)| *last);
         let penalised = self.leases.penalties.get(&node).is_some_and(|p| p.until > self.now);
         let keeps_up = received >= self.commit.max(due);
-        // What it holds of this epoch cannot be committed yet: it would make reads wait for that,
-        // while this leader knows a point before it (R15).
+        // Before `commit_from`, a follower's own read point could be an entry that cannot commit yet. Without a
+        // lease it asks the leader, which returns an earlier one (R15).
         let waits = self.now < leader.commit_from;
         let serves = leader.settled && leader.complete && !waits;
         if !serves || penalised || !keeps_up || !self.counts_now(node) {
@@ -337,7 +338,7 @@ impl Consensus {
         timings.lease.min(rest.saturating_sub(margin))
     }
 
-    /// A write waited to the end of `node`'s read lease: it gets none for a while.
+    /// Withholds read leases from `node` for a while, because a write had to wait for its lease to expire.
     pub(super) fn penalise(&mut self, node: NodeId) {
         let before = self.leases.penalties.get(&node);
         let again = before.filter(|before| self.now.since(before.until) < PENALTY_MAX);
@@ -359,12 +360,12 @@ impl Consensus {
         Some(times[count - 1])
     }
 
-    /// Whether this leader's own disk counts: the log admits it, and nobody else after it.
+    /// Whether the leader counts toward quorums: its boot id is the last one that the log admitted for it.
     pub(super) fn counts_itself(&self) -> bool {
         self.is_admitted(Index(u64::MAX))
     }
 
-    /// The same for now; takes note of when it has moved.
+    /// Returns the current `quorum_time`, and records when it advances.
     fn confirm(&mut self) -> Instant {
         let time = self.quorum_time(self.now).unwrap_or_default();
         if let Role::Leader(leader) = &mut self.role
@@ -382,8 +383,8 @@ impl Consensus {
         Some(held + self.config.timings.hold)
     }
 
-    /// How many entries of its log each linked follower has not received yet, if this server leads
-    /// and has heard of that.
+    /// The number of entries that each connected follower has not received yet. Empty unless this server leads;
+    /// followers that have acknowledged nothing are omitted.
     pub fn lags(&self) -> impl Iterator<Item = (NodeId, u64)> + '_ {
         let followers = match &self.role {
             Role::Leader(leader) => Some(&leader.followers),
@@ -405,8 +406,7 @@ impl Consensus {
         self.lease_end(now).is_some_and(|end| end > now)
     }
 
-    /// The newest time of this server's clock at which a leader is known to have been in contact
-    /// with it (R34).
+    /// The latest time, by this server's clock, at which it is known to have been in contact with a leader (R34).
     #[must_use]
     pub fn confirmed(&self, now: Instant) -> Instant {
         self.leases.confirmed.max(self.quorum_time(now).unwrap_or_default())
@@ -438,13 +438,13 @@ impl Consensus {
         Ok(())
     }
 
-    /// A follower promised an epoch above this leader's, and a commit quorum still follows: takes
-    /// the next epoch of its own, at most once a second (R12a).
+    /// If a follower has promised a higher epoch while a commit quorum still follows this leader, campaigns for the
+    /// leader's own next epoch, at most once per second (R12a).
     fn recover_stuck(&mut self, confirmed: Instant) {
         let Role::Leader(leader) = &self.role else { return };
         let Some((since, promised)) = leader.stuck else { return };
         let waits = self.leases.forced.is_some_and(|at| self.now.since(at) < PENALTY);
-        // During a transfer, the higher promise is the successor's, which is still syncing it (R24).
+        // During a leadership transfer, the higher promise is the successor's, which is still persisting it (R24).
         if confirmed <= since || waits || leader.leaving {
             return;
         }
@@ -463,7 +463,8 @@ impl Consensus {
             Role::Candidate(candidate) if candidate.epoch == epoch && promised > epoch => {
                 self.retry_election(Delay::HigherEpoch);
             }
-            // A voter that restarted has forgotten to whom it promised: only its promise is missing.
+            // A voter that restarted no longer knows which process it promised, and refuses. The election continues
+            // without its promise.
             Role::Candidate(candidate) if candidate.epoch == epoch => {
                 candidate.refused.insert(node);
             }
@@ -475,8 +476,8 @@ impl Consensus {
         }
     }
 
-    /// A promise that came after enough others: when all have promised, no lease of an earlier epoch
-    /// is left (R15).
+    /// Records a promise that arrives after the election was won. Once all members have promised, no lease from an
+    /// earlier epoch remains (R15).
     pub(super) fn take_late_promise(&mut self, node: NodeId, boot: Boot, theirs: &Admissions) {
         if self.admissions.supersedes(node, boot) || theirs.supersedes(node, boot) {
             return;
@@ -508,7 +509,8 @@ impl Consensus {
             return Err(Violation::Acknowledgement);
         }
         if received.next() < first {
-            // What it lacks is gone: it needs the snapshot. It is told so once.
+            // The entries that the follower needs were compacted, so it needs the snapshot. Send NEWEPOCH only once
+            // for this.
             if follower.acked.is_some() || follower.greeted.next() < first {
                 self.greet_follower(node);
             }
@@ -531,7 +533,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// Sends each follower what it lacks, and how far is committed.
+    /// Sends each follower its missing entries and the commit index.
     pub(super) fn send_appends(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         for node in leader.followers.keys().copied().collect::<Vec<_>>() {
@@ -541,7 +543,7 @@ impl Consensus {
         }
         let timings = &self.config.timings;
         let Role::Leader(leader) = &mut self.role else { return };
-        // Only whether something is older than half a lease matters.
+        // Older append times can be dropped, because R18 only asks which entries are older than half a lease.
         while leader.appended.len() > 1 && self.now.since(leader.appended[1].0) > timings.lease / 2
         {
             leader.appended.pop_front();

@@ -1,9 +1,9 @@
-//! Leases: how long reads may be answered without asking, and how long others must wait for the
-//! end of that (R15–R18, R20).
+//! Lease bookkeeping: how long reads may be answered locally, and how long other servers must wait for that right
+//! to expire (R15–R18, R20).
 //!
-//! Owns what survives a change of role; when a lease is given or used is decided by `leader`,
-//! `follower` and `read`. Only the *rates* of clocks matter: whoever waits for a lease to end waits
-//! longer ([`Timings::waited`]), whoever uses one adds nothing.
+//! This state survives role changes. `leader`, `follower` and `read` decide when a lease is granted or used. Only
+//! clock *rates* matter: the side that waits for a lease to expire adds a margin ([`Timings::waited`]), and the
+//! holder adds none.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -17,22 +17,22 @@ use super::ids::{Epoch, PeerLink};
 use super::leader::Penalty;
 use super::timings::Timings;
 
-/// What this server owes to leases, and the one it holds.
+/// The leases that this server supports, has granted, or holds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Leases {
-    /// Until when its acknowledgements may support any lease (R15, R16). Never goes back.
+    /// Until when this server's acknowledgements may support a lease (R15, R16). Never decreases.
     pub(super) hold_until: Instant,
-    /// Until when it had to wait itself as a leader, in whatever epoch (R15).
+    /// The latest `commit_from` that this server had to wait for as the leader of any epoch (R15).
     pub(super) waits_until: Instant,
-    /// The read leases it gave as a leader, in whatever epoch, that may still run.
+    /// The read leases that this server granted as the leader of any epoch and that may still be valid.
     pub(super) grants: Vec<Grant>,
-    /// The read lease it holds as a follower.
+    /// The read lease that this server holds as a follower.
     pub(super) read: Option<ReadLease>,
-    /// The newest of its own times that a leader echoed (R34).
+    /// The newest of this server's timestamps that a leader has echoed (R34).
     pub(super) confirmed: Instant,
     /// Followers that get no read lease for a while (R18).
     pub(super) penalties: BTreeMap<NodeId, Penalty>,
-    /// When it last took a new epoch because a follower was stuck (R12a).
+    /// When this server last started a new epoch because a follower was stuck on a higher promise (R12a).
     pub(super) forced: Option<Instant>,
 }
 
@@ -40,11 +40,11 @@ pub(super) struct Leases {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Grant {
     pub(super) node: NodeId,
-    /// The link it was given on: only what is received there counts for it (R13).
+    /// The connection over which the lease was granted. Only entries received on it count for this lease (R13).
     pub(super) link: PeerLink,
-    /// When it is over for sure, by the leader's clock.
+    /// When the lease has certainly expired, by the leader's clock.
     pub(super) until: Instant,
-    /// Whether a write waits for its end.
+    /// Whether a write is waiting for this lease to expire.
     pub(super) awaited: bool,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct ReadLease {
 }
 
 impl Leases {
-    /// At the start of a process: whatever rested on an earlier one is over after `hold` (R15).
+    /// The state at process start. Leases that the previous process supported may remain valid for `hold` (R15).
     pub(super) fn new(now: Instant, hold: Duration) -> Self {
         Self {
             hold_until: now + Timings::waited(hold),
@@ -69,7 +69,7 @@ impl Leases {
         }
     }
 
-    /// See [`Consensus::digest`](super::Consensus::digest).
+    /// Hashes this state for the model checker; see [`Consensus::digest`](super::Consensus::digest).
     pub(super) fn digest<H: Hasher>(&self, now: Instant, hasher: &mut H) {
         [self.hold_until, self.waits_until].map(|at| ahead(at, now)).hash(hasher);
         for Grant { node, until, awaited, .. } in self.grants.iter().filter(|g| g.until > now) {
@@ -79,19 +79,19 @@ impl Leases {
         lease.map(|lease| (lease.epoch, ahead(lease.until, now))).hash(hasher);
     }
 
-    /// From `now` on a lease of `hold` may rest on this server (R16, R20).
+    /// Records that this server supports a lease for `hold` from `now`, plus the clock margin (R16, R20).
     pub(super) fn hold(&mut self, now: Instant, hold: Duration) {
         self.hold_until = self.hold_until.max(now + Timings::waited(hold));
     }
 
-    /// How much longer any lease may rest on this server (R15).
+    /// How much longer any lease may depend on this server (R15).
     pub(super) fn left(&self, now: Instant) -> Duration {
         let grants = self.grants.iter().map(|grant| grant.until).max();
         let latest = self.hold_until.max(self.waits_until).max(grants.unwrap_or_default());
         latest.since(now)
     }
 
-    /// Records a grant until `until`.
+    /// Records a read lease granted to `node` that expires at `until`.
     pub(super) fn grant(&mut self, node: NodeId, link: PeerLink, until: Instant) {
         let same = |grant: &&mut Grant| grant.node == node && grant.link == link;
         match self.grants.iter_mut().find(same) {
@@ -100,7 +100,7 @@ impl Leases {
         }
     }
 
-    /// Drops what is over by `now`; says for which servers' grants a write had to wait to the end.
+    /// Removes expired grants. Returns the servers whose grants made a write wait until they expired.
     pub(super) fn drop_ended(&mut self, now: Instant) -> Vec<NodeId> {
         let mut awaited = Vec::new();
         self.grants.retain(|grant| {

@@ -1,7 +1,7 @@
-//! The log as a server holds it in memory: entries, where each epoch's begin, and the snapshot that
-//! stands for what is no longer there.
+//! The in-memory replicated log: its entries, the first index of each epoch, and the snapshot that replaces
+//! compacted entries.
 //!
-//! Owns the comparison of two logs; which log is right is decided by `election` and `follower`.
+//! It also finds where two logs diverge. `election` and `follower` decide which log wins.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,35 +15,35 @@ use crate::Format;
 use crate::command::Command;
 use crate::directory::Directory;
 
-/// The replicated state after an entry, in place of all entries up to it. Committed state only.
+/// The replicated state after an entry, replacing all entries up to it. It contains only committed state.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// The last entry it contains.
+    /// The index of the last entry that the snapshot includes.
     pub index: Index,
-    /// That entry's epoch.
+    /// The epoch of the last entry that the snapshot includes.
     pub epoch: Epoch,
-    /// Which life of the cluster.
+    /// The cluster incarnation that the snapshot belongs to.
     pub cluster: ClusterId,
-    /// Who was admitted by its entries.
+    /// The boot ids admitted by the entries that the snapshot includes.
     pub admissions: Admissions,
-    /// The directory after its last entry.
+    /// The directory after applying the snapshot's last entry.
     pub directory: Directory,
 }
 
-/// Where the entries of each epoch begin in a log: enough to find where two logs part.
+/// A summary of a log, with the first index of each epoch. It is enough to find where two logs diverge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Outline {
-    /// The entry before the first one held: its index and epoch.
+    /// The index and epoch of the entry before the first retained one.
     pub base: (Index, Epoch),
-    /// Each epoch that has entries after the base, and its first one there, in order.
+    /// Each epoch that has entries after the base, with its first retained index, in order.
     pub runs: Vec<(Epoch, Index)>,
-    /// The last entry.
+    /// The index of the log's last entry.
     pub last: Index,
 }
 
 impl Outline {
-    /// The last entry up to which both logs are the same, if both hold it or it is the base of one
-    /// of them. It rests on invariant 5: entries of equal index and epoch have equal prefixes.
+    /// The last index up to which both logs are equal, if each retains that entry or has it as its base. This
+    /// relies on invariant 5: entries with equal index and epoch have equal prefixes.
     #[must_use]
     pub fn common(&self, other: &Self) -> Option<Index> {
         let ours: Vec<_> = self.stretches().collect();
@@ -60,7 +60,8 @@ impl Outline {
         common
     }
 
-    /// Whether it is what a log can look like: in order, and nothing after the last entry.
+    /// Whether the outline describes a possible log: epochs and indexes increase, and none lies beyond the last
+    /// entry.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         let follows = |pair: &[(Epoch, Index)]| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1;
@@ -74,7 +75,7 @@ impl Outline {
                 || self.last == self.base.0)
     }
 
-    /// Epoch, first and last entry of each stretch, the base being one of its own.
+    /// The epoch, first index and last index of each run of entries. The base counts as a run of its own.
     fn stretches(&self) -> impl Iterator<Item = (Epoch, Index, Index)> + '_ {
         let ends = self.runs.iter().skip(1).map(|run| run.1.previous());
         let ends = ends.chain(std::iter::once(self.last));
@@ -83,32 +84,32 @@ impl Outline {
     }
 }
 
-/// The highest index that a peer may speak of: more than any log will have, and room to count on.
+/// The highest index accepted from a peer. No real log reaches it, and it leaves headroom against overflow.
 pub(super) const MAX_INDEX: u64 = 1 << 53;
 
-/// The entries after `base`, and the snapshot that stands for those before.
+/// The retained entries after `base`, and the snapshot that replaces the earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct Log {
-    /// The newest snapshot. Entries at or below its index may be held besides.
+    /// The newest snapshot. Entries at or below its index may be retained as well.
     snapshot: Option<Arc<Snapshot>>,
-    /// The entry before the first one held: its index and epoch.
+    /// The index and epoch of the entry before the first retained one.
     base: (Index, Epoch),
     entries: VecDeque<Arc<Entry>>,
-    /// For each entry held, how many bytes there were up to its end since this was made.
+    /// For each retained entry, the cumulative size of the entries up to and including it, in bytes.
     ends: VecDeque<u64>,
     runs: Vec<(Epoch, Index)>,
-    /// The newest format that it ever needed.
+    /// The newest format that this log has ever required.
     format: Format,
 }
 
 impl Log {
-    /// The last entry, 0 if there is none.
+    /// The index of the last entry, or 0 if there is none.
     #[must_use]
     pub fn last(&self) -> Index {
         Index(self.base.0.0 + self.entries.len() as u64)
     }
 
-    /// The first entry held.
+    /// The index of the first retained entry.
     #[must_use]
     pub const fn first(&self) -> Index {
         self.base.0.next()
@@ -126,21 +127,22 @@ impl Log {
         self.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.index)
     }
 
-    /// The entry at `index`, if it is held.
+    /// The entry at `index`, if it is retained.
     #[must_use]
     pub fn entry(&self, index: Index) -> Option<&Arc<Entry>> {
         let offset = index.0.checked_sub(self.first().0)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// The entries from `first` on, `count` at most.
+    /// Up to `count` entries, starting at index `first`.
     pub fn entries(&self, first: Index, count: usize) -> impl Iterator<Item = &Arc<Entry>> {
         let offset = first.0.saturating_sub(self.first().0);
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         self.entries.iter().skip(offset).take(count)
     }
 
-    /// The entries from `first` on that travel in one message: `count` at most, and not too many bytes.
+    /// The entries from `first` that fit into one peer message: at most `count`, within the message's entry and
+    /// byte limits.
     #[must_use]
     pub fn part(&self, first: Index, count: usize) -> Vec<Arc<Entry>> {
         let mut bytes = 0;
@@ -152,7 +154,7 @@ impl Log {
         self.entries(first, count.min(PART_ENTRIES)).take_while(fits).cloned().collect()
     }
 
-    /// About how many bytes the entries have after one and up to another.
+    /// The approximate size in bytes of the entries after `after`, up to and including `last`.
     #[must_use]
     pub fn bytes_between(&self, after: Index, last: Index) -> u64 {
         let end = |index: Index| {
@@ -163,7 +165,7 @@ impl Log {
         end(last).unwrap_or_default().saturating_sub(before)
     }
 
-    /// The first entry held from which on there are no more than so many bytes up to `last`.
+    /// The first retained index after which the entries up to `last` total at most `bytes`.
     #[must_use]
     pub fn first_within(&self, bytes: u64, last: Index) -> Index {
         let all = self.bytes_between(self.base.0, last);
@@ -171,7 +173,7 @@ impl Log {
         Index(self.first().0 + self.ends.partition_point(|end| *end < before) as u64)
     }
 
-    /// The epoch of the entry at `index`, if it is held or the base.
+    /// The epoch of the entry at `index`, if that entry is retained or is the log's base.
     #[must_use]
     pub fn epoch_at(&self, index: Index) -> Option<Epoch> {
         if index == self.base.0 {
@@ -180,13 +182,13 @@ impl Log {
         self.entry(index).map(|entry| entry.epoch)
     }
 
-    /// Where each epoch begins.
+    /// Summarizes the log by the first index of each epoch.
     #[must_use]
     pub fn outline(&self) -> Outline {
         Outline { base: self.base, runs: self.runs.clone(), last: self.last() }
     }
 
-    /// The life of the cluster it belongs to, once it holds INIT or a snapshot.
+    /// The cluster incarnation that the log belongs to, once it contains INIT or a snapshot.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         if let Some(snapshot) = &self.snapshot {
@@ -198,7 +200,7 @@ impl Log {
         }
     }
 
-    /// The format in which all of it can be said.
+    /// The format required to encode the whole log.
     #[must_use]
     pub const fn format(&self) -> Format {
         self.format
@@ -219,7 +221,7 @@ impl Log {
     /// Removes all entries after `last`.
     ///
     /// # Panics
-    /// When that is before the first one held: what is compacted is committed.
+    /// If `last` is before the log's base. Compacted entries are committed and cannot be removed.
     pub fn truncate(&mut self, last: Index) {
         let keep = last.0.checked_sub(self.base.0.0).expect("the base of a log is committed");
         let keep = usize::try_from(keep).unwrap_or(usize::MAX);
@@ -228,7 +230,7 @@ impl Log {
         self.runs.retain(|run| run.1 <= last);
     }
 
-    /// Replaces all by a snapshot.
+    /// Replaces the whole log with a snapshot.
     pub fn install(&mut self, snapshot: Arc<Snapshot>) {
         self.base = (snapshot.index, snapshot.epoch);
         self.format = self.format.max(snapshot.directory.format());
@@ -238,10 +240,10 @@ impl Log {
         self.runs.clear();
     }
 
-    /// Takes a newer snapshot and forgets the entries before `keep`, none of those after it.
+    /// Stores a newer snapshot and discards the entries before `keep`, but never entries after the snapshot.
     ///
     /// # Panics
-    /// When the log does not hold the snapshot's last entry.
+    /// If the log does not contain the snapshot's last entry.
     pub fn compact(&mut self, snapshot: Arc<Snapshot>, keep: Index) {
         assert_eq!(self.epoch_at(snapshot.index), Some(snapshot.epoch), "a snapshot of this log");
         let base = keep.previous().min(snapshot.index).max(self.base.0);
@@ -261,9 +263,10 @@ impl Log {
     }
 }
 
-/// The most entries of one message between servers.
+/// The maximum number of entries in one peer message.
 const PART_ENTRIES: usize = 256;
-/// The most bytes of them, if they are several: few enough that whoever takes them in is not silent over it.
+/// The maximum size of a peer message with several entries. It is small enough that processing one does not delay
+/// the receiver's heartbeats.
 const PART_BYTES: u64 = 256 * 1024;
 
 #[cfg(test)]
@@ -316,7 +319,7 @@ mod tests {
     }
 
     proptest! {
-        /// Compared with the plain reading: entry by entry, over what both hold.
+        /// Checks `common` against a naive entry-by-entry comparison of the retained entries.
         #[test]
         fn common_is_the_last_equal_entry(
             shared in proptest::collection::vec(0_u64..3, 0..6),
@@ -324,7 +327,8 @@ mod tests {
             theirs in proptest::collection::vec(0_u64..3, 0..6),
             keep in (1_u64..5, 1_u64..5),
         ) {
-            // Epochs never go down in a log, and no two leaders share one: evens are ours.
+            // Epochs never decrease within a log, and each has one leader: our tail uses even epochs and theirs odd
+            // ones.
             let rising = |mut epochs: Vec<u64>, step: u64, from: u64| {
                 epochs.sort_unstable();
                 epochs.into_iter().map(|e| from + 2 * e + step).collect::<Vec<_>>()

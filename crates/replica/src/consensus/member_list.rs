@@ -1,6 +1,7 @@
-//! The list of the servers of a cluster, which of its epochs each of them leads, and what list comes next (R40, R41).
+//! The cluster's member list, the assignment of epochs to leaders, and the construction of the next list (R40,
+//! R41).
 //!
-//! Owns the list alone; how servers go from one to the next is in `members`.
+//! `members` switches servers from one list to the next.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -11,26 +12,27 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{Boot, Epoch};
 
-/// The most servers of a cluster.
+/// The maximum number of servers in a cluster.
 pub const MAX_MEMBERS: usize = 7;
 
-/// The servers of a cluster, the same on every one of them. A change of them is another list (R40).
+/// The servers of a cluster, identical on all of them. A membership change creates a new list (R40).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Said")]
 pub struct Members {
-    /// How many changes led to it.
+    /// The number of membership changes that led to this list.
     number: u32,
-    /// All of them, the highest id first, and where the others reach it; nothing where that is not known here.
+    /// Each member's id and peer address, highest id first. The address is empty if it is unknown.
     servers: Vec<(NodeId, String)>,
-    /// Who leads its first epoch: whoever named it.
+    /// The leader of this list's first epoch, which is the server that appended the list to the log.
     first: NodeId,
-    /// In which epoch. So no two entries name the same, for nothing comes after one in its epoch.
+    /// The epoch in which the list was appended. It makes the list unique, because no entry follows a list in its
+    /// epoch.
     named_in: Epoch,
-    /// The new one, by the state that it has copied: it votes from here on.
+    /// The server that joins with this list, and its boot id. It is a voter from this list on.
     pub(super) joins: Option<(NodeId, Boot)>,
 }
 
-/// [`Members`] as somebody says them.
+/// The unvalidated, serialized form of [`Members`].
 #[derive(Deserialize)]
 struct Said {
     number: u32,
@@ -53,18 +55,18 @@ impl TryFrom<Said> for Members {
     }
 }
 
-/// Why a list of members is refused.
+/// Why a member list is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidMembers {
-    /// There is none.
+    /// The list has no servers.
     Empty,
-    /// There are more than [`MAX_MEMBERS`].
+    /// The list has more than [`MAX_MEMBERS`] servers.
     TooMany,
-    /// One id is there twice.
+    /// This server id is listed twice.
     Twice(NodeId),
-    /// An id is 0.
+    /// A server id is 0.
     Zero,
-    /// It is said to lead, and is not there.
+    /// The server named as the first leader is not a member.
     NotOne(NodeId),
 }
 
@@ -83,18 +85,18 @@ impl fmt::Display for InvalidMembers {
 impl std::error::Error for InvalidMembers {}
 
 impl Members {
-    /// Checks a list of ids, in any order.
+    /// Creates a member list without addresses, from ids in any order.
     ///
     /// # Errors
-    /// [`InvalidMembers`] says what is wrong with it.
+    /// [`InvalidMembers`] says why the list is invalid.
     pub fn new(ids: impl IntoIterator<Item = NodeId>) -> Result<Self, InvalidMembers> {
         Self::of(ids.into_iter().map(|id| (id, String::new())).collect())
     }
 
-    /// The same, with where each is reached.
+    /// Creates a member list from ids and peer addresses, in any order.
     ///
     /// # Errors
-    /// [`InvalidMembers`] says what is wrong with it.
+    /// [`InvalidMembers`] says why the list is invalid.
     pub fn of(mut servers: Vec<(NodeId, String)>) -> Result<Self, InvalidMembers> {
         servers.sort_by_key(|(id, _)| Reverse(*id));
         if let Some(pair) = servers.windows(2).find(|pair| pair[0].0 == pair[1].0) {
@@ -110,7 +112,7 @@ impl Members {
         }
     }
 
-    /// The list that comes after this one, as `first` names it, who leads `named_in`.
+    /// The member list that follows this one, appended by the leader `first` in epoch `named_in`.
     pub(super) fn followed_by(
         &self,
         servers: Vec<(NodeId, String)>,
@@ -121,7 +123,7 @@ impl Members {
         Said { number, servers, first, named_in, joins }.try_into()
     }
 
-    /// Takes over where servers are reached, of whom that is not known here.
+    /// Fills in unknown peer addresses from another member list.
     pub fn learn(&mut self, from: &Self) {
         for (id, url) in self.servers.iter_mut().filter(|(_, url)| url.is_empty()) {
             if let Some((_, known)) = from.servers.iter().find(|(it, _)| it == id) {
@@ -130,43 +132,43 @@ impl Members {
         }
     }
 
-    /// How many changes led to it.
+    /// The number of membership changes that led to this list.
     #[must_use]
     pub const fn number(&self) -> u32 {
         self.number
     }
 
-    /// How many there are.
+    /// The number of members.
     #[must_use]
     pub const fn count(&self) -> usize {
         self.servers.len()
     }
 
-    /// All ids, the highest first.
+    /// The members' ids, highest first.
     pub fn ids(&self) -> impl ExactSizeIterator<Item = NodeId> + DoubleEndedIterator + '_ {
         self.servers.iter().map(|(id, _)| *id)
     }
 
-    /// All of them, the highest id first, and where others reach each; nothing where that is not known here.
+    /// Each member's id and peer address, highest id first. The address is empty if it is unknown.
     #[must_use]
     pub fn servers(&self) -> &[(NodeId, String)] {
         &self.servers
     }
 
-    /// Whether `id` is one of them.
+    /// Whether `id` is a member.
     #[must_use]
     pub fn contains(&self, id: NodeId) -> bool {
         self.ids().any(|it| it == id)
     }
 
-    /// The epoch from which on they count (R41): what was promised and decided by others is below.
+    /// The first epoch of this member list (R41). All promises and decisions of earlier lists have lower epochs.
     #[must_use]
     pub const fn first_epoch(&self) -> Epoch {
         Epoch(self.number as u64 * Epoch::OF_MEMBERS)
     }
 
-    /// Who leads `epoch`: the highest id leads epoch 0, the next one downward the next, round
-    /// robin.
+    /// The leader of `epoch`. Epochs are assigned round robin in descending order of id, and the highest id leads
+    /// epoch 0.
     #[must_use]
     pub fn leader(&self, epoch: Epoch) -> NodeId {
         let first = self.ids().position(|id| id == self.first).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! From one list of members to the next (R40–R43).
+//! Membership changes (R40–R43): the leader's checks, and how a server switches to the next member list.
 //!
-//! Each list decides by itself: the entry that names the next one is its last, and from the next one's first epoch
-//! on only that counts. Owns how a server goes over; when a list may be changed is decided here too, by the leader.
+//! Two lists never decide concurrently. The entry that names the next list is the last one under the current list,
+//! and only the next list counts from its first epoch on.
 
 use std::fmt;
 
@@ -21,50 +21,50 @@ use crate::Format;
 use crate::command::Command;
 use crate::fault::{Fault, planted};
 
-/// A change of the members.
+/// A requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// This server joins; the others reach it there.
+    /// Adds the server with this id and peer address.
     Add(NodeId, String),
-    /// This one leaves.
+    /// Removes the server with this id.
     Remove(NodeId),
-    /// This one is reached there from now on.
+    /// Changes the peer address of the server with this id.
     Move(NodeId, String),
 }
 
-/// Why the members stay what they are, for now or at all.
+/// Why a membership change was refused, temporarily or permanently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unchanged {
-    /// This server does not lead: ask that one, if it is known.
+    /// This server is not the leader. Contains the leader's id if it is known.
     NotLeader(Option<NodeId>),
-    /// The leader itself is to go or to move: another one takes over first.
+    /// The change removes or moves the leader itself, so leadership is transferred first.
     HandsOver,
-    /// Another change is under way.
+    /// Another membership change or an election is in progress.
     Busy,
-    /// Not all servers run a version that knows how.
+    /// Some server runs a version that does not support membership changes.
     Version,
-    /// There are as many as there may be.
+    /// The cluster already has the maximum number of members.
     TooMany,
-    /// It would be the last one.
+    /// The change would remove the only member.
     Last,
-    /// It is none of them.
+    /// The server with this id is not a member.
     Unknown(NodeId),
-    /// That id belongs to a server at another address.
+    /// The id belongs to a member at another address.
     Taken(NodeId, String),
-    /// That address is another server's.
+    /// The address belongs to the member with this id.
     SameUrl(NodeId),
-    /// The new server is not linked.
+    /// The new server is not connected to the leader.
     Absent(NodeId),
-    /// The new server copies the state: so many entries are left, where that is known.
+    /// The new server is still copying the state. Contains the number of entries left, if known.
     Copies(NodeId, Option<u64>),
-    /// Nobody knows where the others reach this one.
+    /// The peer address of this member is unknown.
     NoUrl(NodeId),
-    /// Too few of those that would be left are there and have all of the log.
+    /// Too few of the next members are connected and up to date to form a quorum. Contains those that are.
     TooFew(Vec<NodeId>),
 }
 
 impl Unchanged {
-    /// Whether it is to be asked for again soon.
+    /// Whether the refusal is temporary, so that the change should be retried soon.
     #[must_use]
     pub const fn passes(&self) -> bool {
         use Unchanged::{Absent, Busy, Copies, HandsOver, NotLeader, TooFew};
@@ -124,7 +124,7 @@ impl fmt::Display for Unchanged {
 impl std::error::Error for Unchanged {}
 
 impl Consensus {
-    /// Whether the log ends with the next list: nothing comes after that under this one (R40).
+    /// Whether the log ends with the next member list, after which the current members append nothing (R40).
     pub(crate) fn is_closed(&self) -> bool {
         let last = self.stored.log.entry(self.stored.log.last()).map(|entry| &entry.op);
         let next = |members: &Members| members.number() > self.config.members.number();
@@ -132,7 +132,8 @@ impl Consensus {
             && !planted(Fault::ClosedLogGoesOn)
     }
 
-    /// Whether this server has a vote: it is one of the members of now, and has all that was decided before them (R41).
+    /// Whether this server may vote: it is a voter in the current member list and has all entries committed under
+    /// earlier lists (R41).
     pub(super) fn has_vote(&self) -> bool {
         let caught_up = self.stored.established >= self.config.members.first_epoch();
         self.stored.voter
@@ -140,19 +141,20 @@ impl Consensus {
             && (caught_up || planted(Fault::VoteWithoutLog))
     }
 
-    /// Whether what a server says counts.
+    /// Whether a server is a current member, so that its responses count.
     pub(crate) fn is_member(&self, id: NodeId) -> bool {
         self.config.members.contains(id) || planted(Fault::RemovedCounts)
     }
 
-    /// Whether the entry at `index` leaves the next members able to elect somebody, if it names any: so many of them
-    /// have it (R40).
+    /// If the entry at `index` names the next member list, whether enough of those members have persisted it to
+    /// elect a leader (R40). True for any other entry.
     pub(super) fn is_in_quorum_of_next(&self, index: Index) -> bool {
         let entry = self.stored.log.entry(index).map(|entry| &entry.op);
         let Some(Op::Command(Command::Members(next))) = entry else { return true };
         let Role::Leader(leader) = &self.role else { return false };
         let has = |id: &NodeId| {
-            // Of a new server the disk counts with which it was named: one that lost it since has no vote.
+            // A joining server counts only with the boot id that the entry names. If it has lost that disk since,
+            // it has no vote.
             let hello = self.peers.get(id).and_then(|peer| peer.hello.as_ref());
             let joins = hello.is_some_and(|hello| next.joins == Some((*id, hello.boot)));
             let acked = leader.followers.get(id).and_then(|follower| follower.acked);
@@ -165,11 +167,12 @@ impl Consensus {
         commits(next, next.ids().filter(has).count() + usize::from(mine), with_first)
     }
 
-    /// Changes the members, where this server leads and the change would leave a cluster that works. Whether all is so
-    /// already; else it has happened when [`Output::Members`] comes.
+    /// Starts a membership change, if this server leads and the resulting cluster would have a quorum. Returns
+    /// `true` if the member list already is as requested. Otherwise the change is complete when [`Output::Members`]
+    /// is emitted.
     ///
     /// # Errors
-    /// [`Unchanged`] says why not, or not yet; nothing has happened then.
+    /// [`Unchanged`] says why the change is refused, temporarily or permanently. Nothing has changed then.
     pub fn change_members(
         &mut self,
         now: Instant,
@@ -191,7 +194,7 @@ impl Consensus {
         Ok(false)
     }
 
-    /// The next list; none if all is as it should be.
+    /// The member list after `change`, or `None` if the list already is as requested.
     fn next_members(&self, change: &MemberChange) -> Result<Option<Members>, Unchanged> {
         let (members, me) = (&self.config.members, self.config.me);
         let mut servers = members.servers().to_vec();
@@ -245,7 +248,7 @@ impl Consensus {
         Ok(Some(next))
     }
 
-    /// A new server, and the state that it has copied.
+    /// Checks that a new server is connected and nearly up to date, and returns its id and boot id.
     fn ready_to_join(&self, id: NodeId) -> Result<(NodeId, Boot), Unchanged> {
         let peer = self.peers.get(&id).and_then(|peer| peer.hello.as_ref());
         let hello = peer.ok_or(Unchanged::Absent(id))?;
@@ -261,28 +264,29 @@ impl Consensus {
         self.lags().any(|(node, left)| node == id && left <= NEARLY)
     }
 
-    /// The entry at `index` is applied, and names the members from here on: it was the last one under those before.
+    /// Switches to `members` once the entry at `index`, which names them and is the last one under the old list,
+    /// has been applied.
     pub fn go_over(&mut self, now: Instant, index: Index, members: Members) {
         self.now = now;
         if self.stopped || members.number() <= self.config.members.number() {
             return;
         }
-        // The others hear that it is committed before their links end.
+        // Send the commit index to the other servers before their connections close.
         self.flush();
         let first = members.first_epoch();
         self.take_members(members);
         self.adopt(first, Base::Keep(index), Vec::new());
     }
 
-    /// Whoever was removed ends when those who are left have elected somebody, and not before: until then one of them
-    /// may need to hear that they are the members (R43).
+    /// Stops a removed server. It is called only once the remaining members have elected a leader, because until
+    /// then one of them may need to learn the new list from this server (R43).
     pub(super) fn leave_if_removed(&mut self) {
         if self.stored.voter && !self.config.members.contains(self.config.me) {
             self.stop(StopReason::Removed);
         }
     }
 
-    /// From here on these are the members, and nothing is known of who leads them.
+    /// Switches to a new member list, with no known leader.
     fn take_members(&mut self, mut members: Members) {
         members.learn(&self.config.members);
         self.leases.read = None;
@@ -301,10 +305,10 @@ impl Consensus {
         self.timers.set(Timer::Suspect, self.now);
     }
 
-    /// Compares the members of another server with those here; whether they are the same. Who has older ones learns
-    /// the newer by HELLO, and ends the link (R42).
+    /// Compares a peer's member list with this server's and returns whether they match. The server with the older
+    /// list learns the newer one from HELLO and closes the connection (R42).
     pub(super) fn compare_members(&mut self, hello: &Hello) -> Result<bool, Violation> {
-        // One of an older version says a hash alone.
+        // A peer with an older version sends only a hash of its member list.
         let Some(theirs) = &hello.members else { return Ok(true) };
         self.config.members.learn(theirs);
         let ours = &self.config.members;
@@ -314,7 +318,8 @@ impl Consensus {
             if theirs.ids().eq(ours.ids()) {
                 return Ok(true);
             }
-            // What servers are told when they start counts at the first start only.
+            // The configured member list applies only at bootstrap, so an empty server defers to an existing
+            // cluster.
             match (is_empty, hello.cluster.is_none()) {
                 (true, false) => {}
                 (false, true) => return Ok(false),
@@ -326,10 +331,12 @@ impl Consensus {
         let last = self.stored.log.last();
         let named = self.stored.log.entry(last).map(|entry| &entry.op);
         if matches!(named, Some(Op::Command(Command::Members(next))) if next == theirs) {
-            // That entry is committed, for somebody has gone over: so does this server when it has applied it.
+            // The entry must be committed, because the peer has switched to its list. This server switches when it
+            // applies the entry.
             self.committed(last);
         } else {
-            // A cluster is there, so an empty server begins none, even if it is the only member: what it had is lost.
+            // A cluster exists, so an empty server has lost its data and must not bootstrap, even as the only
+            // member.
             self.stored.readmitted |= is_empty;
             self.take_members(theirs.clone());
         }
@@ -337,5 +344,5 @@ impl Consensus {
     }
 }
 
-/// So many entries are on their way at any time.
+/// The lag, in entries, up to which a server counts as up to date. About this many may be in flight at any time.
 const NEARLY: u64 = 1_024;

@@ -1,4 +1,4 @@
-//! Who has a vote: the beginning of a cluster, and servers that lost their disk (R26–R28).
+//! How servers become voters: cluster bootstrap, and readmission after disk loss (R26–R28).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +16,9 @@ use crate::directory::Directory;
 use crate::fault::{Fault, planted};
 
 impl Consensus {
-    /// Begins a cluster where it can only be the first start: the first leader is empty, and on the
-    /// links of now all say that they are (R26). An empty disk alone is never proof.
+    /// Bootstraps a cluster if this can only be its first start: this server leads epoch 0 and is empty, and all
+    /// other members report on their current connections that they are empty too (R26). One empty disk proves
+    /// nothing.
     pub(super) fn try_first_start(&mut self) {
         let me = self.config.me;
         let Some(boot) = self.stored.boot.filter(|_| self.boot_is_durable()) else { return };
@@ -35,7 +36,7 @@ impl Consensus {
             let Some(hello) = hello.filter(|hello| hello.cluster.is_none()) else { return };
             boots.push((node, hello.boot));
         }
-        // Of servers that do not know what a backup says, none could begin with it.
+        // A restored backup can be used only if all servers support its format.
         let Some(format) = self.common_format() else { return };
         if self.stored.restored.as_ref().is_some_and(|restored| restored.format() > format) {
             return;
@@ -44,7 +45,7 @@ impl Consensus {
         let (cluster, mut first_revision) = (genesis.cluster, genesis.first_revision);
         let restored = self.stored.restored.take().map(|state| state.limited_to(format));
         if let Some(directory) = &restored {
-            // The clock may be behind that of the machine that the backup was taken from.
+            // This machine's clock may be behind that of the machine where the backup was taken.
             let ahead = Revision(directory.revision().0.saturating_add(REVISIONS_AHEAD));
             first_revision = first_revision.max(ahead);
         }
@@ -57,8 +58,7 @@ impl Consensus {
         self.begins = true;
     }
 
-    /// The first entry is stored: whoever made it leads epoch 0, in this very start of the process
-    /// (R0).
+    /// Once the first entry is durable, the process that created it leads epoch 0 without an election (R0).
     pub(super) fn begin_if_first(&mut self) {
         if std::mem::take(&mut self.begins) && self.stored.promised == Epoch(0) {
             let all: BTreeSet<_> = self.config.members.ids().collect();
@@ -66,7 +66,7 @@ impl Consensus {
         }
     }
 
-    /// INIT, if this server's log still has it and it names the server that is linked as `node`.
+    /// The INIT entry, if the log still retains it and it lists the boot id of the connected server `node`.
     fn init_naming(&self, node: NodeId) -> Option<&Arc<Entry>> {
         let boot = self.peers.get(&node)?.hello.as_ref()?.boot;
         let entry = self.stored.log.entry(Index(1))?;
@@ -75,9 +75,9 @@ impl Consensus {
         (init.boots.contains(&(node, boot)) && !withheld).then_some(entry)
     }
 
-    /// An empty server that INIT names gets what the cluster began with, whoever leads (R26): by this
-    /// alone, or, where something is loaded behind INIT, by asking for it then. A leader has told it
-    /// to copy the log already.
+    /// Sends INIT to an empty server that it lists, regardless of which server leads (R26). If a restored backup
+    /// follows INIT, the receiver then fetches it. A leader skips that case, because its NEWEPOCH already starts
+    /// the transfer.
     pub(super) fn offer_beginning(&mut self, node: NodeId) {
         let Some(entry) = self.init_naming(node).cloned() else { return };
         let copies = matches!(&entry.op, Op::Init(init) if init.restored);
@@ -86,7 +86,7 @@ impl Consensus {
         }
     }
 
-    /// The first entry, from a server that has it: it makes this one a voter if it names its boot.
+    /// Handles INIT from another server. It makes this server a voter if it lists this server's boot id.
     pub(super) fn handle_init(&mut self, from: NodeId, entry: Arc<Entry>) -> Result<(), Violation> {
         let Op::Init(init) = &entry.op else { return Err(Violation::Log) };
         let empty = self.stored.log.cluster().is_none() && self.stored.promised == Epoch(0);
@@ -100,14 +100,14 @@ impl Consensus {
             self.copies.aside.clear();
             self.store_beginning(vec![entry]);
         } else if self.copies.copying.is_none() && self.obliged() == Epoch(0) {
-            // What is loaded behind INIT belongs to it: that is copied as a whole, or not at all.
+            // The commands that load a backup must be stored atomically with INIT, so fetch them together.
             self.copy_from(from, Epoch(0), Index(1));
         }
         Ok(())
     }
 
-    /// A part of what the cluster began with, for a server that INIT names: INIT and what is loaded
-    /// behind it, which is the initial log of epoch 0 whoever has it (R26).
+    /// A part of the bootstrap entries, for a server that INIT lists. INIT and the commands that load a backup are
+    /// the initial log of epoch 0, so any server that has them can serve them (R26).
     pub(super) fn beginning_part(&self, node: NodeId, from: &Position) -> Option<Part> {
         self.init_naming(node)?;
         let first = match from {
@@ -124,7 +124,7 @@ impl Consensus {
         Some(Part::Entries { first, entries, last: Index(last as u64) })
     }
 
-    /// Stores the first entries, in one record: of what is loaded behind INIT all is there, or none.
+    /// Stores INIT and any commands that load a backup in one record, so that they are atomic.
     fn store_beginning(&mut self, entries: Vec<Arc<Entry>>) {
         if let Some(init) = entries.first() {
             self.admissions.apply(Index(1), init);
@@ -132,7 +132,7 @@ impl Consensus {
         self.store(Record::Append { first: Index(1), entries });
     }
 
-    /// Appends the admission of a server without a vote that has copied the initial log (R27).
+    /// Appends an admission for a non-voter that has persisted the initial log (R27).
     pub(super) fn admit(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get(&node) else { return };
         let Some(boot) = peer.hello.as_ref().map(|hello| hello.boot) else { return };
@@ -150,8 +150,8 @@ impl Consensus {
         }
     }
 
-    /// Looks at what the committed log says of this server: whether it has a vote, and whether
-    /// another one was admitted in its place.
+    /// Acts on this server's committed admissions: becomes a voter if its boot id was admitted, or stops if it was
+    /// superseded.
     pub(super) fn take_admission(&mut self) {
         let Some(boot) = self.stored.boot else { return };
         let Some((index, newest)) = self.admissions.at(self.config.me, self.commit) else { return };
@@ -167,11 +167,11 @@ impl Consensus {
         self.stored.boot.is_some() && self.is_durable(self.marks.boot)
     }
 
-    /// Whether this server has stored that it is a voter.
+    /// Whether this server has a vote and that fact is durable.
     pub(super) fn is_voter(&self) -> bool {
         (self.has_vote() && self.is_durable(self.marks.voter)) || planted(Fault::BlankVotes)
     }
 }
 
-/// More changes than a cluster made between a backup and its end.
+/// More revisions than a cluster can have used between a backup and its shutdown.
 const REVISIONS_AHEAD: u64 = 1 << 32;

@@ -1,6 +1,6 @@
-//! What servers tell each other (the table of section 3 of docs/internals/replication.md).
+//! The messages between servers (see the table in section 3 of docs/internals/replication.md).
 //!
-//! Owns the types; the rules cited are kept by `election`, `leader`, `follower` and `sessions`.
+//! `election`, `leader`, `follower` and `sessions` implement the rules cited here.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,130 +19,130 @@ use crate::Since;
 use crate::directory::snapshot::{Cursor, Piece};
 use crate::sessions::message::SessionMessage;
 
-/// A message and its number on its link: 0, 1, 2, …. The link is first in, first out; the number
-/// shows where it was not.
+/// A message with its sequence number on the connection: 0, 1, 2, …. Connections are FIFO, and the number detects
+/// any loss, duplicate or reordering.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Frame {
-    /// How many were sent before it on this link.
+    /// The number of messages sent earlier on this connection.
     pub number: u64,
-    /// What it says.
+    /// The message that the frame carries.
     pub message: Message,
 }
 
-/// What one server tells another.
+/// A message from one server to another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// Who speaks: the first message on a link, in both directions.
+    /// Identifies the sender. It is the first message on a connection, in both directions.
     Hello(Hello),
-    /// Nothing, so that the link is known to be alive.
+    /// A keepalive for an otherwise idle connection.
     Alive,
-    /// The leader leads (R16, R18).
+    /// The leader's periodic heartbeat (R16, R18).
     Heartbeat(Heartbeat),
-    /// A follower heard it (R17, R18).
+    /// A follower's acknowledgement of a heartbeat (R17, R18).
     HeartbeatAck {
         /// The epoch of the heartbeat.
         epoch: Epoch,
-        /// When the leader sent it, by the leader's clock.
+        /// When the leader sent the heartbeat, by the leader's clock.
         echo: Instant,
-        /// When it was acknowledged, by the follower's clock.
+        /// When the follower sent this acknowledgement, by the follower's clock.
         sent: Instant,
     },
-    /// Is the leader gone for you too? (R4)
+    /// A pre-vote request: asks whether the receiver has lost the leader too (R4).
     Propose {
-        /// The number of the question, by which answers are told apart.
+        /// The pre-vote round, which matches responses to this request.
         round: u64,
     },
-    /// Answer to [`Message::Propose`] (R5, R6).
+    /// The response to [`Message::Propose`] (R5, R6).
     Opinion(Opinion),
-    /// Be the candidate of this epoch (R6, R24).
+    /// Asks the receiver to become the candidate for an epoch (R6, R24).
     Elect {
-        /// The epoch.
+        /// The epoch to campaign for.
         epoch: Epoch,
     },
-    /// Promise me this epoch (R7).
+    /// A candidate's request for a promise to reject lower epochs (R7).
     Prepare {
-        /// The epoch.
+        /// The epoch to promise.
         epoch: Epoch,
     },
-    /// The epoch is promised; how far this server is (R7–R10).
+    /// A promise for an epoch, with the state of the sender's log (R7–R10).
     Promise(Promise),
-    /// An epoch above that one is promised (R1).
+    /// Rejects a message because the sender has promised a higher epoch (R1).
     Nack {
-        /// The epoch that is not obeyed.
+        /// The rejected epoch.
         epoch: Epoch,
-        /// The one that is promised.
+        /// The highest epoch that the sender has promised.
         promised: Epoch,
     },
-    /// Send me your log from there on (R10, R11).
+    /// Requests the next part of the receiver's log (R10, R11).
     Fetch {
-        /// The epoch for which it is needed.
+        /// The epoch for which the log is fetched.
         epoch: Epoch,
-        /// From where.
+        /// Where the requested part starts.
         from: Position,
     },
-    /// A part of the log, as answer to [`Message::Fetch`].
+    /// A part of the log, in response to [`Message::Fetch`].
     Part {
-        /// The epoch of the question.
+        /// The epoch of the FETCH request.
         epoch: Epoch,
-        /// The part.
+        /// The entries or the snapshot chunk.
         part: Part,
     },
-    /// The leader is established: this is its initial log (R11).
+    /// Announces an elected leader and describes its log (R11).
     NewEpoch {
-        /// Its epoch.
+        /// The leader's epoch.
         epoch: Epoch,
-        /// The last entry of its initial log.
+        /// The last index of the leader's initial log.
         init: Index,
-        /// Where each epoch begins in its log.
+        /// The first index of each epoch in the leader's log.
         outline: Outline,
     },
     /// Entries to add at the end of the log (R11–R13).
     Append {
         /// The leader's epoch.
         epoch: Epoch,
-        /// The place of the first of `entries`.
+        /// The index of the first of `entries`.
         first: Index,
-        /// The entries, possibly none.
+        /// The entries to append. Empty if only the commit index has advanced.
         entries: Vec<Arc<Entry>>,
         /// The leader's commit index.
         commit: Index,
     },
-    /// What of the leader's log a follower has (R13, R27).
+    /// Reports how much of the leader's log a follower has (R13, R27).
     Ack {
         /// The leader's epoch.
         epoch: Epoch,
-        /// The last entry received.
+        /// The last index that the follower has received.
         received: Index,
-        /// The last entry that a crash does not remove.
+        /// The last index that is durable on the follower.
         durable: Index,
-        /// Whether the follower has stored that it is a voter.
+        /// Whether the follower has persisted that it is a voter.
         voter: bool,
     },
-    /// Entry 1, to an empty server that it names (R26).
+    /// The log's first entry, sent to an empty server that it lists (R26).
     Init {
-        /// The entry.
+        /// The INIT entry.
         entry: Arc<Entry>,
     },
-    /// Up to where must I have applied to answer? (R19)
+    /// Asks the leader for a read point: the index to apply before answering reads (R19).
     Read {
-        /// The number of the question.
+        /// The id of this read point request.
         read: ReadId,
     },
-    /// Answer to [`Message::Read`], only from a leader that holds its lease.
+    /// The response to [`Message::Read`]. Only a leader that holds its lease sends it.
     ReadPoint {
-        /// The number of the question.
+        /// The id of the read point request.
         read: ReadId,
         /// The epoch of the leader.
         epoch: Epoch,
-        /// The index.
+        /// The index to apply before answering the reads.
         point: Index,
     },
-    /// About the sessions of clients (section 7).
+    /// A message about client sessions (section 7 of docs/internals/replication.md).
     Session(SessionMessage),
 }
 
 impl Message {
-    /// The highest epoch it speaks of.
+    /// The highest epoch that the message mentions.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         match self {
@@ -160,7 +160,7 @@ impl Message {
             | Self::Ack { epoch, .. }
             | Self::ReadPoint { epoch, .. } => *epoch,
             Self::Session(message) => message.epoch,
-            // HELLO says by which members it counts, and is looked at with them.
+            // The epoch in HELLO depends on its member list, so it is validated together with that list.
             Self::Hello(_)
             | Self::Alive
             | Self::Propose { .. }
@@ -170,24 +170,24 @@ impl Message {
     }
 }
 
-/// Who a server is.
+/// A server's identity and state, sent first on each peer connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Hello {
-    /// Its id.
+    /// The sender's server id.
     pub node: NodeId,
-    /// The identity of its stored state.
+    /// The boot id of the sender's persistent state.
     pub boot: Boot,
-    /// The identity of this start of its process.
+    /// The id of the sender's current process.
     pub process: ProcessId,
-    /// The life of the cluster that it belongs to, if it has copied anything of one.
+    /// The cluster incarnation that the sender belongs to, once it has copied any of its data.
     pub cluster: Option<ClusterId>,
-    /// Whether it has stored that it is a voter.
+    /// Whether the sender has persisted that it is a voter.
     pub voter: bool,
-    /// What must be equal on all servers, as a hash: members and timings.
+    /// A hash of the settings that must be equal on all servers: members and timings.
     pub settings: u64,
-    /// The highest epoch it promised.
+    /// The highest epoch that the sender has promised.
     pub promised: Epoch,
-    /// All servers (R42).
+    /// The sender's member list (R42).
     #[serde(with = "Since::<3>")]
     pub members: Option<Members>,
 }
@@ -197,32 +197,32 @@ pub struct Hello {
 pub struct Heartbeat {
     /// The leader's epoch.
     pub epoch: Epoch,
-    /// Its commit index.
+    /// The leader's commit index.
     pub commit: Index,
-    /// When it was sent, by the leader's clock.
+    /// When the heartbeat was sent, by the leader's clock.
     pub sent: Instant,
-    /// When the receiver sent the last acknowledgement that came, by the receiver's clock.
+    /// The timestamp in the follower's last heartbeat acknowledgement, by the follower's clock.
     pub echo: Option<Instant>,
-    /// How long after `echo` the receiver may answer reads; zero for not at all.
+    /// The follower's read lease, measured from `echo`. Zero grants no lease.
     pub grant: Duration,
 }
 
 /// Payload of [`Message::Opinion`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Opinion {
-    /// The number of the question.
+    /// The pre-vote round that this responds to.
     pub round: u64,
-    /// Whether the leader is gone for this server too.
+    /// Whether the sender has lost the leader too, and so agrees to an election.
     pub agrees: bool,
-    /// The highest epoch it promised.
+    /// The highest epoch that the sender has promised.
     pub promised: Epoch,
-    /// The newest epoch whose initial log it has adopted.
+    /// The newest epoch whose initial log the sender has adopted.
     pub established: Epoch,
-    /// All epochs it promised since.
+    /// All epochs that the sender has promised since its established one.
     pub pending: BTreeSet<Epoch>,
-    /// Its commit index.
+    /// The sender's commit index.
     pub commit: Index,
-    /// The index of its newest snapshot.
+    /// The index of the sender's newest snapshot.
     pub snapshot: Index,
 }
 
@@ -231,54 +231,54 @@ pub struct Opinion {
 pub struct Promise {
     /// The epoch that is promised.
     pub epoch: Epoch,
-    /// The newest epoch whose initial log this server has adopted.
+    /// The newest epoch whose initial log the sender has adopted.
     pub established: Epoch,
-    /// All epochs it promised since.
+    /// All epochs that the sender has promised since its established one.
     pub pending: BTreeSet<Epoch>,
-    /// Its last entry.
+    /// The last index of the sender's log.
     pub last: Index,
-    /// Its commit index.
+    /// The sender's commit index.
     pub commit: Index,
-    /// Who was admitted by its log.
+    /// The boot ids that the sender's log has admitted.
     pub admissions: Admissions,
-    /// How much longer a lease may rest on its acknowledgements (R15).
+    /// How much longer the sender's acknowledgements may support a lease (R15).
     pub hold: Duration,
 }
 
-/// Where a [`Message::Fetch`] goes on.
+/// Where a [`Message::Fetch`] starts or resumes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Position {
-    /// At the beginning: this is the log of the one who asks.
+    /// Start of a transfer: the outline of the requester's log, from which the source finds where the logs diverge.
     Outline(Outline),
-    /// At this entry.
+    /// Continue with the entry at this index.
     Entry(Index),
-    /// In the snapshot of this index.
+    /// Continue at this cursor in the snapshot with this index.
     Snapshot(Index, Cursor),
 }
 
-/// A part of the log.
+/// One part of a log transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Part {
-    /// Entries.
+    /// Consecutive log entries.
     Entries {
-        /// The place of the first one. In the first part it is where the two logs part.
+        /// The index of the first entry. In the first part, this is where the two logs diverge.
         first: Index,
-        /// The entries.
+        /// The entries in this part.
         entries: Vec<Arc<Entry>>,
-        /// The last entry that is needed.
+        /// The last index that the receiver needs to complete the transfer.
         last: Index,
     },
-    /// A piece of a snapshot, from which entries follow.
+    /// A chunk of a snapshot. The entries after the snapshot follow in later parts.
     Snapshot {
-        /// The last entry it contains.
+        /// The index of the last entry that the snapshot includes.
         index: Index,
-        /// That entry's epoch.
+        /// The epoch of the last entry that the snapshot includes.
         epoch: Epoch,
-        /// The life of the cluster.
+        /// The cluster incarnation that the snapshot belongs to.
         cluster: ClusterId,
-        /// Who was admitted.
+        /// The boot ids admitted by the entries that the snapshot includes.
         admissions: Admissions,
-        /// The piece.
+        /// The chunk of the snapshot's directory.
         piece: Piece,
     },
 }

@@ -1,8 +1,8 @@
-//! Snapshots that other servers are copying from this one, and what of the log is kept for them and
-//! for those that are merely behind (R11).
+//! Snapshots that other servers are fetching from this one, and log retention for those servers and for lagging
+//! followers (R11).
 //!
-//! Owns which snapshot a server is offered: the one it was being sent before, as long as that is of
-//! use, so that a link that breaks does not cost what has come. The copying itself is in `transfer`.
+//! A server keeps being offered the same snapshot while it is usable, so that a broken connection does not lose the
+//! chunks already sent. The transfer itself is in `transfer`.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -18,43 +18,43 @@ use super::{Consensus, Role};
 use crate::directory::snapshot::Cursor;
 use crate::fault::{Fault, planted};
 
-/// The most entries kept for servers that are behind; one that is further behind gets the snapshot.
-/// As many come, at most, before a server whose link ended in the middle of a copy is given up.
+/// The maximum number of entries retained for lagging servers; a server further behind gets the snapshot. It is
+/// also the number of new entries after which an interrupted snapshot transfer is abandoned.
 const MAX_KEPT: u64 = 65_536;
-/// The most entries kept after a snapshot that a server is copying: far more than come meanwhile,
-/// else it would have to begin again for ever (decision 0006).
+/// The maximum number of entries retained after a snapshot that is being transferred. It must far exceed the
+/// entries appended during a transfer, or the transfer would restart forever (decision 0006).
 const MAX_KEPT_FOR_COPY: u64 = 1 << 20;
-/// The most bytes of either.
+/// The maximum bytes retained for lagging servers and snapshot transfers.
 const MAX_KEPT_BYTES: u64 = 512 << 20;
 
-/// The snapshot that each server is being sent, or was when its link or the epoch ended.
+/// The snapshot that each server is being sent, or was being sent when its connection or the epoch ended.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Offers(BTreeMap<NodeId, Offer>);
 
 #[derive(Clone, Debug)]
 struct Offer {
     snapshot: Arc<Snapshot>,
-    /// The entries after it are kept until a snapshot beyond this entry is taken; none while the link
-    /// lasts on which it is copied. Nothing is kept for one that is over: it is offered as long as
-    /// those entries happen to be there.
+    /// The entries after the offered snapshot are retained until a snapshot beyond this index is taken. `None`
+    /// while the transfer's connection is open. An expired offer retains nothing, but stays usable while those
+    /// entries still exist.
     until: Option<Index>,
 }
 
 impl Offers {
-    /// See [`Consensus::digest`].
+    /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest<H: Hasher>(&self, hasher: &mut H) {
         for (node, offer) in &self.0 {
             (node, offer.snapshot.index, offer.until).hash(hasher);
         }
     }
 
-    /// `node` needs none any more.
+    /// Withdraws the snapshot offered to `node`, which no longer needs one.
     pub(super) fn end(&mut self, node: NodeId) {
         self.0.remove(&node);
     }
 
-    /// The link to `node` has ended; the log ends at `last`. It may come back and go on, but it is not
-    /// waited for for ever.
+    /// Limits the offer to `node` after its connection closed while the log ended at `last`. The server may
+    /// reconnect and resume, but entries are not retained for it forever.
     pub(super) fn link_ended(&mut self, node: NodeId, last: Index) {
         if let Some(offer) = self.0.get_mut(&node) {
             let until = Index(last.0.saturating_add(MAX_KEPT));
@@ -62,17 +62,18 @@ impl Offers {
         }
     }
 
-    /// The epoch in which they were asked for is over: who still needs one asks again.
+    /// Expires all offers because their epoch has ended. A server that still needs a snapshot requests it again.
     pub(super) fn epoch_ended(&mut self) {
         self.0.values_mut().for_each(|offer| offer.until = Some(Index(0)));
     }
 
-    /// Forgets those after which entries are missing: nobody could go on from there.
+    /// Drops the offered snapshots whose following entries were compacted, because no server could continue from
+    /// them.
     pub(super) fn forget_useless(&mut self, log: &Log) {
         self.0.retain(|_, offer| log.first() <= offer.snapshot.index.next());
     }
 
-    /// The first entry that is kept for one of them when those up to `index` become a snapshot.
+    /// The first entry to retain for any offer when the log is compacted up to `index`.
     fn first_needed(&self, index: Index) -> Option<Index> {
         let waited_for = |offer: &&Offer| offer.until.is_none_or(|until| index <= until);
         let needed = self.0.values().filter(waited_for);
@@ -91,10 +92,10 @@ impl Consensus {
         self.store(Record::Erase);
     }
 
-    /// The piece of a snapshot that `node` asks for, or the first piece of the one it is to copy.
+    /// The snapshot chunk that `node` requests, or else the first chunk of the snapshot that it should fetch.
     ///
-    /// All that decides whether this server has that snapshot is its index: a snapshot is of committed
-    /// entries, so what any two servers have as that of one index is one state, whoever took it.
+    /// The index alone identifies the requested snapshot: snapshots contain only committed entries, so two
+    /// snapshots with the same index have the same state, whichever server took them.
     pub(super) fn snapshot_part(
         &mut self,
         node: NodeId,
@@ -125,9 +126,8 @@ impl Consensus {
         Some(part)
     }
 
-    /// The first entry to keep when those up to `index` have become a snapshot: what linked servers
-    /// have not received yet stays, and what follows the snapshots that servers are copying, within
-    /// bounds (R11).
+    /// The first entry to retain when the log is compacted up to `index`. Within limits, this keeps the entries
+    /// that connected followers have not received and those after snapshots being transferred (R11).
     pub(super) fn first_needed(&self, index: Index) -> Index {
         let followers = match &self.role {
             Role::Leader(leader) => leader.first_unreceived(),
@@ -141,7 +141,8 @@ impl Consensus {
     }
 }
 
-/// The first entry kept for one who needs those from `next` on, and gets `most` at most.
+/// The first entry to retain for a server that needs the entries from `next`, keeping at most `most` entries before
+/// `index`.
 fn kept(index: Index, next: Index, most: u64) -> Index {
     next.max(Index(index.0.saturating_sub(most)))
 }

@@ -1,7 +1,6 @@
-//! The links to the other servers: who is at their end, and whether it is still there.
+//! Connections to the other servers: the HELLO handshake, message numbering and liveness.
 //!
-//! Owns what is true of any link whatever the roles at its ends; what belongs to a leadership is in
-//! `leader`.
+//! This state is independent of roles. Per-follower state is in `leader`.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -18,73 +17,73 @@ use super::{Consensus, Output, Role};
 use crate::Format;
 use crate::fault::{Fault, planted};
 
-/// The most epochs by which another server may be ahead: more than there will be, and few enough
-/// that no peer can use them up.
+/// How many epochs a peer may be ahead. No real cluster gets this far, and the limit keeps a peer from exhausting
+/// the epoch range.
 const EPOCH_LEAP: u64 = 1 << 32;
 
-/// A link to another server.
+/// A connection to another server.
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
     pub(super) link: PeerLink,
-    /// What both ends of it understand.
+    /// The newest format that both servers support.
     format: Format,
-    /// Who is there; none before its HELLO came.
+    /// The peer's HELLO, or `None` until it arrives.
     pub(super) hello: Option<Hello>,
-    /// Whether it says that it is a voter, in HELLO or since.
+    /// Whether the peer has reported being a voter, in HELLO or a later acknowledgement.
     pub(super) voter: bool,
-    /// Whether it has agreed to an election, so that a candidate can expect its promise (R8a).
+    /// Whether the peer has agreed to an election, so that a candidate can expect its promise (R8a).
     pub(super) agreed: bool,
-    /// When something came last.
+    /// When the last message arrived from the peer.
     pub(super) heard: Instant,
-    /// When something was sent last.
+    /// When the last message was sent to the peer.
     sent: Instant,
-    /// How many messages came.
+    /// The number of messages received on this connection.
     received: u64,
-    /// How many messages were given out to be sent.
+    /// The number of messages emitted for sending on this connection.
     numbered: u64,
-    /// The epoch in which the clients linked here were reported on this link (R32).
+    /// The epoch in which this server reported its client connections over this peer connection (R32).
     pub(super) reported: Option<Epoch>,
 }
 
-/// Why a link between servers was closed by this one.
+/// Why this server closed a peer connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CloseReason {
-    /// Nothing came for too long.
+    /// No message arrived within the timeout.
     Silent,
-    /// This server has just learned which cluster it belongs to; its next HELLO says so (R26).
+    /// This server has just learned which cluster it belongs to, and reconnects to announce that in HELLO (R26).
     Joined,
-    /// The members of the cluster are others for the two servers, or were changed just now; the one that has older
-    /// ones was told (R42).
+    /// The two servers have different member lists, or the list has just changed. The server with the older list
+    /// has been sent the newer one (R42).
     Members,
-    /// The other server said what it must not.
+    /// The peer violated the protocol.
     Violation(Violation),
 }
 
-/// What a correct server of the same cluster does not say.
+/// A protocol violation: something that a correct server of the same cluster never sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Violation {
-    /// A message was lost, doubled or out of order on the link.
+    /// A message was lost, duplicated or reordered on the connection.
     Order,
-    /// Something came before HELLO, or HELLO came twice.
+    /// A message arrived before HELLO, or HELLO arrived twice.
     Hello,
-    /// It is not the server this link is to.
+    /// The peer's id is not the one expected on this connection.
     Node,
-    /// Its list of members or its timings are others.
+    /// The peer has a different member list or different timings.
     Settings,
-    /// It belongs to another cluster, or to another life of this one.
+    /// The peer belongs to another cluster, or to another incarnation of this one.
     Cluster,
-    /// It does not lead the epoch it speaks of.
+    /// The peer is not the leader of the epoch in its message.
     Leader,
-    /// Part of a log that does not fit.
+    /// The peer sent log data that is inconsistent with this server's log.
     Log,
-    /// It acknowledged what it was not sent.
+    /// The peer acknowledged something that it was never sent.
     Acknowledgement,
-    /// What it has to be told came after its version (R38).
+    /// The peer's version is too old for a message that it must receive (R38).
     Version,
 }
 
 impl Violation {
-    /// One word for it, for counting.
+    /// A one-word label for counting violations.
     #[must_use]
     pub const fn kind(self) -> &'static str {
         match self {
@@ -130,14 +129,14 @@ impl fmt::Display for CloseReason {
 }
 
 impl Peer {
-    /// See [`Consensus::digest`](super::Consensus::digest).
+    /// Hashes this state for the model checker; see [`Consensus::digest`](super::Consensus::digest).
     pub(super) fn digest<H: Hasher>(&self, hasher: &mut H) {
         let hello = self.hello.as_ref();
         let hello = hello.map(|hello| (hello.boot, hello.process, hello.cluster, hello.voter));
         (hello, self.voter, self.reported).hash(hasher);
     }
 
-    /// The number of the next message on this link.
+    /// Allocates the sequence number of the next message on this connection.
     pub(super) const fn number_next(&mut self) -> u64 {
         let number = self.numbered;
         self.numbered += 1;
@@ -164,7 +163,7 @@ impl Consensus {
             reported: None,
         };
         self.peers.insert(node, peer);
-        // A server alone has nothing to tend, until a new one comes.
+        // A single server needs no heartbeat timer until a peer connects.
         if !self.timers.is_set(Timer::Beat) {
             self.timers.set(Timer::Beat, self.now + self.config.timings.heartbeat);
         }
@@ -193,7 +192,7 @@ impl Consensus {
         let outcome = if frame.number != expected {
             Err(Violation::Order)
         } else if ours.zip(theirs).is_some_and(|(ours, theirs)| ours != theirs) {
-            // This server has joined a cluster since, and not that one (R26).
+            // Since the peer's HELLO, this server has joined a different cluster (R26).
             Err(Violation::Cluster)
         } else if frame.message.epoch().0 > self.most_epochs() {
             Err(Violation::Leader)
@@ -210,19 +209,20 @@ impl Consensus {
         }
     }
 
-    /// The highest epoch that another server may speak of.
+    /// The highest epoch accepted in a peer's message.
     fn most_epochs(&self) -> u64 {
         let known = self.stored.promised.max(self.config.members.first_epoch());
         known.0.saturating_add(EPOCH_LEAP)
     }
 
-    /// How many messages came from `node` on the link of now: the number of the next one.
+    /// The number of messages received from `node` on the current connection, which is also the next expected
+    /// sequence number.
     #[must_use]
     pub fn received_from(&self, node: NodeId) -> u64 {
         self.peers.get(&node).map_or(0, |peer| peer.received)
     }
 
-    /// Sends HELLO on every link that waited for this server's boot to be stored.
+    /// Sends HELLO on every connection that was waiting for this server's boot id to become durable.
     pub(super) fn say_hello_to_all(&mut self) {
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
             self.say_hello(node);
@@ -237,7 +237,7 @@ impl Consensus {
             node: self.config.me,
             boot,
             process: self.config.process,
-            // Even before it is durable: who has copied anything is not empty (R26).
+            // Report the cluster even before it is durable: a server that has copied anything is not empty (R26).
             cluster: self.stored.log.cluster(),
             voter: self.is_voter(),
             settings: self.settings,
@@ -286,7 +286,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// Looks after the links: a sign of life where nothing else was said, an end where nothing came.
+    /// Sends a keepalive on idle peer connections, and closes those that have timed out.
     pub(super) fn tend_links(&mut self) {
         let patience = self.patience();
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
@@ -302,8 +302,8 @@ impl Consensus {
         }
     }
 
-    /// Closes the links to all, so that the next HELLO says what is new (R26, R42). That says nothing of
-    /// the leader: it is suspected when nothing is heard of it on the next link either.
+    /// Closes all peer connections, so that the next HELLO announces this server's new state (R26, R42). The leader
+    /// is suspected only if the next connection stays silent too.
     pub(super) fn close_all_links(&mut self, why: CloseReason) {
         let contact = self.contact.take();
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
@@ -323,8 +323,8 @@ impl Consensus {
         }
     }
 
-    /// Forgets a link and all that belongs to it: what was received and who holds a grant on it is
-    /// reported anew on the next one (R13, R18). What was copied of a snapshot stays, at both ends.
+    /// Discards a connection and its state. Received entries and lease grants are tracked anew on the next
+    /// connection (R13, R18). Both ends keep the progress of a snapshot transfer.
     fn drop_link(&mut self, node: NodeId) {
         let Some(peer) = self.peers.remove(&node) else { return };
         self.outputs.push_back(Output::Unlinked { peer: node, link: peer.link });
@@ -342,7 +342,7 @@ impl Consensus {
         }
     }
 
-    /// Sends `message` on the link to `node`, if there is one.
+    /// Sends `message` to `node` if it is connected.
     pub(super) fn send(&mut self, node: NodeId, message: Message) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let frame = Frame { number: 0, message };
@@ -350,19 +350,19 @@ impl Consensus {
         self.outputs.push_back(Output::Send { peer: node, link: peer.link, frame });
     }
 
-    /// The servers that are linked and have said who they are.
+    /// The connected servers whose HELLO has arrived.
     pub(super) fn linked(&self) -> Vec<NodeId> {
         let known = self.peers.iter().filter(|(_, peer)| peer.hello.is_some());
         known.map(|(node, _)| *node).collect()
     }
 
-    /// The format in which all that its log says can be said (R38).
+    /// The format required to encode this server's whole log (R38).
     #[must_use]
     pub const fn format(&self) -> Format {
         self.stored.log.format()
     }
 
-    /// The newest format that all servers understand, where all are linked (R38).
+    /// The newest format that all members support, or `None` unless all are connected (R38).
     #[must_use]
     pub fn common_format(&self) -> Option<Format> {
         if planted(Fault::FormatBeforeAll) {
@@ -378,7 +378,7 @@ impl Consensus {
         self.peers.get(&node).filter(|peer| peer.format >= format).map(|peer| peer.link)
     }
 
-    /// How long `node` has been silent, if it is linked.
+    /// The time since the last message from `node`, if it is connected.
     #[must_use]
     pub fn silence(&self, now: Instant, node: NodeId) -> Option<Duration> {
         let peer = self.peers.get(&node).filter(|peer| peer.hello.is_some())?;

@@ -1,7 +1,7 @@
-//! Which sets of servers may elect and which may commit (R2, R13.1, R25).
+//! Election and commit quorums (R2, R13.1, R25).
 //!
-//! Owns the arithmetic alone: who is in a set, and which answers are superseded (R28), is decided
-//! before.
+//! This module only does the arithmetic. Callers decide which servers are in a set and exclude superseded ones
+//! (R28).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,18 +14,17 @@ use super::journal::Stored;
 use crate::command::Command;
 use crate::fault::{Fault, planted};
 
-/// What a server says of its elections: the part of a promise that the quorum test reads.
+/// A server's election history: the part of a promise that the quorum test reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ElectionRecord {
-    /// The newest epoch whose initial log it has adopted.
+    /// The newest epoch whose initial log the server has adopted.
     pub established: Epoch,
-    /// All epochs it promised since.
+    /// All epochs that the server has promised since its established one.
     pub pending: BTreeSet<Epoch>,
 }
 
-/// Whether the servers of `set` can elect `epoch` (R2): a majority can; of two halves the one with
-/// the leader of the newest established epoch, if no epoch promised since may have been won
-/// elsewhere.
+/// Whether the servers in `set` can elect `epoch` (R2). A majority always can. Exactly half can if it includes the
+/// leader of the newest established epoch, and no epoch promised since may have been won by the other half.
 #[must_use]
 pub fn elects(members: &Members, epoch: Epoch, set: &BTreeMap<NodeId, ElectionRecord>) -> bool {
     if planted(Fault::ElectWithoutQuorum) {
@@ -49,25 +48,26 @@ pub fn elects(members: &Members, epoch: Epoch, set: &BTreeMap<NodeId, ElectionRe
         let known = promised.filter(|promised| *promised < epoch).max().unwrap_or(newest);
         return set.contains_key(&members.leader(known.max(newest)));
     }
-    // An epoch that was promised but not seen as established is harmless only if its candidate is
-    // here: by promising `epoch` it reports a higher established one, or can never establish it.
+    // An epoch that was promised but not seen established is harmless only if its candidate is in the set. By
+    // promising `epoch`, that candidate either reports a higher established epoch or gives its own up permanently.
     let between = |&&promised: &&Epoch| newest < promised && promised < epoch;
     let open = set.values().flat_map(|elections| &elections.pending).filter(between);
     set.contains_key(&members.leader(newest))
         && open.map(|&epoch| members.leader(epoch)).all(|candidate| set.contains_key(&candidate))
 }
 
-/// Whether `count` voters commit (R13.1): more than half, or exactly half with the leader.
+/// Whether `count` voters form a commit quorum (R13.1): more than half, or exactly half including the leader.
 #[must_use]
 pub const fn commits(members: &Members, count: usize, with_leader: bool) -> bool {
     2 * count > members.count() || (2 * count == members.count() && with_leader)
 }
 
 impl Stored {
-    /// Whether the cluster can go on for ever without these servers, as far as this one knows by itself.
+    /// Whether the cluster can stay available if the `lost` servers never return, judging only by this server's
+    /// state.
     #[must_use]
     pub fn goes_on_without(&self, lost: &[NodeId]) -> bool {
-        // Where the log ends with the next members, they must be able to, too (R40).
+        // If the log ends with the next member list, that list needs a quorum too (R40).
         let next = match self.log.entry(self.log.last()).map(|entry| &entry.op) {
             Some(Op::Command(Command::Members(next))) => Some(next.clone()),
             _ => None,
@@ -75,7 +75,8 @@ impl Stored {
         self.members().into_iter().chain(next).all(|members| self.elects_without(&members, lost))
     }
 
-    /// Of half of the members it is known only where this server is that half: what others promised, they know.
+    /// Whether the remaining members can elect a leader. A tie can be decided only if this server alone is the
+    /// remaining half, because it does not know other servers' promises.
     fn elects_without(&self, members: &Members, lost: &[NodeId]) -> bool {
         let votes = |id: &NodeId| !lost.contains(id) && (*id != self.node || self.voter);
         let left: Vec<NodeId> = members.ids().filter(votes).collect();
@@ -121,7 +122,7 @@ mod tests {
         let four = members(4);
         assert!(elects(&four, Epoch(1), &set(&[(4, 0, &[]), (1, 0, &[])])));
         assert!(!elects(&four, Epoch(1), &set(&[(3, 0, &[]), (2, 0, &[])])));
-        // Epoch 1 is led by 3: who knows of it no longer follows 4.
+        // Server 3 leads epoch 1, so a set that has established epoch 1 needs server 3 instead of server 4.
         assert!(elects(&four, Epoch(5), &set(&[(3, 1, &[]), (2, 0, &[])])));
         assert!(!elects(&four, Epoch(4), &set(&[(4, 0, &[]), (2, 1, &[])])));
     }
@@ -131,7 +132,7 @@ mod tests {
         let four = members(4);
         assert!(!elects(&four, Epoch(4), &set(&[(4, 0, &[1, 4]), (1, 0, &[4])])));
         assert!(elects(&four, Epoch(4), &set(&[(4, 0, &[1, 4]), (3, 0, &[4])])));
-        // One at or below the newest established epoch says nothing.
+        // A pending epoch at or below the newest established one is irrelevant.
         assert!(elects(&four, Epoch(8), &set(&[(4, 4, &[8]), (1, 0, &[1, 4, 8])])));
     }
 

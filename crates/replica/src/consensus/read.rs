@@ -1,4 +1,4 @@
-//! Read points: up to where a server must have applied before it answers (R19).
+//! Read points: the index that a server must have applied before it answers a read (R19).
 
 use std::collections::BTreeSet;
 
@@ -11,16 +11,16 @@ use super::quorum::commits;
 use super::{Consensus, Output, Role};
 use crate::fault::{Fault, planted};
 
-/// Reads that wait for their point.
+/// The reads that are waiting for a read point.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
     waiting: BTreeSet<ReadId>,
     asked: Option<Asked>,
-    /// The number of the last question.
+    /// The id of the most recent read point request.
     number: u64,
 }
 
-/// A question on its way to the leader: it serves the reads that were there when it was sent.
+/// A read point request in flight to the leader. It covers the reads that were waiting when it was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Asked {
     node: NodeId,
@@ -30,14 +30,14 @@ struct Asked {
 }
 
 impl Reads {
-    /// The link to `node` has ended: what was asked there is asked anew.
+    /// Requeues the request in flight if it was sent to `node`, whose connection has closed.
     pub(super) fn link_ended(&mut self, node: NodeId) {
         if self.asked.as_ref().is_some_and(|asked| asked.node == node) {
             self.ask_anew();
         }
     }
 
-    /// Whoever was asked has forgotten the question: it is asked again.
+    /// Requeues the reads of the request in flight, which will get no response.
     pub(super) fn ask_anew(&mut self) {
         let serves = self.asked.take().map(|asked| asked.serves);
         self.waiting.extend(serves.into_iter().flatten());
@@ -45,8 +45,8 @@ impl Reads {
 }
 
 impl Consensus {
-    /// A read has arrived. [`Output::ReadPoint`] says up to where the state must have been applied;
-    /// it comes when it can, and not before [`Consensus::forget_read`] ends the waiting.
+    /// Requests a read point for a read that has arrived. [`Output::ReadPoint`] delivers it as soon as possible.
+    /// There is no timeout here: the read waits unless [`Consensus::forget_read`] cancels it.
     pub fn read(&mut self, now: Instant, read: ReadId) {
         self.now = now;
         match self.read_point(self.now) {
@@ -57,13 +57,13 @@ impl Consensus {
         }
     }
 
-    /// How often a leader was asked for a read point by this server.
+    /// The number of read point requests that this server has sent to a leader.
     #[must_use]
     pub const fn questions(&self) -> u64 {
         self.reads.number
     }
 
-    /// Nobody waits for the point of this read any more.
+    /// Cancels a read that no longer needs its read point.
     pub fn forget_read(&mut self, read: ReadId) {
         self.reads.waiting.remove(&read);
         if let Some(asked) = &mut self.reads.asked {
@@ -71,17 +71,17 @@ impl Consensus {
         }
     }
 
-    /// The read point at `now` by this server's own lease, if it has one.
+    /// The read point at `now`, if this server holds a lease.
     #[must_use]
     pub fn read_point(&self, now: Instant) -> Option<Index> {
         self.read_lease(now).map(|(point, _)| point)
     }
 
-    /// The read point at `now` by this server's own lease, and when that lease ends if nothing more
-    /// is heard (R17, R18).
+    /// The read point at `now` under this server's own lease, and when that lease expires unless it is renewed
+    /// (R17, R18).
     #[must_use]
     pub fn read_lease(&self, now: Instant) -> Option<(Index, Instant)> {
-        // Others may decide already (R40).
+        // The next members may already be committing entries (R40).
         if self.is_closed() {
             return None;
         }
@@ -89,8 +89,8 @@ impl Consensus {
             if !self.holds_lease(now) {
                 return None;
             }
-            // Nobody takes over from a leader that is a commit quorum by itself but by its own
-            // promise, so its lease needs no end (R2, R25).
+            // A leader that is a commit quorum by itself can be replaced only with its own promise, so its lease
+            // never expires (R2, R25).
             let alone = commits(&self.config.members, 1, true) && self.counts_itself();
             let end = if alone {
                 Instant::from_micros(u64::MAX)
@@ -105,12 +105,12 @@ impl Consensus {
         (current && now < lease.until).then(|| (self.stored.log.last(), lease.until))
     }
 
-    /// Answers the waiting reads, or asks the leader once for all of them.
+    /// Gives the waiting reads their read point, or sends the leader one request for all of them.
     pub(super) fn ask_for_read_point(&mut self) {
         self.answer_read_questions();
         let epoch = self.obliged();
         let leader = self.contact.filter(|contact| contact.leads).map(|contact| contact.with);
-        // A leader that is one no more, or leads another epoch, answers no earlier question.
+        // A request to a former leader, or from an earlier epoch, will get no response.
         let asked = self.reads.asked.as_ref();
         if asked.is_some_and(|asked| Some(asked.node) != leader || asked.epoch != epoch) {
             self.reads.ask_anew();
@@ -124,7 +124,7 @@ impl Consensus {
             }
             return;
         }
-        // Who is no member serves nobody.
+        // A non-member serves no reads.
         let may_ask = self.reads.asked.is_none() && self.is_member(self.config.me);
         let Some(node) = leader.filter(|_| may_ask) else { return };
         if self.peers.get(&node).is_none_or(|peer| peer.hello.is_none()) {
@@ -145,7 +145,7 @@ impl Consensus {
         }
     }
 
-    /// As a leader with a lease, answers the questions of followers.
+    /// Responds to the followers' read point requests, if this server is a leader with a lease.
     fn answer_read_questions(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         if leader.followers.values().all(|follower| follower.asks.is_none()) {

@@ -1,7 +1,7 @@
-//! Election retries (R8, R8a): when an election that takes long is repeated, and when it only waits.
+//! Election retries (R8, R8a): decides whether a slow election is repeated or keeps waiting.
 //!
-//! A new round needs the same disks as the current one and queues behind their syncs, so a slow disk is
-//! no reason to retry. Only timing is decided here; no safety rule depends on it.
+//! A new round needs the same disks as the current one and queues behind their syncs, so a slow disk is no reason
+//! to retry. Only timing is decided here; no safety rule depends on it.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use super::{Consensus, Role};
 pub enum Delay {
     /// The candidate waits for its own disk.
     OwnDisk,
-    /// The candidate waits for the promise of this voter, and possibly of others.
+    /// The candidate waits for this voter, and possibly others, to persist a promise.
     VoterDisk(NodeId),
-    /// Too few servers agreed to an election.
+    /// Too few servers agreed to an election in the pre-vote.
     TooFewAgree,
     /// The chosen candidate sent no PREPARE.
     CandidateSilent,
-    /// Too few servers promised.
+    /// The candidate received too few promises.
     TooFewPromises,
     /// The transfer of the best log stopped.
     TransferStalled,
@@ -31,7 +31,7 @@ pub enum Delay {
 }
 
 impl Delay {
-    /// Its name in server logs.
+    /// The name of this cause in server logs.
     #[must_use]
     pub const fn cause(self) -> &'static str {
         match self {
@@ -45,7 +45,7 @@ impl Delay {
         }
     }
 
-    /// Whether the round continues instead of being repeated.
+    /// Whether the election is waiting for a disk, in which case the round continues instead of being repeated.
     #[must_use]
     pub const fn is_disk_wait(self) -> bool {
         matches!(self, Self::OwnDisk | Self::VoterDisk(_))
@@ -64,7 +64,7 @@ impl Consensus {
         self.election.delays = Some((count + 1, delay));
     }
 
-    /// Handles the end of the retry interval.
+    /// Handles the expiry of the election retry timer.
     pub(super) fn handle_retry_timeout(&mut self) {
         let delay = match &self.role {
             Role::Proposer(proposer) if proposer.decided => Delay::CandidateSilent,
@@ -102,19 +102,20 @@ impl Consensus {
         least + self.random.up_to(least)
     }
 
-    /// Restarts the retry interval.
+    /// Restarts the election retry timer.
     pub(super) fn extend_retry(&mut self) {
         let wait = self.retry_wait();
         self.timers.set(Timer::Retry, self.now + wait);
     }
 
-    /// Whether this server keeps its contact with a silent candidate: until its own promise is
-    /// durable, it could not help to elect another one.
+    /// Whether this server is still persisting its promise to a candidate. Until then it does not suspect a silent
+    /// candidate, because it could not help to elect another one.
     pub(super) fn awaits_own_promise(&self) -> bool {
         self.contact.is_some_and(|contact| !contact.leads) && !self.is_durable(self.marks.promise)
     }
 
-    /// Takes the time that this server's promise needed as the estimate for the election's other syncs.
+    /// Uses the time that this server's promise took to persist as the estimate for the election's other disk
+    /// syncs.
     pub(super) fn handle_promise_stored(&mut self) {
         self.election.sync_allowance = 2 * self.now.since(self.election.promised_at);
         if self.contact.is_some_and(|contact| !contact.leads) {

@@ -1,7 +1,7 @@
-//! How long others may say nothing before they count as gone (R3).
+//! The failure detector's timeout: how long a peer may be silent before it is suspected (R3).
 //!
-//! Owns what is not held against them: the time in which this server did not run itself, and that it
-//! was wrong about them again and again.
+//! Time during which this server was not running does not count as silence, and the timeout grows after repeated
+//! false alarms.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,14 +13,14 @@ use rollcall_shared::time::Instant;
 use super::timers::Timer;
 use super::{Consensus, Role};
 
-/// Why this server counts on no leader, or did so last.
+/// Why this server most recently lost its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// The link to the leader, or to whoever tried to be, has ended.
+    /// The connection to the leader or candidate closed.
     Unlinked(NodeId),
-    /// Nothing came from it for too long.
+    /// The leader or candidate was silent for too long.
     Silent(NodeId),
-    /// This server led, and too few acknowledged that.
+    /// This server was the leader and lost its quorum.
     Unacknowledged,
 }
 
@@ -34,24 +34,25 @@ impl fmt::Display for Doubt {
     }
 }
 
-/// What this server remembers of silences, its own among them.
+/// The failure detector's state, including this server's own pauses.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Silences {
-    /// When it went on last after it had not run for long.
+    /// When this server last resumed after a long pause.
     woke: Instant,
-    /// How late this server was lately with what was due: the most, forgotten little by little.
+    /// The largest recent delay in handling a timer, which decays gradually.
     late: Duration,
-    /// Why it had no leader the last time.
+    /// Why this server most recently lost its leader.
     pub(super) doubt: Option<Doubt>,
-    /// Who counted as gone for its silence, and since when.
+    /// The peers that timed out, and when each did.
     raised: BTreeMap<NodeId, Instant>,
-    /// How many of them were heard again at once, without a calm time in between, and the last time.
+    /// The number of recent false alarms, and the time of the last one. A false alarm is a timeout of a peer that
+    /// responds soon afterwards.
     wrong: u32,
     last: Instant,
 }
 
 impl Silences {
-    /// Something came from `node`.
+    /// Records a message from `node`, counting a false alarm if it had just timed out.
     fn heard(&mut self, node: NodeId, now: Instant) {
         if self.raised.remove(&node).is_some_and(|at| now.since(at) < AT_ONCE) {
             self.wrong = self.wrong(now) + 1;
@@ -65,8 +66,8 @@ impl Silences {
 }
 
 impl Consensus {
-    /// How long a server that should say something may be silent: longer where this one was wrong
-    /// again and again, and where processors are so busy that it is late itself, as others are then.
+    /// How long a peer may be silent before it is suspected. The timeout grows after repeated false alarms, and
+    /// when this server's timers run late, because CPU load probably delays the peers too.
     pub(super) fn patience(&self) -> Duration {
         let timings = &self.config.timings;
         let wrong = self.silences.wrong(self.now).saturating_sub(FREE);
@@ -74,9 +75,8 @@ impl Consensus {
         timings.suspect + (timings.suspect * wrong + late * LATE).min(timings.suspect * LONGER)
     }
 
-    /// Takes in the time. Where something was due before and this server was told nothing since, it
-    /// did not run, or had no time to look: what others said meanwhile is still to be read. So that
-    /// time is no silence of theirs.
+    /// Advances the clock. If a timer is overdue, this server was paused or busy, and peers' messages may be
+    /// waiting unread. That delay therefore does not count as their silence.
     pub(super) fn tell_time(&mut self, now: Instant) {
         let due = self.timers.next().map_or(now, |due| due.max(self.now));
         self.now = now;
@@ -100,44 +100,47 @@ impl Consensus {
         }
     }
 
-    /// When this server went on last after it had not run for long.
+    /// When this server last resumed after a long pause.
     #[must_use]
     pub const fn woke(&self) -> Instant {
         self.silences.woke
     }
 
-    /// Something came from `node`.
+    /// Records that a message arrived from `node`.
     pub(super) fn hear(&mut self, node: NodeId) {
         self.silences.heard(node, self.now);
     }
 
-    /// `node` counts as gone, for it said nothing.
+    /// Records that `node` has timed out.
     pub(super) fn give_up(&mut self, node: NodeId) {
         self.silences.raised.insert(node, self.now);
     }
 
-    /// Why `node`, which leads or tries to, counts as gone now.
+    /// Why contact with the leader or candidate `node` was just lost: a timeout or a closed connection.
     pub(super) fn why_gone(&self, node: NodeId) -> Doubt {
         let silent = self.silences.raised.get(&node) == Some(&self.now);
         if silent { Doubt::Silent(node) } else { Doubt::Unlinked(node) }
     }
 
-    /// Why this server counted on no leader the last time.
+    /// Why this server most recently lost its leader.
     #[must_use]
     pub const fn doubt(&self) -> Option<Doubt> {
         self.silences.doubt
     }
 }
 
-/// Who is heard again within this time was not gone.
+/// A timeout was a false alarm if the peer is heard from again within this time.
 const AT_ONCE: Duration = Duration::from_secs(1);
-/// After so long without a wrong alarm all are forgotten.
+/// False alarms are forgotten after this long without one.
 const CALM: Duration = Duration::from_secs(10);
-/// So many wrong alarms change nothing.
+/// The number of false alarms that do not lengthen the timeout.
 const FREE: u32 = 2;
-/// How many times `suspect` more is waited at most: an election fits before clients have to move (R34).
+/// The maximum extension of the timeout, in multiples of `suspect`. It leaves time for an election before clients
+/// must move (R34).
 const LONGER: u32 = 2;
-/// How many times as late as this server others may be: they need several turns to say something.
+/// How many times this server's own delay a peer is assumed to suffer, because sending a message takes it several
+/// scheduling turns.
 const LATE: u32 = 3;
-/// Half of the lateness is forgotten after so many heartbeats and a half: about a second.
+/// The recorded delay decays by one part in this many on each clock update. At one update per heartbeat, it halves
+/// in about a second.
 const FORGETS: u32 = 64;

@@ -1,6 +1,4 @@
-//! Scenarios of the consensus core.
-//!
-//! Owns no world: that is [`crate::world`].
+//! Scenario tests for the consensus state machine. The simulated cluster is in `test_cluster`.
 
 mod election;
 mod large;

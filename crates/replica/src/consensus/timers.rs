@@ -1,28 +1,26 @@
-//! The timers of the protocol and the chance in them.
-//!
-//! Owns when each is due; what it means is said at each variant.
+//! The protocol's timers, and the random number generator for their jitter.
 
 use std::time::Duration;
 
 use rollcall_shared::time::Instant;
 
-/// A timer. There is at most one of each.
+/// A kind of timer. At most one of each kind is set at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Timer {
-    /// Time to say something: the leader's heartbeats, a candidate's PREPARE, a sign of life on
-    /// links, and to look for links and leaderships that have gone silent.
+    /// The periodic tick: sends the leader's heartbeats, a candidate's PREPARE and keepalives, and checks for
+    /// silent connections and a lost quorum.
     Beat,
-    /// The leader or candidate that was heard of last counts as gone (R3).
+    /// The leader or candidate has been silent for too long and is suspected (R3).
     Suspect,
-    /// Enough agree to an election, and the others had their time to answer (R5).
+    /// Enough servers agree to an election, and the others have had time to respond (R5).
     Gather,
     /// An election is overdue; it is tried again unless it waits for a disk (R8, R8a).
     Retry,
-    /// A lease that a commit waits for has ended (R13.2, R15).
+    /// A lease that was delaying a commit has expired (R13.2, R15).
     Commit,
     /// A server that shuts down has waited long enough for a successor (R24).
     Leave,
-    /// A leader that hands over and stays has waited long enough for a successor (R24).
+    /// A leader that transfers leadership without shutting down has waited long enough for a successor (R24).
     Stay,
 }
 
@@ -49,7 +47,7 @@ impl Timers {
         self.0[timer as usize] = None;
     }
 
-    /// Puts off a timer that runs.
+    /// Postpones a timer if it is set.
     pub(super) fn delay(&mut self, timer: Timer, by: Duration) {
         if let Some(at) = &mut self.0[timer as usize] {
             *at = *at + by;
@@ -60,7 +58,7 @@ impl Timers {
         self.0[timer as usize].is_some()
     }
 
-    /// The timers that run.
+    /// The timers that are set.
     pub(super) fn running(&self) -> impl Iterator<Item = Timer> + '_ {
         TIMERS.into_iter().filter(|&timer| self.is_set(timer))
     }
@@ -69,7 +67,7 @@ impl Timers {
         self.0.iter().flatten().min().copied()
     }
 
-    /// A timer that is due by `now`; it does not run any more. The earliest comes first.
+    /// Clears and returns the earliest timer that is due at `now`.
     pub(super) fn poll(&mut self, now: Instant) -> Option<Timer> {
         let due = |&timer: &Timer| self.0[timer as usize].is_some_and(|at| at <= now);
         let timer = TIMERS.into_iter().filter(due).min_by_key(|&timer| self.0[timer as usize])?;
@@ -78,7 +76,7 @@ impl Timers {
     }
 }
 
-/// Random numbers from a seed: SplitMix64 (Steele, Lea, Flood 2014). Waits need no better ones.
+/// A seeded random number generator, SplitMix64 (Steele, Lea, Flood 2014), which is good enough for timeouts.
 #[derive(Clone, Debug)]
 pub(super) struct Random(u64);
 
@@ -87,7 +85,7 @@ impl Random {
         Self(seed)
     }
 
-    /// A duration from zero to `most`.
+    /// A random duration from zero to `most`, inclusive.
     pub(super) fn up_to(&mut self, most: Duration) -> Duration {
         let most = u64::try_from(most.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(self.next() % most.saturating_add(1).max(1))

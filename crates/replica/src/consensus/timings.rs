@@ -1,32 +1,34 @@
-//! How long the protocol waits: heartbeats, leases, and the silence after which a leader counts as gone.
+//! The protocol's timings: heartbeats, leases and failure detection.
 
 use std::time::Duration;
 
 use crate::directory::FIRST_GRACE;
 
-/// How long the protocol waits. Equal on every server but for `grace`; a link between servers with
-/// different ones is refused.
+/// The protocol's timeouts and intervals. All except `grace` must be equal on all servers, or their connection is
+/// refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Timings {
-    /// Between two heartbeats of the leader.
+    /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// The longest read lease of a replica.
+    /// The maximum duration of a follower's read lease.
     pub lease: Duration,
-    /// The leader's lease after a heartbeat was sent.
+    /// The duration of the leader's lease, measured from the send time of an acknowledged heartbeat.
     pub hold: Duration,
-    /// How long a silent leader, or a silent link, counts as alive.
+    /// How long a leader or a connection may be silent before it is considered failed.
     pub suspect: Duration,
-    /// The most random time added to `suspect`, so that servers do not all propose at once.
+    /// The maximum random time added to `suspect`, so that servers do not all propose at once.
     pub suspect_jitter: Duration,
-    /// The shortest wait before an election is tried again; the longest of the first is twice it.
+    /// The minimum delay before an election is retried. The first delay is random, between one and two times this
+    /// value.
     pub elect_retry: Duration,
-    /// The longest wait before an election is tried again.
+    /// The maximum delay before an election is retried.
     pub elect_retry_max: Duration,
-    /// How long a session outlives its last link; what the leader was told counts, by the log.
+    /// How long a session outlives its last connection. The leader's value applies to all servers, through the log.
     pub grace: Duration,
-    /// How long a server without word from a leader keeps its clients' links.
+    /// How long a server without contact to a leader keeps its client connections open.
     pub cutoff: Duration,
-    /// How much longer than `grace` the leader waits where a server may hold links unheard of.
+    /// How long the leader waits beyond `grace` if some server may have client connections that it has not
+    /// reported.
     pub cutoff_wait: Duration,
 }
 
@@ -48,18 +50,17 @@ impl Default for Timings {
 }
 
 impl Timings {
-    /// The time between two messages on a link that has nothing else to say.
+    /// The keepalive interval on an idle peer connection.
     pub const ALIVE: Duration = Duration::from_millis(100);
 
-    /// How long ago a leader that may be replaced by now can have been confirmed and still tell others
-    /// that they are in contact with one (R34).
+    /// How long after its last quorum confirmation a leader, which may have been replaced since, still confirms
+    /// contact to its followers (R34).
     #[must_use]
     pub fn echoes(&self) -> Duration {
         2 * self.suspect
     }
 
-    /// `duration` as the one who waits for a lease to end must wait it (R20): clocks may differ by
-    /// 1 % in rate, so 2 % more, and 2 ms.
+    /// Adds the margin for waiting until a lease expires (R20): 2% plus 2 ms, because clock rates may differ by 1%.
     #[must_use]
     pub fn waited(duration: Duration) -> Duration {
         duration.saturating_add(duration / 50).saturating_add(Duration::from_millis(2))

@@ -1,10 +1,9 @@
-//! Copying a log from another server, part by part: from the best server before leading (R10), from
+//! Transfers a log from another server in parts: from the server with the best log before leading (R10), or from
 //! the leader before following (R11).
 //!
-//! The one who copies asks for each part, so neither side holds more than one part in flight, and
-//! the one who sends keeps nothing but the snapshot it sends from (`offer`). What has come waits until
-//! it is whole: the log changes in one record. What has come of a snapshot outlives its copy: the next
-//! one goes on where that one stopped, if it is of the same snapshot.
+//! The receiver requests each part, so at most one is in flight, and the source keeps no state except the snapshot
+//! it sends (`offer`). Received parts are staged until the log is complete and can be adopted in one record. A
+//! partial snapshot survives an interrupted transfer, and the next transfer of the same snapshot resumes from it.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -23,19 +22,19 @@ use super::{Consensus, Role};
 use crate::directory::snapshot::{Builder, Piece};
 use crate::fault::{Fault, planted};
 
-/// What is copied from one server to another, here and from here.
+/// The state of incoming and outgoing log transfers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Copies {
-    /// The leader's log that is being copied (R11), whether or not the leader is suspected meanwhile.
+    /// The transfer from the leader that is in progress (R11). It continues while the leader is suspected.
     pub(super) copying: Option<Box<Staging>>,
-    /// What has come of a snapshot on a copy that was broken off.
+    /// The partial snapshot from an interrupted transfer.
     pub(super) aside: Aside,
-    /// The snapshots that others copy from here.
+    /// The snapshots that other servers are fetching from this one.
     pub(super) offers: Offers,
 }
 
 impl Copies {
-    /// See [`Consensus::digest`].
+    /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest<H: Hasher>(&self, hasher: &mut H) {
         self.copying.as_deref().map(Staging::digest).hash(hasher);
         self.aside.digest().hash(hasher);
@@ -43,38 +42,37 @@ impl Copies {
     }
 }
 
-/// A log that is being copied.
+/// A log that is being received from another server.
 #[derive(Clone, Debug)]
 pub(super) struct Staging {
     pub(super) epoch: Epoch,
-    /// From whom.
+    /// The server that sends the log.
     pub(super) source: NodeId,
-    /// The last entry that is needed at least.
+    /// The index that the transfer must at least reach.
     init: Index,
-    /// What it goes on from, once known.
+    /// The log prefix or snapshot that the received entries follow, once it is known.
     base: Option<Base>,
-    /// The entries after that.
+    /// The received entries that follow the base.
     entries: Vec<Arc<Entry>>,
-    /// The snapshot that is coming, or has come and is the base.
+    /// The snapshot that is being received, or that is complete and serves as the base.
     incoming: Option<Incoming>,
-    /// The entry to come next, once the base is known.
+    /// The index of the next expected entry, once the base is known.
     next: Index,
 }
 
-/// A snapshot of which some pieces have come, or all.
+/// A partly or completely received snapshot.
 #[derive(Clone, Debug)]
 struct Incoming {
     name: Name,
     builder: Builder,
 }
 
-/// What every piece says of its snapshot.
+/// The identity of a snapshot, which every chunk carries.
 ///
-/// Two snapshots of one name are one state, and in one order of items, whoever took them and whenever:
-/// a server takes one of what it has applied, so of committed entries only ([`Consensus::compact`]), or
-/// has it from one who did. Up to one index those are the same on all servers of a cluster's life, what
-/// they do depends on nothing else, and so do the admissions of that prefix. So a cursor means the same
-/// in both, and pieces of both are pieces of one state. How large they are is no part of it.
+/// Snapshots with the same identity have the same state and the same order of items, whichever server took them. A
+/// snapshot covers only committed entries ([`Consensus::compact`]). Up to a given index these are equal on all
+/// servers of a cluster incarnation, and they alone determine the state and the admissions. A cursor therefore
+/// means the same in both snapshots, and their chunks can be mixed, whatever their sizes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Name {
     index: Index,
@@ -83,30 +81,29 @@ struct Name {
     admissions: Admissions,
 }
 
-/// What has come of a snapshot on copies that were broken off: of the last one, and none where it
-/// cannot be needed any more. It is in memory only.
+/// The partial snapshot from the most recent interrupted transfer, kept in memory for as long as it may be useful.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Aside {
     half: Option<Incoming>,
-    /// How often one was gone on with, since the start.
+    /// The number of transfers resumed since the process started.
     taken_up: u64,
 }
 
 impl Aside {
-    /// See [`Consensus::digest`].
+    /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest(&self) -> impl Hash {
         self.half.as_ref().map(Incoming::digest)
     }
 
-    /// Keeps what has come, in place of what there was; nothing new leaves that as it is.
+    /// Replaces the saved partial snapshot. `None` leaves the saved one in place.
     fn put(&mut self, copied: Option<Incoming>) {
         if copied.is_some() {
             self.half = copied;
         }
     }
 
-    /// What has come of the snapshot of that name. A half of another one is of no use: its source
-    /// offers the one it was sending as long as it can.
+    /// Takes the saved partial snapshot if it has this identity. A different one is discarded, because its source
+    /// would have offered it again if it could.
     fn take_up(&mut self, name: &Name) -> Option<Builder> {
         let half = self.half.take()?;
         let same = half.name == *name || planted(Fault::HalfOfAnother);
@@ -114,12 +111,12 @@ impl Aside {
         same.then_some(half.builder)
     }
 
-    /// All up to `commit` is committed: an older snapshot is never taken.
+    /// Discards a partial snapshot that is older than the commit index, because it could never be installed.
     pub(super) fn committed(&mut self, commit: Index) {
         self.half.take_if(|half| half.name.index < commit);
     }
 
-    /// Nothing is copied any more, or nothing that began before.
+    /// Discards the partial snapshot, which no transfer will resume.
     pub(super) fn clear(&mut self) {
         self.half = None;
     }
@@ -132,27 +129,27 @@ impl Aside {
 
 impl Incoming {
     fn digest(&self) -> impl Hash {
-        // What there is of the snapshot follows from its name and how far it goes.
+        // The snapshot's identity and the cursor determine the content received so far.
         (self.name.clone(), self.builder.next().clone())
     }
 }
 
-/// What follows from a part.
+/// The state of a transfer after a part has been received.
 enum Progress {
-    /// More is needed, from there on.
+    /// More parts are needed, starting at this position.
     Ask(Position),
-    /// The log is whole.
+    /// The log is complete.
     Whole(Base, Vec<Arc<Entry>>),
 }
 
 impl Staging {
-    /// Nothing yet of `source`'s log, which is needed up to `init` at least.
+    /// Starts an empty transfer of `source`'s log, which must reach at least the index `init`.
     pub(super) fn new(epoch: Epoch, source: NodeId, init: Index) -> Self {
         let (base, entries, incoming) = Default::default();
         Self { epoch, source, init, base, entries, incoming, next: Index(0) }
     }
 
-    /// See [`Consensus::digest`].
+    /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest(&self) -> impl Hash {
         let base = self.base.as_ref().map(|base| match base {
             Base::Keep(last) => (false, *last),
@@ -162,8 +159,8 @@ impl Staging {
         (self.epoch, self.source, self.init, base, self.entries.clone(), incoming, self.next)
     }
 
-    /// Takes in a part. Where that fails, nothing of what has come is of use: a builder may have taken
-    /// in half of a piece, and who sent one thing that cannot be may have sent others.
+    /// Adds a received part. After an error, everything received must be discarded: the builder may hold half a
+    /// chunk, and a source that sent one invalid part may have sent others.
     fn take(
         &mut self,
         part: Part,
@@ -200,7 +197,7 @@ impl Staging {
             incoming => {
                 (self.base, self.entries) = (None, Vec::new());
                 let builder = match aside.take_up(&name) {
-                    // The first piece of it came long ago.
+                    // Resuming: an earlier transfer already delivered this first chunk.
                     Some(builder) => builder,
                     None => {
                         let mut builder = Builder::default();
@@ -215,7 +212,7 @@ impl Staging {
         if !builder.is_whole() {
             return Ok(Progress::Ask(Position::Snapshot(index, builder.next().clone())));
         }
-        // It stays besides: the link may yet break before the entries after it have come.
+        // Keep the builder too, because the connection may break before the entries after the snapshot arrive.
         let directory = builder.clone().finish().map_err(|_| Violation::Log)?;
         if directory.applied() > index {
             return Err(Violation::Log);
@@ -257,20 +254,20 @@ impl Staging {
             let Some(base) = self.base.take() else { return Err(Violation::Log) };
             return Ok(Progress::Whole(base, std::mem::take(&mut self.entries)));
         }
-        // One who has less than it says would be asked for ever.
+        // Reject an empty part, or a source with fewer entries than it claims would be asked forever.
         if none { Err(Violation::Log) } else { Ok(Progress::Ask(Position::Entry(self.next))) }
     }
 }
 
 impl Consensus {
-    /// How often this server went on with a snapshot of which an earlier copy had brought a part.
+    /// The number of snapshot transfers that this server has resumed after an interruption.
     #[must_use]
     pub const fn copies_gone_on_with(&self) -> u64 {
         self.copies.aside.taken_up
     }
 
-    /// Answers with the next part of this server's log, to the leader or candidate that is obeyed,
-    /// to a member that catches up (R44), or as the leader to anyone.
+    /// Responds with the next part of this server's log. A leader serves any server; others serve only the leader
+    /// or candidate that they promised, or a member that is catching up (R44).
     pub(super) fn handle_fetch(
         &mut self,
         node: NodeId,
@@ -342,7 +339,7 @@ impl Consensus {
             Role::Follower(_) | Role::Proposer(_) => self.copies.copying.as_deref_mut(),
             Role::Leader(_) => None,
         };
-        // An answer to a question of an earlier role or epoch is of no use any more.
+        // Ignore a response to a request from an earlier role or epoch.
         let Some(staging) = staging.filter(|s| s.source == node && s.epoch == epoch) else {
             return Ok(());
         };
@@ -376,7 +373,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// The link to a server from which a log was copied has ended.
+    /// Interrupts any transfer from `node`, whose connection has closed.
     pub(super) fn abandon_source(&mut self, node: NodeId) {
         if self.copies.copying.as_ref().is_some_and(|copying| copying.source == node) {
             self.break_off_copy();
@@ -384,15 +381,15 @@ impl Consensus {
         self.abandon_candidate_source(node);
     }
 
-    /// What is copied here or by others belongs to an epoch that is over. Whoever still needs it asks
+    /// Ends the incoming and outgoing transfers of an epoch that is over. A server that still needs one requests it
     /// again.
     pub(super) fn end_copies(&mut self) {
         self.break_off_copy();
         self.copies.offers.epoch_ended();
     }
 
-    /// The copy that is under way, if any, comes to no end: what has come of a snapshot is put aside,
-    /// for the next one. To be called before the role changes, which may hold the copy.
+    /// Interrupts the transfer in progress, if any, and saves its partial snapshot for the next one. Call this
+    /// before changing role, because a candidate's state owns its transfer.
     pub(super) fn break_off_copy(&mut self) {
         let copying = self.copies.copying.take();
         let copied = copying.and_then(|mut copying| copying.incoming.take());
@@ -405,8 +402,8 @@ impl Consensus {
     }
 }
 
-/// Whether `entries` can stand in a log of `epoch` from `first` on: INIT is the first entry, and no
-/// other.
+/// Whether `entries` are valid at index `first` in a log of `epoch`: none is from a later epoch, and only entry 1
+/// is INIT.
 pub(super) fn follows_from(first: Index, entries: &[Arc<Entry>], epoch: Epoch) -> bool {
     let mut index = first;
     entries.iter().all(|entry| {

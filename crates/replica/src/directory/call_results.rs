@@ -10,7 +10,7 @@ use crate::consensus::ids::Index;
 pub(super) struct CallResults {
     pub(super) origins: OrdMap<u64, Origin>,
     pub(super) results: OrdMap<CallId, Called>,
-    /// The last call of any evicted origin.
+    /// The log index of the most recent call of any evicted origin.
     pub(super) evicted: Index,
 }
 
@@ -19,7 +19,7 @@ pub(super) struct CallResults {
 pub(super) struct Origin {
     /// Calls with a lower number are finished, and their results are dropped.
     floor: u64,
-    /// Its last applied call.
+    /// The log index of the origin's last applied call.
     last: Index,
 }
 
@@ -52,6 +52,6 @@ impl CallResults {
     }
 }
 
-/// Beyond either limit, the origin that has been idle longest is evicted.
+/// The maximum number of origins. Beyond this limit or `RESULTS`, the longest idle origin is evicted.
 pub(super) const ORIGINS: usize = 4096;
 const RESULTS: usize = 1_000_000;

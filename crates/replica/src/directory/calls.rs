@@ -1,4 +1,4 @@
-//! Applies calls, and expires the records that they leave.
+//! Applies calls (writes outside a session) and expires the records that they create.
 
 use rollcall_shared::id::{ClientId, Subject, Username};
 use rollcall_shared::limits;
@@ -14,7 +14,7 @@ use crate::command::{
 use crate::fault::{Fault, planted};
 
 impl Directory {
-    /// The calls that end those registrations of a session that `allows` refuses. Empty unless the subject was
+    /// Returns the calls that remove a session's registrations that `allows` rejects. Empty unless the subject was
     /// revoked since the session was opened or last checked (R47).
     pub fn restrictions(
         &self,
@@ -42,8 +42,8 @@ impl Directory {
         }
     }
 
-    /// Whether an earlier entry revoked the token of a session's write (R47). For a write without a time, a
-    /// revocation lasts until [`Command::ExpireRecords`] removes it.
+    /// Whether an earlier log entry revoked the token of a session's write (R47). For a write without a timestamp,
+    /// a revocation lasts until [`Command::ExpireRecords`] removes it.
     pub(super) fn is_revoked(
         &self,
         principal: &Principal,

@@ -1,7 +1,7 @@
-//! One change of the directory: what subscriptions are told.
+//! A directory change, as delivered to subscriptions.
 //!
-//! All that a push says is computed when the command is applied and kept here (R36), so that every
-//! server says the same, now and to those who resume later.
+//! The whole content of an event is computed when its command is applied (R36), so that every server sends the same
+//! event to both live and resuming subscribers.
 
 use std::sync::Arc;
 
@@ -12,25 +12,25 @@ use serde::{Deserialize, Serialize};
 use super::Registration;
 use super::messages::Said;
 
-/// A change, at its own revision.
+/// One change to the directory, with its own revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// When, in the order of all changes.
+    /// The change's position in the cluster-wide order.
     pub revision: Revision,
-    /// Whose.
+    /// The username that the change concerns.
     pub username: Username,
-    /// Which device.
+    /// The device that the change concerns.
     pub device: Device,
-    /// What happened.
+    /// The kind of change and its data.
     pub event: Event,
-    /// What a join or leave meant for the name and its room.
+    /// The transitions that a join or leave caused for the username and its room.
     pub edges: Edges,
 }
 
 /// The transitions that a join or leave caused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Edges {
-    /// The device is the name's first, or was its last.
+    /// The device is the username's first to join or its last to leave.
     pub name: bool,
     /// The room became occupied, or empty.
     pub room: bool,
@@ -39,20 +39,20 @@ pub struct Edges {
 /// What happened to a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// It appeared.
+    /// The device was registered.
     Connected(Arc<Registration>),
-    /// It was there and changed its address, meta or session.
+    /// The registration's address, metadata or session changed.
     Updated(Arc<Registration>),
-    /// It is gone.
+    /// The device's registration was removed.
     Disconnected {
-        /// Why.
+        /// Why the registration was removed.
         reason: Reason,
-        /// Whether another device of the user is left.
+        /// Whether the user still has another registered device.
         online: bool,
     },
-    /// It said something.
+    /// The device sent a message.
     Said(Arc<Said>),
-    /// One of its messages was deleted.
+    /// One of the device's messages was deleted.
     Deleted(MessageDeleted),
 }
 
@@ -71,7 +71,7 @@ impl From<Arc<Said>> for Change {
 }
 
 impl Change {
-    /// About how many bytes of memory it takes.
+    /// The approximate memory usage of the change in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let meta = match &self.event {
@@ -86,5 +86,5 @@ impl Change {
     }
 }
 
-/// The change itself, its registration, and the heads of their shared texts.
+/// The fixed size of a change, its registration and the headers of their reference-counted strings.
 const FIXED_BYTES: usize = size_of::<Change>() + size_of::<Registration>() + 6 * 16;

@@ -1,6 +1,4 @@
-//! What can be done to the directory, and how it ends.
-//!
-//! Owns the types of commands and outcomes; [`crate::directory`] applies them.
+//! The directory's commands and their results. [`crate::directory`] applies them.
 
 mod call;
 mod publication;
@@ -21,69 +19,68 @@ use crate::{Format, OptionalSince, Since};
 pub use call::{Call, CallId, Called, Idempotency, Submitted, Token};
 pub use publication::{MessageOptions, Publication};
 
-/// Who stands behind a session: what ownership is decided by.
+/// The owner of a session, used for ownership checks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Principal {
-    /// Nobody but the client itself.
+    /// An unauthenticated client, identified by its client id.
     Client(ClientId),
     /// The subject of the client's token.
     Subject(Subject),
 }
 
-/// One life of a client's session: the index of the command that opened it, behind all indices of
-/// earlier lives of the cluster.
+/// One lifetime of a client's session: the index of the command that opened it, offset by the log lengths of
+/// earlier cluster incarnations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub u64);
 
-/// A step of the directory. Time enters only as [`Command::Expire`]. The order of the variants is part of
-/// what is stored and sent: new ones come last.
+/// A state change of the directory. Time enters only through commands such as [`Command::Expire`]. The variant
+/// order is part of the stored and wire formats, so add new variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Command {
-    /// Begins a session, or finds the one that is live.
+    /// Opens a session, or returns the client's live session.
     Open {
-        /// Whose.
+        /// The session's client id.
         client: ClientId,
-        /// Who stands behind it.
+        /// The session's owner.
         principal: Principal,
     },
     /// A client's write.
     Write {
-        /// Whose.
+        /// The client that sent the write.
         client: ClientId,
-        /// The session it belongs to; in any other it has no effect.
+        /// The session generation of the write. In any other generation it has no effect.
         generation: Generation,
-        /// Its number, by which a retry is known.
+        /// The request id, used to recognize retries.
         request: RequestId,
-        /// What to do.
+        /// The operation to apply.
         write: Write,
-        /// The `iat` of the JWT that authorized the write, or 0 if it has none. Its subject is the session's
-        /// principal. `None` cannot be revoked (R47).
+        /// The `iat` of the JWT that authorized the write, or 0 if the claim is missing. The token's subject is the
+        /// session's principal. `None` means that the credential cannot be revoked (R47).
         #[serde(with = "Since::<5>")]
         issued_at_s: Option<u64>,
     },
-    /// Ends a session whose client was gone for too long.
+    /// Ends a session whose grace period has elapsed.
     Expire {
-        /// Whose.
+        /// The session's client id.
         client: ClientId,
-        /// The session meant; in any other it has no effect.
+        /// The session generation to end. Any other generation is unaffected.
         generation: Generation,
     },
-    /// Changes nothing. From the first one on the cluster is in use (R26).
+    /// A no-op. The first one marks the cluster as in use (R26).
     Begin,
-    /// From here on there may be so many of everything: the servers were started with other limits.
+    /// Sets the directory limits, after the servers were started with different ones.
     Bounds(Bounds),
-    /// A part of the state that a cluster was restored to begin with; the parts stand behind INIT, in
-    /// order.
+    /// A chunk of the backup from which the cluster was restored. The chunks follow INIT in order.
     Load(Piece),
-    /// From here on a session outlives its last link by so long.
+    /// Sets how long a session outlives its last connection.
     Grace(Duration),
-    /// From here on the log may say what this format can: all servers know it (R38).
+    /// Allows later entries to use this format, which all servers support (R38).
     Format(#[serde(with = "Since::<2>")] Format),
-    /// From here on so much of what is said is kept.
+    /// Sets the message retention limits.
     KeepMessages(MessageBounds),
-    /// What was said before this time is forgotten: in Unix milliseconds, as the leader has them.
+    /// Evicts messages sent before this time, in Unix milliseconds on the leader's clock.
     ForgetMessages(u64),
-    /// From here on these are the servers. Nothing comes after it under those before (R40).
+    /// Sets the next member list. This is the last entry under the current list (R40).
     Members(Members),
     /// A write outside any session (R45).
     Call(#[serde(with = "OnlySince::<4>")] Box<Submitted>),
@@ -91,52 +88,52 @@ pub enum Command {
     ExpireRecords(#[serde(with = "OnlySince::<4>")] u64),
 }
 
-/// What a client may change.
+/// A write request of a client session.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Write {
     /// Registers a device, or changes its registration.
     Connect {
-        /// Whose.
+        /// The username to register.
         username: Username,
-        /// Which device.
+        /// The device to register.
         device: Device,
-        /// What everybody may know of it. The leader adds the time.
+        /// The registration's public address and metadata. The leader adds the timestamp.
         #[serde(with = "StoredPresence")]
         presence: Presence,
-        /// The same as in [`Command::Write`], for a log in format 4.
+        /// The token's `iat` for a log in format 4, which cannot store it in [`Command::Write`].
         #[serde(with = "Since::<4>")]
         issued_at_s: Option<u64>,
     },
-    /// Ends a registration.
+    /// Removes a registration.
     Disconnect {
-        /// Whose.
+        /// The registration's username.
         username: Username,
-        /// Which device.
+        /// The registration's device.
         device: Device,
     },
-    /// Takes sequence numbers.
+    /// Allocates sequence numbers.
     Sequence {
-        /// How many.
+        /// How many sequence numbers to allocate.
         count: u32,
     },
-    /// Ends the sessions that hold a user's devices. The server of an operator has seen to who may.
+    /// Ends the sessions that hold a user's devices. The receiving server has already authorized the operator.
     EndSession {
-        /// Whose.
+        /// The user whose sessions end.
         username: Username,
-        /// Only the one that holds this device.
+        /// If set, only the session that holds this device ends.
         device: Option<Device>,
     },
-    /// Says something at a name that the session holds.
+    /// Sends a message from a registration that the session holds.
     Say {
-        /// Who speaks.
+        /// The sender's username.
         username: Username,
-        /// With which device.
+        /// The sender's device.
         device: Device,
-        /// To whom, if not to all.
+        /// The recipient of a direct message, or `None` for a message to the room.
         to: Option<Username>,
-        /// What.
+        /// The message payload.
         data: Data,
-        /// When, in Unix milliseconds. The leader adds it.
+        /// The send time in Unix milliseconds, set by the leader.
         sent_at_ms: u64,
         /// An earlier request of the session that must have a result first.
         #[serde(with = "Since::<4>")]
@@ -147,7 +144,7 @@ pub enum Write {
     },
     /// Publishes a message without a registration.
     Publish {
-        /// The message.
+        /// The message to publish.
         #[serde(with = "OnlySince::<4>")]
         publication: Publication,
         /// The time in Unix milliseconds, set by the leader.
@@ -157,7 +154,7 @@ pub enum Write {
     },
     /// Deletes a message from a room's history.
     Delete {
-        /// The room.
+        /// The room that contains the message.
         #[serde(with = "OnlySince::<4>")]
         room: RoomName,
         /// The revision of the message.
@@ -167,7 +164,8 @@ pub enum Write {
     Close,
 }
 
-/// [`Presence`] as it is stored and sent. A new field comes last, and says since which format it is there.
+/// The stored and wire encoding of [`Presence`]. Add new fields at the end, marked with the format that introduces
+/// them.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Presence")]
 struct PresenceFields {
@@ -180,7 +178,7 @@ struct PresenceFields {
     connected_at_ms: Option<u64>,
 }
 
-/// For `#[serde(with)]` on a [`Presence`].
+/// A `#[serde(with)]` adapter that encodes a [`Presence`] in the stored format.
 pub(crate) struct StoredPresence;
 
 impl StoredPresence {
@@ -194,7 +192,7 @@ impl StoredPresence {
 }
 
 impl Write {
-    /// The first format in which the log can say it.
+    /// The oldest log format that can encode this write.
     #[must_use]
     pub fn since(&self) -> Format {
         let is_long =
@@ -241,7 +239,7 @@ impl Write {
         }
     }
 
-    /// The time in Unix milliseconds, if the write has one.
+    /// The write's timestamp in Unix milliseconds, if it has one.
     pub(crate) const fn date_ms(&self) -> Option<u64> {
         match self {
             Self::Connect { presence, .. } => presence.connected_at_ms,
@@ -250,7 +248,7 @@ impl Write {
         }
     }
 
-    /// The request it came with: a retry must be of the same kind.
+    /// The kind of request that produced this write. A retry must be of the same kind.
     #[must_use]
     pub const fn kind(&self) -> RequestKind {
         match self {
@@ -265,14 +263,14 @@ impl Write {
     }
 }
 
-/// How a [`Command::Open`] ended.
+/// The result of a [`Command::Open`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opened {
     /// The session is live.
     Live {
-        /// Which one.
+        /// The generation of the live session.
         generation: Generation,
-        /// Above every request applied so far.
+        /// A request id above all that the session has applied.
         next_id: RequestId,
     },
     /// The client id belongs to another principal.
@@ -281,18 +279,18 @@ pub enum Opened {
     Full,
 }
 
-/// How a [`Command::Write`] ended.
+/// The result of a [`Command::Write`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// It was applied, now or when it came first.
+    /// The write was applied, by this attempt or an earlier one.
     Applied(Applied),
     /// The write is older than the remembered writes, or than an applied write to the same registration.
     Stale,
-    /// Its number was used by a write of another kind.
+    /// The request id was already used for a write of another kind.
     Reused,
-    /// The session is not the one it belongs to.
+    /// The write's session has ended or has another generation.
     NotCurrent,
-    /// A bound is reached; not applied and not remembered.
+    /// A directory limit is reached. The write was not applied and its result is not stored.
     Full,
     /// The request named in `after` has no result yet; not applied and not remembered.
     Early,
@@ -300,55 +298,55 @@ pub enum Written {
     Revoked,
 }
 
-/// The remembered result of a write.
+/// The result of a write, stored to answer retries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Applied {
     /// The device is registered.
     Connected {
-        /// Whose.
+        /// The registered username.
         username: Username,
-        /// Which device.
+        /// The registered device.
         device: Device,
         /// The revision of the registration.
         revision: Revision,
     },
-    /// The registration has ended.
+    /// The registration was removed.
     Disconnected {
-        /// Whose.
+        /// The username of the removed registration.
         username: Username,
-        /// Which device.
+        /// The device of the removed registration.
         device: Device,
         /// The revision of the change.
         revision: Revision,
     },
-    /// These numbers are the client's.
+    /// Sequence numbers were allocated to the client.
     Numbers {
-        /// The first.
+        /// The first allocated number.
         first: u64,
-        /// How many.
+        /// How many numbers were allocated.
         count: u32,
     },
-    /// It was refused, and a retry is refused alike.
+    /// The write was refused, and a retry gets the same refusal.
     Refused {
-        /// What was asked.
+        /// The kind of the refused request.
         #[serde(with = "write_kind")]
         kind: RequestKind,
-        /// Why not.
+        /// The reason for the refusal.
         refusal: Refusal,
         /// The registration of a refused join or leave, which supersedes older requests for it too.
         #[serde(with = "Since::<4>")]
         registration: Option<(Username, Device)>,
     },
-    /// The sessions have ended.
+    /// The user's sessions were ended.
     Ended {
-        /// Whose.
+        /// The user whose sessions ended.
         username: Username,
-        /// Which device was named, if one was.
+        /// The device named in the request, if any.
         device: Option<Device>,
-        /// The revision after that.
+        /// The directory's revision after the sessions ended.
         revision: Revision,
     },
-    /// It was said.
+    /// The message was sent.
     Sent {
         /// The revision of the message.
         revision: Revision,
@@ -372,7 +370,7 @@ impl Applied {
         Self::Refused { kind, refusal, registration: None }
     }
 
-    /// The revision that the result reports, if it has one.
+    /// The revision in the write's result, if there is one.
     pub(crate) const fn revision(&self) -> Option<Revision> {
         match self {
             Self::Connected { revision, .. }
@@ -385,7 +383,7 @@ impl Applied {
         }
     }
 
-    /// What was asked.
+    /// The kind of request that produced this result.
     #[must_use]
     pub const fn kind(&self) -> RequestKind {
         match self {
@@ -412,8 +410,8 @@ pub enum Refusal {
     NotFound,
 }
 
-/// The kind of a write as one of those there are: the requests of clients are no part of what
-/// servers tell each other and store.
+/// Encodes a write's kind with a separate enum, so that the stored and peer formats do not depend on the client
+/// protocol's `RequestKind`.
 mod write_kind {
     use rollcall_shared::wire::RequestKind;
     use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};

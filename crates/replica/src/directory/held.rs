@@ -3,13 +3,13 @@
 use imbl::OrdSet;
 use rollcall_shared::id::{Device, Username};
 
-/// Names and devices, in order. Nearly always that is one, for which a tree would take 3 KB; those of a back end
-/// are many, and shared with a snapshot.
+/// A sorted set of usernames and devices. Most sessions hold one, for which a tree would take 3 KB. A back end may
+/// hold many, and its tree is shared with snapshots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Held {
-    /// At most [`FEW`].
+    /// At most [`FEW`] registrations, in a sorted vector.
     Few(Vec<(Username, Device)>),
-    /// More.
+    /// More than `FEW` registrations, in a persistent tree.
     Many(OrdSet<(Username, Device)>),
 }
 
@@ -49,7 +49,7 @@ impl Held {
         }
     }
 
-    /// All of them, in order.
+    /// Returns all registrations in sorted order.
     pub(super) fn into_all(self) -> Vec<(Username, Device)> {
         match self {
             Self::Few(few) => few,
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn few_and_many_are_the_same_set() {
         let (mut held, mut model) = (Held::default(), BTreeSet::new());
-        // Up and down over the border, each name twice.
+        // Cross the `FEW` threshold in both directions, using each name twice.
         let steps = (0..24).chain((4..20).rev()).chain(0..24);
         for (step, name) in steps.enumerate() {
             let who = (Username::new(&format!("user-{}", name / 2)).unwrap(), Device::default());

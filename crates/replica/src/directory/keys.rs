@@ -30,7 +30,7 @@ pub(super) struct KeyRecord {
 }
 
 impl Keys {
-    /// Records a new key. Returns false at a limit.
+    /// Records a new key. Returns false if the total or per-subject key limit is reached.
     pub(super) fn insert(&mut self, key: Key, record: KeyRecord) -> bool {
         let count = self.counts.get(&key.subject).copied().unwrap_or(0);
         if count >= SUBJECT_KEYS || self.records.len() >= KEYS {
@@ -61,7 +61,7 @@ impl Keys {
     }
 }
 
-// These values decide results, so changing one needs a new format.
+// These limits affect the results of commands, so changing one requires a new format.
 const LIFETIME_MS: u64 = 10 * 60 * 1000;
 pub(super) const SUBJECT_KEYS: usize = if cfg!(test) { 25 } else { 250_000 };
 const KEYS: usize = 4 * SUBJECT_KEYS;

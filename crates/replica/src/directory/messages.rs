@@ -1,7 +1,7 @@
-//! What was said lately, kept for whoever comes back or comes later: the same on every server.
+//! The history of recent messages, identical on every server, for clients that resume or join later.
 //!
-//! A *room* is all names that are equal up to their last `/`. Owns what is kept: so much of each room, so much of all, and
-//! nothing that is too old. Who may hear a message is said with it.
+//! A *room* is the set of usernames that are equal up to their last `/`. Retention is limited by size per room,
+//! total size and age. Each direct message records who may receive it.
 
 mod scope;
 
@@ -21,13 +21,13 @@ pub use scope::Scope;
 pub(crate) use scope::room_of;
 use scope::subject_key;
 
-/// Something that was said.
+/// A message with its delivery restrictions, as retained in a room's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Said {
-    /// What all who hear it are told.
+    /// The message as delivered to subscribers.
     pub message: Message,
-    /// Who stood behind the name that it was said to, at that moment: nobody else hears it, whoever has the name
-    /// later.
+    /// The owners of the recipient's username when a direct message was sent. A later owner of that name does not
+    /// receive it.
     pub heard_by: Vec<Principal>,
     /// Whether only live subscribers receive the message.
     pub transient: bool,
@@ -35,20 +35,20 @@ pub struct Said {
     pub except: Option<Device>,
 }
 
-/// How much of what is said is kept. It is part of the state, because all servers keep the same.
+/// The message retention limits. They are replicated so that all servers retain the same messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MessageBounds {
-    /// The most bytes of all rooms together.
+    /// The maximum total size of all rooms' messages, in bytes.
     pub bytes: usize,
     /// How long a message is kept, in milliseconds.
     pub age_ms: u64,
-    /// The limit for one room or subject, in bytes, if it is not [`MessageBounds::ROOM_BYTES`].
+    /// The limit for one room or subject in bytes, or `None` for [`MessageBounds::ROOM_BYTES`].
     #[serde(with = "Since::<4>")]
     pub room_bytes: Option<usize>,
 }
 
 impl MessageBounds {
-    /// The default limit for one room, and the only one before format 4.
+    /// The default byte limit for one room. It cannot be changed before format 4.
     pub const ROOM_BYTES: usize = 1 << 20;
 
     fn room_limit(self) -> usize {
@@ -62,19 +62,19 @@ impl Default for MessageBounds {
     }
 }
 
-/// What is kept. Cloning it is cheap.
+/// The retained messages of all rooms. Cloning is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Messages {
     in_order: OrdMap<Revision, Arc<Said>>,
     rooms: OrdMap<Arc<str>, Room>,
-    /// Of the rooms of which something is gone: the revision of the last such message.
+    /// The revision of the last evicted message of each room.
     lacking: OrdMap<Arc<str>, Revision>,
-    /// The same by revision.
+    /// The inverse of `lacking`: rooms by the revision of their last evicted message.
     lost: OrdMap<Revision, Arc<str>>,
     bytes: usize,
-    /// Up to where messages may be gone of any other room: so many rooms are not remembered.
+    /// A conservative eviction revision for rooms that `lacking` does not track, since its size is limited.
     gone: Revision,
-    /// How many bytes were ever said.
+    /// The total size in bytes of all messages ever sent.
     said: u64,
     bounds: MessageBounds,
 }
@@ -82,12 +82,13 @@ pub struct Messages {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Room {
     public: Timeline,
-    /// Separate, so that a page of history never has to skip direct messages.
+    /// Direct messages, kept separately so that a page of history never has to skip them.
     direct: Timeline,
     bytes: usize,
 }
 
-/// Holds no pointers to the messages: every write copies a node, and would touch the reference count of each.
+/// The revisions of a room's messages. It holds no `Arc`s, because every write copies a tree node and would update
+/// each reference count in it.
 type Timeline = OrdSet<Revision>;
 
 impl Room {
@@ -125,7 +126,8 @@ impl Said {
         }
     }
 
-    /// About how many bytes of memory it takes. All servers have to come to the same, whatever built them.
+    /// The approximate memory usage in bytes. It decides eviction, so it must be the same on every server and
+    /// build.
     pub(super) fn bytes(&self) -> usize {
         let Message { username, device, to, data, event, user, .. } = &self.message;
         let to = to.as_ref().map_or(0, |to| to.as_str().len());
@@ -139,43 +141,44 @@ impl Said {
 }
 
 impl Messages {
-    /// How much is kept.
+    /// The retention limits.
     #[must_use]
     pub const fn bounds(&self) -> MessageBounds {
         self.bounds
     }
 
-    /// How many there are.
+    /// The number of retained messages.
     #[must_use]
     pub fn len(&self) -> usize {
         self.in_order.len()
     }
 
-    /// Whether there are none.
+    /// Whether no messages are retained.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.in_order.is_empty()
     }
 
-    /// About how many bytes of memory they take.
+    /// The approximate memory usage of the retained messages in bytes.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many bytes were ever said, whatever is left of them.
+    /// The total size in bytes of all messages ever sent, including evicted ones.
     #[must_use]
     pub const fn said(&self) -> u64 {
         self.said
     }
 
-    /// When the oldest one was said, in Unix milliseconds.
+    /// The send time of the oldest retained message, in Unix milliseconds.
     #[must_use]
     pub fn oldest_ms(&self) -> Option<u64> {
         Some(self.in_order.get_min()?.1.message.sent_at_ms)
     }
 
-    /// What the log has to say so that this much is kept, and nothing that is older at this time.
+    /// The command needed, if any, to apply the retention limits `bounds` or to evict messages that are too old at
+    /// `date_ms`.
     pub(crate) fn tend(
         &self,
         mut bounds: MessageBounds,
@@ -192,12 +195,12 @@ impl Messages {
         (self.oldest_ms()? < before).then_some(Command::ForgetMessages(before))
     }
 
-    /// The last revision up to which some may be gone of any room.
+    /// The revision up to which messages of any room may have been evicted.
     pub(super) const fn gone(&self) -> Revision {
         self.gone
     }
 
-    /// Those after a revision, in order.
+    /// The retained messages after `revision`, in order.
     pub fn after(&self, revision: Revision) -> impl DoubleEndedIterator<Item = &Arc<Said>> {
         self.in_order.range((Bound::Excluded(revision), Bound::Unbounded)).map(|(_, said)| said)
     }
@@ -232,8 +235,8 @@ impl Messages {
             .map(|revision| &self.in_order[revision])
     }
 
-    /// The newest `most` of those after `since` that are heard, oldest first. Only rooms are looked at that the filter
-    /// and the inbox are about.
+    /// The newest `most` messages after `since` that the predicate accepts, oldest first. Only the rooms that the
+    /// filter and inbox cover are searched.
     pub fn newest<'f>(
         &self,
         filter: impl Into<Scope<'f>>,
@@ -259,7 +262,7 @@ impl Messages {
         found
     }
 
-    /// Whether some may be gone that were said after `since` in the rooms that the filter and the inbox are about.
+    /// Whether a message after `since` may have been evicted from a room that the filter or inbox covers.
     #[must_use]
     pub fn lacks_some_after<'f>(
         &self,
@@ -267,7 +270,7 @@ impl Messages {
         filter: impl Into<Scope<'f>>,
         inbox: Option<&Username>,
     ) -> bool {
-        // Mostly nothing at all has gone since then, and no room need be looked at.
+        // Usually nothing was evicted after `since`, so no room needs checking.
         let any = self.lost.get_max().is_some_and(|(last, _)| *last > since);
         self.gone > since
             || any && filter.into().select(&self.lacking, inbox).any(|gone| *gone > since)
@@ -281,12 +284,12 @@ impl Messages {
         self.keep_within();
     }
 
-    /// What a snapshot says of those that are gone, and of how much was ever said.
+    /// Restores the eviction floor and the total byte count from a snapshot.
     pub(super) const fn set_past(&mut self, gone: Revision, said: u64) {
         (self.gone, self.said) = (gone, said);
     }
 
-    /// A message of a room is gone.
+    /// Records that the room's message at `revision` was evicted.
     pub(super) fn set_gone_of(&mut self, room: Arc<str>, revision: Revision) {
         if let Some(before) = self.lacking.insert(Arc::clone(&room), revision) {
             self.lost.remove(&before);
@@ -301,7 +304,7 @@ impl Messages {
         }
     }
 
-    /// The rooms after one that lack some, and up to where.
+    /// The rooms after `after` that have had evictions, each with its last evicted revision.
     pub(super) fn rooms_that_lack(
         &self,
         after: Bound<&str>,
@@ -309,7 +312,7 @@ impl Messages {
         self.lacking.range::<_, str>((after, Bound::Unbounded))
     }
 
-    /// Takes in a message, which is the newest one.
+    /// Counts a new message, which must have the highest revision, and retains it unless it is transient.
     pub(super) fn say(&mut self, said: Arc<Said>) {
         self.said += said.bytes() as u64;
         if !said.transient {
@@ -333,7 +336,7 @@ impl Messages {
         self.keep_within();
     }
 
-    /// Removes a message that [`Messages::page`] lists. It does not count as lost.
+    /// Removes a message that [`Messages::page`] lists. Unlike an eviction, this does not mark a gap.
     pub(super) fn delete(&mut self, room: &RoomName, revision: Revision) -> Option<Arc<Said>> {
         self.rooms.get(room.prefix().as_str())?.public.get(&revision)?;
         self.remove(revision)
@@ -348,7 +351,7 @@ impl Messages {
         }
     }
 
-    /// Forgets what was said before a time, in Unix milliseconds.
+    /// Evicts the messages sent before `time_ms`, in Unix milliseconds.
     pub(super) fn forget_before(&mut self, time_ms: u64) {
         while self.oldest_ms().is_some_and(|oldest| oldest < time_ms) {
             self.forget_oldest();
@@ -387,9 +390,9 @@ impl Messages {
     }
 }
 
-/// Of so many rooms it is remembered what they lack, whether or not something is left of them.
+/// The maximum number of rooms whose last evicted revision is tracked, including rooms with no messages left.
 pub(super) const LACKING_ROOMS: usize = 16_384;
-/// The message without its texts, and its places in the maps.
+/// The estimated size of a message and its map entries, excluding its strings.
 const FIXED_BYTES: usize = 400;
-/// Somebody who may hear it.
+/// The estimated size of one recipient of a direct message.
 const PRINCIPAL_BYTES: usize = 64;

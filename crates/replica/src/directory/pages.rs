@@ -82,5 +82,5 @@ thread_local! {
     pub(super) static VISITS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// One protocol message, less the envelope.
+/// The byte limit of a page: the maximum protocol message size, less the envelope.
 const PAGE_BYTES: usize = limits::MESSAGE_BYTES - 1024;

@@ -1,6 +1,6 @@
-//! Lists that omit reserved names, unless their own prefix lies within the reservation.
+//! User and room listings that omit reserved names, unless the requested prefix is itself reserved.
 //!
-//! They jump over a reserved range, so its size does not add to their cost.
+//! A listing skips a reserved range in one step, so the size of that range does not affect its cost.
 
 use std::iter::from_fn;
 
@@ -46,7 +46,7 @@ impl Users {
         })
     }
 
-    /// If a list of `prefix` omits `name`, a name near the end of the omitted range.
+    /// If a listing of `prefix` omits `name`, returns a name near the end of the omitted range.
     fn hidden_until(&self, prefix: &str, name: &str) -> Option<String> {
         let reserved = self.reserved_prefix(name)?.as_str();
         (!prefix.starts_with(reserved)).then(|| format!("{reserved}{}", char::MAX))

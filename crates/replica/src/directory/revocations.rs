@@ -15,10 +15,10 @@ pub struct Revocations {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Revocation {
-    /// In Unix seconds.
+    /// Tokens issued before this time are revoked, in Unix seconds.
     pub(super) issued_before: u64,
     pub(super) until_ms: u64,
-    /// The log position, comparable to the generations of sessions.
+    /// The log position of the revocation, comparable to session generations.
     pub(super) revoked_at: Generation,
 }
 

@@ -1,4 +1,4 @@
-//! A client's session: what it holds and the writes it is remembered for.
+//! A client's session: its registrations and the results of its recent writes.
 
 use std::collections::VecDeque;
 
@@ -10,23 +10,23 @@ use super::held::Held;
 use crate::command::{Applied, Generation, Principal, Write, Written};
 use crate::consensus::ids::{Index, Position};
 
-/// A session, live or ended. It is cloned when it changes while a snapshot has it too: what it
-/// holds can be a lot and is shared, its results are few.
+/// A live or ended session. It is copied on write while a snapshot shares it. That is cheap: a large registration
+/// set stays shared, and there are few results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Session {
     pub(super) generation: Generation,
-    /// Whose it is, as its registrations name it.
+    /// The session's client and principal, shared with its registrations.
     pub(super) holder: Holder,
-    /// The index of the command that ended it; `None` while it is live.
+    /// The index of the command that ended the session, or `None` while it is live.
     pub(super) ended_at: Option<Index>,
     pub(super) registrations: Held,
     pub(super) results: Results,
-    /// The gateways that have links of its client, by where they joined; some may be gone. Nothing where servers
-    /// tell their leader.
+    /// The join positions of the gateways that have connections of this client, possibly including departed
+    /// gateways. Empty in the built-in cluster, where the leader tracks attachments.
     pub(super) attached: Vec<Position>,
-    /// The command with which one of them said so last.
+    /// The index of the last command in which a gateway reported a connection of this client.
     pub(super) attached_at: Index,
-    /// The last revocation after which its registrations were checked against a new token.
+    /// The last revocation after which the session's registrations were checked against a new token.
     pub(super) verified: Option<Generation>,
 }
 
@@ -57,19 +57,19 @@ impl Session {
 /// The results of the last [`limits::WINDOW`] writes (R23).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Results {
-    /// In order of their numbers. The highest number ever applied is among them.
+    /// The results, sorted by request id. They include the highest id ever applied.
     kept: VecDeque<(RequestId, Applied)>,
-    /// The highest number no longer kept.
+    /// The highest request id whose result was evicted.
     dropped: RequestId,
 }
 
-/// What is known of a request number.
+/// The result of looking up a request id in a session's result window.
 pub(super) enum Lookup<'a> {
-    /// Its result.
+    /// The request was applied and has this result.
     Known(&'a Applied),
-    /// It is too old to tell.
+    /// The request is too old to know whether it was applied.
     Dropped,
-    /// It was not applied.
+    /// The request has not been applied.
     New,
 }
 
@@ -77,8 +77,8 @@ impl Results {
     pub(super) fn lookup(&self, request: RequestId) -> Lookup<'_> {
         match self.position(request) {
             Ok(at) => Lookup::Known(&self.kept[at].1),
-            // The result of one below all that are kept, and they are as many as can be, would be
-            // dropped at once. Retried, it could not be told from a write never seen.
+            // The id is below all of a full window, so its result would be evicted at once, and a retry would be
+            // indistinguishable from a new write.
             Err(0) if self.kept.len() >= limits::WINDOW => Lookup::Dropped,
             Err(_) if request <= self.dropped => Lookup::Dropped,
             Err(_) => Lookup::New,
@@ -109,7 +109,7 @@ impl Results {
         }
     }
 
-    /// Keeps the result of a request that [`Results::lookup`] finds new.
+    /// Stores the result of a request that [`Results::lookup`] reported as new.
     pub(super) fn remember(&mut self, request: RequestId, result: Applied) {
         if self.kept.len() >= limits::WINDOW
             && let Some((oldest, _)) = self.kept.pop_front()
@@ -125,21 +125,21 @@ impl Results {
     }
 
     fn position(&self, request: RequestId) -> Result<usize, usize> {
-        // Nearly every request is above all before it.
+        // Fast path: nearly every request id is higher than all earlier ones.
         if self.kept.back().is_none_or(|(newest, _)| *newest < request) {
             return Err(self.kept.len());
         }
         self.kept.binary_search_by_key(&request, |(number, _)| *number)
     }
 
-    /// The highest number no longer kept, and those that are.
+    /// Returns the highest evicted request id and the retained results.
     pub(super) fn parts(&self) -> (RequestId, impl Iterator<Item = &(RequestId, Applied)>) {
         (self.dropped, self.kept.iter())
     }
 
-    /// The opposite of [`Results::parts`]; `None` where no writes lead to that.
+    /// The inverse of [`Results::parts`]. Returns `None` if no sequence of writes could produce these parts.
     pub(super) fn from_parts(dropped: RequestId, kept: Vec<(RequestId, Applied)>) -> Option<Self> {
-        // One is dropped only where the window is full.
+        // Results are evicted only from a full window.
         let fits = kept.len() == limits::WINDOW
             || (kept.len() < limits::WINDOW && dropped == RequestId(0));
         let rises = kept.is_sorted_by(|(one, _), (next, _)| one < next);
@@ -147,12 +147,11 @@ impl Results {
         (fits && rises && newer).then(|| Self { kept: kept.into(), dropped })
     }
 
-    /// How many are kept.
     pub(super) fn len(&self) -> usize {
         self.kept.len()
     }
 
-    /// Above every number applied so far, where there is one above it.
+    /// A request id above all applied ones, capped at the maximum id.
     pub(super) fn next_id(&self) -> RequestId {
         let highest = self.kept.back().map_or(0, |(newest, _)| newest.0);
         RequestId(highest.saturating_add(1).min(limits::REQUEST_ID))

@@ -1,8 +1,8 @@
-//! A consistent state in pieces of bounded size: to send to a follower, and to store.
+//! Splits a consistent state into chunks of bounded size, for transfer to a follower and for storage.
 //!
-//! Sent is what cannot be derived, in one order: counters, sessions by client, registrations by
-//! name and device, and what was said lately. What a session holds, who is online and all counts are derived by [`Builder`],
-//! which believes nothing that does not fit together.
+//! A snapshot contains only what cannot be derived, in a fixed order: counters, sessions by client, registrations
+//! by username and device, messages, members and call records. [`Builder`] derives each session's registrations,
+//! the online users and all counts, and rejects inconsistent data.
 
 mod builder;
 mod records;
@@ -27,11 +27,11 @@ use crate::{Format, Since};
 pub use builder::{BadPiece, Builder};
 use records::{Record, RecordPlace};
 
-/// Where a piece begins: after a certain item, whether the state has that one or not.
+/// The start of a snapshot chunk: the position after an item, which need not exist in the state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Cursor(Place);
 
-/// The place of an item in the order of all.
+/// The position of an item in a snapshot's order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 enum Place {
     Start,
@@ -42,52 +42,54 @@ enum Place {
     Room(String),
     Message(Revision),
     Members,
-    /// After all items, including records; released formats fix its position here.
+    /// The position after all items, including records. Released formats fix this variant's index.
     End,
     Record(#[serde(with = "OnlySince::<4>")] RecordPlace),
 }
 
 impl Place {
-    /// The bytes of a cursor at this place that [`PIECE_BYTES`] does not cover.
+    /// The bytes by which a cursor at this position exceeds its allowance in [`PIECE_BYTES`].
     fn excess_bytes(&self) -> usize {
         encoded_bytes(self).saturating_sub(CURSOR_BYTES)
     }
 }
 
 impl Cursor {
-    /// Before the first piece.
+    /// The cursor of a snapshot's first chunk.
     #[must_use]
     pub const fn start() -> Self {
         Self(Place::Start)
     }
 }
 
-/// A part of the state. Encoded by `postcard` it has at most the bytes that were asked for, if more
-/// than one item fits.
+/// A chunk of a snapshot. Its `postcard` encoding stays within the requested size, unless a single item exceeds
+/// that.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Piece {
-    /// Where it begins.
+    /// The cursor at which this chunk starts.
     from: Cursor,
     items: Vec<Item>,
-    /// Where the next piece begins; `None` after the last one.
+    /// The cursor of the next chunk, or `None` if this is the last.
     pub next: Option<Cursor>,
 }
 
-/// New variants come last: the order is part of what is stored and sent.
+/// One item of a snapshot. The variant order is part of the stored and wire formats, so add new variants at the
+/// end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 enum Item {
-    /// Of a state with [`FIRST_GRACE`].
+    /// The counters of a state whose grace period is [`FIRST_GRACE`].
     Counters(CountersItem),
     Session(SessionItem),
     Registration(RegistrationItem),
-    /// Of one with another grace.
+    /// The counters of a state with any other grace period.
     CountersAndGrace(CountersItem, Duration),
-    /// Where anything was ever said: how much of it is kept, up to where some is gone, and how much it was.
+    /// The message retention limits, eviction floor and total bytes sent. Omitted if the limits are the defaults
+    /// and no message was ever sent.
     Messages(MessageBounds, Revision, u64),
-    /// A room of which more is gone.
+    /// A room and the revision of its last evicted message.
     Room(String, Revision),
     Message(MessageItem),
-    /// The servers, where they were ever changed.
+    /// The cluster's member list, present only if it was ever changed.
     Members(Members),
     Record(#[serde(with = "OnlySince::<4>")] Record),
 }
@@ -109,13 +111,13 @@ struct SessionItem {
     client: ClientId,
     principal: Principal,
     generation: Generation,
-    /// The index of the command that ended it; `None` while it is live.
+    /// The index of the command that ended the session, or `None` while it is live.
     ended_at: Option<Index>,
-    /// The highest number whose result is no longer kept.
+    /// The highest request id whose result was evicted.
     dropped: RequestId,
-    /// The results kept, in order of their numbers.
+    /// The retained results, sorted by request id.
     results: Vec<(RequestId, Applied)>,
-    /// The gateways that have links of it.
+    /// The gateways that have connections of the session's client.
     #[serde(with = "Since::<3>")]
     attached: Vec<Position>,
     #[serde(with = "Since::<3>")]
@@ -131,7 +133,7 @@ struct RegistrationItem {
     #[serde(with = "StoredPresence")]
     presence: Presence,
     revision: Revision,
-    /// Whose session holds it; who stands behind that is said there.
+    /// The client whose session holds the registration. The session's item has the principal.
     holder: ClientId,
 }
 
@@ -157,8 +159,8 @@ struct MessageExtras {
 }
 
 impl Directory {
-    /// The part of the state after `from`: as many items as fit into `max_bytes`, but at least one
-    /// if there is any. A cursor that another state gave goes on at the next item of this one.
+    /// Returns the chunk after `from`: as many items as fit into `max_bytes`, but at least one if any remain. A
+    /// cursor from another state continues at this state's next item.
     #[must_use]
     pub fn piece(&self, from: &Cursor, max_bytes: usize) -> Piece {
         let mut rest = self.items_after(&from.0).peekable();
@@ -314,11 +316,11 @@ impl Item {
     /// Whether the item and a cursor after it fit into `room` bytes.
     fn fits(&self, room: usize) -> bool {
         let bytes = self.bytes();
-        // A place is part of its item, so it rarely needs measuring.
+        // A cursor is never larger than its item, so it rarely needs measuring.
         2 * bytes <= room || bytes + self.place().excess_bytes() <= room
     }
 
-    /// The most bytes it has when encoded.
+    /// An upper bound on the item's encoded size in bytes.
     fn bytes(&self) -> usize {
         match self {
             Self::Counters(_) | Self::CountersAndGrace(..) => TAG + 10 * NUMBER,
@@ -377,17 +379,17 @@ const fn text(text: &str) -> usize {
     LENGTH + text.len()
 }
 
-/// The most bytes of which of some variants it is, or whether it is there at all.
+/// The maximum encoded size of an enum or `Option` tag.
 const TAG: usize = 1;
-/// The most bytes of a number.
+/// The maximum encoded size of an integer.
 const NUMBER: usize = 10;
-/// The most bytes of the length of a text, or of a session's results.
+/// The maximum encoded size of the length prefix of a string or of a session's results.
 const LENGTH: usize = 2;
-/// The most bytes of an IP address and a port.
+/// The maximum encoded size of an IP address and a port.
 const ADDRESS: usize = TAG + TAG + 16 + TAG + 3;
-/// The most bytes of a piece without its items: two cursors and how many items there are.
+/// The maximum encoded size of a chunk without its items: two cursors and the item count.
 const PIECE_BYTES: usize = 2 * CURSOR_BYTES + 2 * TAG + NUMBER;
-/// Enough for any cursor that has no subject or reserved name.
+/// The maximum encoded size of a cursor that contains no subject or reserved name.
 const CURSOR_BYTES: usize = 250;
 
 #[cfg(test)]

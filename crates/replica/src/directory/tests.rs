@@ -1,7 +1,7 @@
-//! Tests of the directory: what the commands of its transcripts do.
+//! The transcript runner for directory tests.
 //!
-//! Owns no test itself: scenarios are in `registrations`, `sessions` and `messages`, random commands against a
-//! model in `model`.
+//! Scenarios are in submodules such as `registrations`, `sessions` and `messages`. `model` compares random commands
+//! against a reference model.
 
 mod app;
 mod calls;
@@ -23,15 +23,15 @@ use super::{Bounds, Directory, Effect, Outcome};
 use crate::command::{Command, Generation, Opened};
 use crate::transcript;
 
-/// Runs a transcript on an empty directory at revision 100 with room for 1010 registrations and four
-/// live sessions.
+/// Runs a transcript on an empty directory at revision 100, limited to 1010 registrations and four live sessions.
+///
 /// Commands:
 /// - `open CLIENT [as SUBJECT]` and `expire CLIENT[#GENERATION]`
-/// - `CLIENT[#GENERATION] ID WRITE`; instead of one ID also FIRST-LAST, which puts the number in
-///   place of `{}` and shows only what the last one did
-/// - `users [NAME/DEVICE]`: all, or only this one
-/// - `format NUMBER`: the log moves to this format
-/// - `crowd COUNT`: so many sessions come and go
+/// - `CLIENT[#GENERATION] ID WRITE`: ID may be a range FIRST-LAST, which substitutes each id for `{}` and prints
+///   only the last result
+/// - `users [NAME/DEVICE]`: lists all registrations, or only the given one
+/// - `format NUMBER`: advances the log to this format
+/// - `crowd COUNT`: opens and expires that many sessions
 fn check(transcript: &str) {
     let directory = Directory::new(Revision(100), Bounds { registrations: 1010, sessions: 4 });
     let mut bench = Bench { directory, generations: BTreeMap::new(), crowd: 0 };
@@ -56,7 +56,7 @@ fn check(transcript: &str) {
 
 struct Bench {
     directory: Directory,
-    /// Of the last opening, which commands without a generation mean.
+    /// Each client's latest generation, the default for commands that name none.
     generations: BTreeMap<ClientId, Generation>,
     crowd: usize,
 }

@@ -1,5 +1,5 @@
-//! Who is online, and what they said lately: ordered maps that can be kept as they were at any revision for the
-//! price of a pointer, so that lookups and large answers need no lock and stop nobody.
+//! The online users and recent messages. They are held in persistent ordered maps, so a snapshot at any revision
+//! costs only a pointer copy, and lookups and large responses need no lock.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use super::{Edges, Revocations};
 use crate::Format;
 use crate::command::Principal;
 
-/// All users and what they said lately, true at one revision.
+/// The online users and recent messages as of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Users {
     pub(super) by_name: OrdMap<Username, User>,
     registrations: usize,
-    /// How many of them the sessions of each subject hold together.
+    /// The total number of registrations held by each subject's sessions.
     by_subject: OrdMap<Subject, usize>,
     messages: Messages,
     revision: Revision,
@@ -33,26 +33,26 @@ pub struct Users {
     pub(super) format: Format,
 }
 
-/// One user's devices; there is at least one.
+/// The registered devices of one user. There is at least one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
-    /// In order of the device's name. The first lies here: nearly everybody has one, and what is elsewhere in memory
-    /// takes long to reach.
+    /// Sorted by device name. One device is stored inline, because most users have only one and this avoids a cache
+    /// miss.
     devices: SmallVec<[(Device, Arc<Registration>); 1]>,
 }
 
-/// A device that is there, and who says so.
+/// The record that one device of a user is online.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// What everybody may know of it.
+    /// The registration's public address, metadata and connection time.
     pub presence: Presence,
-    /// The revision of its last change.
+    /// The revision of the registration's last change.
     pub revision: Revision,
-    /// Whose session holds it.
+    /// The session that holds the registration.
     pub holder: Holder,
 }
 
-/// The session that holds a registration. It is live: what an ended one held is gone.
+/// The session that holds a registration. It is always live, because ending a session removes its registrations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder(Arc<(ClientId, Principal)>);
 
@@ -65,7 +65,7 @@ impl Holder {
         (*self.0).clone()
     }
 
-    /// Whose session it is.
+    /// The session's client id.
     #[must_use]
     pub fn client(&self) -> &ClientId {
         &self.0.0
@@ -77,13 +77,12 @@ impl Holder {
 }
 
 impl User {
-    /// The devices, in order of their names.
+    /// The user's devices, sorted by name.
     #[must_use]
     pub fn devices(&self) -> &[(Device, Arc<Registration>)] {
         &self.devices
     }
 
-    /// The registration of one of them.
     pub(super) fn registration(&self, device: &Device) -> Option<&Registration> {
         let at = self.position(device).ok()?;
         Some(&self.devices[at].1)
@@ -116,7 +115,8 @@ impl Users {
         self.format >= Format(4)
     }
 
-    /// Whether writes carry their token into the log, where a revoked one is refused.
+    /// Whether writes carry their token into the log, so that a write with a revoked token is refused when it is
+    /// applied.
     #[must_use]
     pub fn checks_tokens(&self) -> bool {
         self.format >= crate::command::Token::SINCE
@@ -150,29 +150,28 @@ impl Users {
             || !self.webhooks.is_clone_of(&earlier.webhooks)
     }
 
-    /// Says that all of it is true at this revision, where the numbers of a new life begin.
+    /// Sets the current revision, after a restore or a deletion.
     pub(super) const fn go_on_from(&mut self, revision: Revision) {
         self.revision = revision;
     }
 
-    /// The revision all of it is true at.
+    /// The revision that this state reflects.
     #[must_use]
     pub const fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// What was said lately.
+    /// The retained messages.
     #[must_use]
     pub const fn messages(&self) -> &Messages {
         &self.messages
     }
 
-    /// To change what is kept of it.
     pub(super) const fn messages_mut(&mut self) -> &mut Messages {
         &mut self.messages
     }
 
-    /// Somebody says something, at the next revision.
+    /// Adds a message and advances to its revision.
     pub(super) fn say(&mut self, said: Arc<Said>) {
         debug_assert!(said.message.revision > self.revision, "revisions only grow");
         self.revision = said.message.revision;
@@ -185,7 +184,7 @@ impl Users {
         self.by_name.len()
     }
 
-    /// Whether nobody is online.
+    /// Whether no user is online.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty()
@@ -197,7 +196,7 @@ impl Users {
         self.registrations
     }
 
-    /// One user.
+    /// The user with this name, if online.
     #[must_use]
     pub fn get(&self, username: &Username) -> Option<&User> {
         self.by_name.get(username)
@@ -226,7 +225,7 @@ impl Users {
         self.by_name.get(username)?.registration(device)
     }
 
-    /// All registrations in order of name and device, or those after one.
+    /// The registrations in username and device order, starting after `after` if given.
     pub(super) fn registrations_after<'a>(
         &'a self,
         after: Option<(&'a Username, &'a Device)>,
@@ -240,8 +239,8 @@ impl Users {
         })
     }
 
-    /// How many registrations the sessions of a subject hold together. A client without a
-    /// subject has one session only, which counts its own.
+    /// The total number of registrations held by a subject's sessions. Returns 0 for a client without a subject,
+    /// whose only session keeps its own count.
     #[must_use]
     pub fn held_by(&self, principal: &Principal) -> usize {
         match principal {
@@ -256,7 +255,7 @@ impl Users {
         self.by_name.get(username).map_or(0, |user| user.devices.len())
     }
 
-    /// Sets a registration; its revision becomes that of all.
+    /// Inserts or replaces a registration and advances to its revision.
     pub(super) fn insert(
         &mut self,
         username: Username,
@@ -268,7 +267,7 @@ impl Users {
         self.restore(username, device, registration)
     }
 
-    /// Sets a registration that was there at the revision of all.
+    /// Inserts or replaces a registration without changing the current revision.
     pub(super) fn restore(
         &mut self,
         username: Username,
@@ -278,7 +277,7 @@ impl Users {
         let holder = registration.holder.clone();
         let alone = User { devices: smallvec![(device.clone(), Arc::clone(&registration))] };
         let mut edges = Edges::default();
-        // Nearly everybody has one device, and to find a name is the dearest part of this.
+        // Insert first: most users have one device, and the name lookup is the most expensive step.
         if let Some(mut user) = self.by_name.insert(username.clone(), alone) {
             let position = user.position(&device);
             let devices = &mut user.devices;
@@ -287,7 +286,7 @@ impl Users {
                 Err(at) => devices.insert(at, (device, registration)),
             }
             self.by_name.insert(username, user);
-            // Only the same principal takes one over.
+            // A takeover keeps the principal, so the counts do not change.
             if position.is_ok() {
                 return edges;
             }
@@ -301,7 +300,7 @@ impl Users {
         edges
     }
 
-    /// Takes a registration away, at the next revision.
+    /// Removes a registration and advances to the next revision.
     pub(super) fn remove(&mut self, username: &Username, device: &Device) -> Edges {
         self.revision = self.revision.next();
         let Some(mut user) = self.by_name.remove(username) else { return Edges::default() };

@@ -23,7 +23,7 @@ pub use event::{EventType, EventTypes, QueuedEvent};
 /// The replicated part of an endpoint's configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// The unique name.
+    /// The endpoint's unique name.
     pub name: String,
     /// The event types to deliver.
     pub events: EventTypes,
@@ -56,7 +56,7 @@ impl Webhooks {
         active().count() == endpoints.len() && active().all(|it| endpoints.contains(it.endpoint()))
     }
 
-    /// Whether neither has changed since one was cloned from the other, in constant time.
+    /// Whether `self` and `other` are unchanged clones of each other, in constant time.
     #[must_use]
     pub fn is_clone_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0) || self.0.is_empty() && other.0.is_empty()
@@ -76,7 +76,7 @@ impl Webhooks {
         }
     }
 
-    /// Takes the sender's configuration. The events of a new endpoint start after `revision`.
+    /// Applies the webhook sender's configuration. The events of a new endpoint start after `revision`.
     pub(super) fn configure(
         &mut self,
         endpoints: Vec<Endpoint>,
@@ -141,7 +141,7 @@ impl Directory {
         self
     }
 
-    /// Drops what [`Self::taken_from`] added if a log in `format` cannot store it.
+    /// Drops the cluster ids that [`Self::taken_from`] added, if a log in `format` cannot store them.
     #[must_use]
     pub fn limited_to(mut self, format: Format) -> Self {
         if format < Format(5) {

@@ -1,4 +1,4 @@
-//! What the write of a live session does to the directory.
+//! Applies the writes of live sessions to the directory.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::Format;
 use crate::command::{Applied, Publication, Refusal, Write};
 
 impl Directory {
-    /// The result of a new write of a live session, or `None` where a bound forbids it.
+    /// Applies a live session's write that is not a retry. Returns `None` if it would exceed a limit.
     pub(super) fn write_anew(
         &mut self,
         holder: Holder,
@@ -141,7 +141,7 @@ impl Directory {
             return Applied::refused(kind, refusal);
         }
         for holder in holders {
-            // One may hold several of them.
+            // One session may hold several of the devices, so it may already have ended.
             if let Some((generation, _)) = self.live_session(&holder.0) {
                 self.expire(&holder.0, generation, Reason::Expired, effects);
                 effects.push(Effect::Ended(holder));
@@ -199,8 +199,8 @@ impl Directory {
         Some(Applied::Connected { username, device, revision })
     }
 
-    /// Whether a session, or all of a subject, have as many registrations as they may. Servers of older versions
-    /// know no such bound, and all have to decide alike.
+    /// Whether the session or its subject has reached its registration limit. The limits apply only from format 3,
+    /// because older servers do not enforce them and all servers must reach the same result.
     fn holds_much(&self, holder: &Holder) -> bool {
         let session = self.sessions.get(holder.client());
         let held = session.map_or(0, |session| session.registrations.len());

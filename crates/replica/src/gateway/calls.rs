@@ -1,4 +1,4 @@
-//! Carries calls into the store's log (R45).
+//! Submits a gateway's calls to the log store (R45).
 
 use rollcall_shared::time::Instant;
 
@@ -22,7 +22,7 @@ impl Gateway {
         self.caller.poll_answer()
     }
 
-    /// Whether this gateway delivers the webhooks: it is the coordinator.
+    /// Whether this gateway delivers webhooks, which only the coordinator does.
     #[must_use]
     pub const fn sends_webhooks(&self) -> bool {
         self.keeper.is_on() && !self.differs && !self.has_stopped
@@ -43,7 +43,8 @@ impl Gateway {
         });
     }
 
-    /// Also drops the queued attempts of calls that timed out, so that a slow store cannot make them pile up.
+    /// Flushes calls and drops the queued attempts of those that timed out, so that they cannot pile up behind a
+    /// slow log store.
     pub(super) fn expire_calls(&mut self) {
         self.flush_calls();
         self.queue.retain_calls(|id| self.caller.is_pending(id));

@@ -1,4 +1,4 @@
-//! The clients of a gateway: their links, sessions and requests.
+//! A gateway's handling of client connections, sessions and requests.
 
 use rollcall_shared::id::{ClientId, RequestId};
 
@@ -48,11 +48,11 @@ impl Gateway {
         }
     }
 
-    /// A request waits for the session of its link, which is asked for if it was not.
+    /// Queues a request until its connection has a session, and requests the session if necessary.
     fn await_session(&mut self, link: LinkId, request: Request) {
         let id = request.id();
         let Some(known) = self.links.get_mut(link) else { return };
-        // What a `Hello` is told must have all that came before it.
+        // A `Hello` always attaches again, because its response must reflect all earlier writes.
         let asks =
             matches!(request, Request::Open(_)) || !matches!(known.session, LinkSession::Asked(_));
         if (asks && self.queue.is_full()) || known.push_waiting(request).is_err() {
@@ -64,7 +64,7 @@ impl Gateway {
         }
     }
 
-    /// Says that a link needs its session. While this gateway counts as gone, that is said when it is back.
+    /// Requests a session for a connection. A departed gateway sends the request after it rejoins.
     pub(super) fn attach(&mut self, link: LinkId) {
         let Some(known) = self.links.get(link) else { return };
         let ((client, principal), had) = (known.who.clone(), known.session.generation());
@@ -74,7 +74,8 @@ impl Gateway {
         }
     }
 
-    /// A departed gateway reports nothing, since its departure makes the others check all connections.
+    /// Reports a silent connection through the log. A departed gateway does not, since its departure makes the
+    /// others check all connections.
     fn suspect(&mut self, link: LinkId) {
         let Some(known) = self.links.get(link) else { return };
         if self.me.is_some() && self.state.directory.format() >= Format(4) && !self.queue.is_full()
@@ -93,7 +94,7 @@ impl Gateway {
         if !asked {
             return;
         }
-        // Of the links that are left one at least has asked, so that the last of these knows that it has to say so.
+        // Attach the client's remaining connections, so that the last one to close sends `Detach`.
         for link in self.links.with(&who, LinkSession::Without) {
             self.attach(link);
         }
@@ -123,7 +124,7 @@ impl Gateway {
         self.outputs.push_back(Output::Client(ClientOutput::Refused { link, request, why }));
     }
 
-    /// Answers what has waited too long.
+    /// Fails the requests whose deadline has passed.
     pub(super) fn end_waiting(&mut self) {
         while let Some((_, link, request)) = self.unanswered.pop_front_if(|it| it.0 <= self.now) {
             let waits = self.links.get_mut(link).and_then(|known| known.take_waiting(request));
@@ -143,7 +144,7 @@ impl Gateway {
         }
     }
 
-    /// The live session of who this is, as the keeper of sessions looks at it.
+    /// Whether `who` has a live session with no connection on any current gateway.
     pub(super) fn is_alone(&self, who: &Identity) -> bool {
         self.has_session(&who.0, &who.1) && !self.state.is_attached(&who.0)
     }

@@ -1,4 +1,4 @@
-//! What stands in the log of a directory that is kept elsewhere.
+//! The entries of the log that gateways share through a log store.
 
 use rollcall_shared::id::{ClientId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -11,93 +11,94 @@ use crate::format::OnlySince;
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// A gateway is there. Nobody else has its number until it is gone.
+    /// A gateway joined. Its node id is reserved until it departs.
     Joined {
-        /// Its number.
+        /// The gateway's node id.
         node: NodeId,
-        /// What it says of itself.
+        /// The gateway's format, URLs and version.
         about: About,
     },
-    /// A gateway is gone: nothing counts any more that it says later.
+    /// A gateway departed. Its later batches are ignored.
     Gone {
-        /// Its number.
+        /// The gateway's node id.
         node: NodeId,
     },
-    /// A [`Batch`], as bytes.
+    /// An encoded [`Batch`].
     Batch(Vec<u8>),
-    /// Who is there and where they joined, where the log has forgotten who came and went since the entry before, and had no
-    /// batch since.
+    /// The current gateways and their join positions. It replaces compacted joins and departures when no batch was
+    /// lost with them.
     There(Vec<(NodeId, Position, About)>),
 }
 
-/// What a gateway says of itself when it joins.
+/// The information that a gateway publishes when it joins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct About {
-    /// The newest format that it knows.
+    /// The newest format that the gateway supports.
     pub format: Format,
-    /// Where clients reach it.
+    /// The URLs at which clients reach the gateway.
     pub urls: Vec<String>,
-    /// Its version, for people.
+    /// The gateway's software version, for display.
     pub version: String,
 }
 
-/// What one gateway wants to have done, in order.
+/// An ordered list of steps that one gateway appends as a single entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// Whose it is, and which of them.
+    /// The batch's sender and number.
     pub head: Head,
-    /// What is to be done.
+    /// The steps to apply, in order.
     pub steps: Vec<Step>,
 }
 
-/// What a batch begins with.
+/// The header of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// Where its gateway joined.
+    /// The log position at which the sending gateway joined.
     pub gateway: Position,
-    /// Its number among those of this gateway: 1, 2, …. The log may have it more than once.
+    /// The batch's number among this gateway's batches, starting at 1. The log may contain duplicates.
     pub number: u64,
-    /// Up to there the gateway finds the state again after a restart.
+    /// The position up to which the sending gateway has saved its state.
     pub kept: Position,
 }
 
-/// A step of a batch. The order of the variants is part of what is stored: new ones come last.
+/// A step of a batch. The variant order is part of the stored format, so add new variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// What servers of the built-in cluster agree on, too.
+    /// A directory command, as in the built-in cluster.
     Command(Command),
-    /// This gateway has a link of a client, whose session begins with it if there is none.
+    /// The sending gateway has a connection of this client. Opens a session if the client has none.
     Attach {
-        /// Whose.
+        /// The session's client id.
         client: ClientId,
-        /// Who stands behind it.
+        /// The session's owner.
         principal: Principal,
     },
-    /// It has none any more.
+    /// The sending gateway's last connection of this client has closed.
     Detach {
-        /// Whose.
+        /// The session's client id.
         client: ClientId,
-        /// Who stands behind it.
+        /// The session's owner.
         principal: Principal,
     },
-    /// A session ends that was without a link for its grace.
+    /// Ends a session that has had no connection for its grace period.
     Expire {
-        /// Whose.
+        /// The session's client id.
         client: ClientId,
-        /// The session meant; in any other it has no effect.
+        /// The session generation to end. Any other generation is unaffected.
         generation: Generation,
-        /// The last command that gave it a link, as far as the keeper had read. If there was a later one it has no effect:
-        /// a client that came back for a moment has all of the grace again.
+        /// The index of the session's last attachment that the coordinator had read. A later attachment cancels
+        /// this step, so a client that reconnected briefly gets a full grace period again.
         attached_at: Index,
     },
-    /// After so many commands the state of the gateway that joined first had this sum.
+    /// The checksum of the coordinator's state at this applied index.
     Sum(Index, u64),
     /// This client's active connection is silent or closing. The state does not change (G7).
     Suspect(#[serde(with = "OnlySince::<4>")] (ClientId, Principal)),
 }
 
 impl Batch {
-    /// The bytes of a batch with so many of the steps as there is room for, one at least, and how many that is.
+    /// Encodes a batch with as many steps as fit into `max_bytes`, but at least one. Returns the bytes and the
+    /// number of steps.
     pub fn encode<'a>(
         format: Format,
         head: &Head,
@@ -119,10 +120,10 @@ impl Batch {
         (bytes, count)
     }
 
-    /// Reads a batch.
+    /// Decodes a batch.
     ///
     /// # Errors
-    /// It says nothing that this version knows.
+    /// The bytes are not a valid batch in any format that this version supports.
     pub fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
         let read = || {
             let (format, rest) = Format::FIRST.read::<Format>(bytes)?;
@@ -142,6 +143,6 @@ impl Batch {
     }
 }
 
-/// An entry says nothing that this version knows.
+/// The error for a log entry that this version cannot decode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreadable;

@@ -1,5 +1,5 @@
-//! For how long a gateway has not heard its log. Only time counts in which it ran: a process that did not run did not
-//! listen either.
+//! Tracks how long a gateway has been out of contact with its log store. Only time in which the process ran counts,
+//! because a paused process cannot receive anything.
 
 use std::time::Duration;
 
@@ -9,34 +9,34 @@ use super::{Config, reads};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hearing {
-    /// For how long nothing has proved that the state is the newest.
+    /// How long the state has not been confirmed as current.
     unproved: Duration,
-    /// For how long nothing came at all, neither an entry nor such a proof.
+    /// How long neither an entry nor a confirmation that the state is current has arrived.
     silent: Duration,
-    /// Since when a state is on its way here, so that there is nothing to hear.
+    /// When a snapshot was requested. No entries are expected while it loads.
     loads_since: Option<Instant>,
 }
 
-/// What has to be done about it.
+/// The actions required after losing contact with the log store.
 pub(super) struct Lost {
-    /// Clients have to move: they wait for a newer state.
+    /// The state may be stale, so clients must move to another gateway.
     pub(super) is_cut_off: bool,
-    /// The place has to be given up: this gateway may be of no use for long.
+    /// The gateway must give up its lease, because it may be unusable for a long time.
     pub(super) is_silent: bool,
 }
 
 impl Hearing {
-    /// An entry came, or a state.
+    /// Records that an entry or a snapshot arrived.
     pub(super) const fn told(&mut self) {
         (self.silent, self.loads_since) = (Duration::ZERO, None);
     }
 
-    /// A state is asked for.
+    /// Records that a snapshot was requested.
     pub(super) const fn loads(&mut self, now: Instant) {
         self.loads_since = Some(now);
     }
 
-    /// This gateway ran for so long. Until `heard` its state was the newest.
+    /// Accounts for `ran` of running time, given the latest time at which the state was known to be current.
     pub(super) fn pass(
         &mut self,
         ran: Duration,
@@ -47,7 +47,7 @@ impl Hearing {
         let is_fresh = now.since(heard) <= 2 * reads::EVERY;
         let add = |time: Duration| if is_fresh { Duration::ZERO } else { time + ran };
         (self.unproved, self.silent) = (add(self.unproved), add(self.silent));
-        // One that never gets a state must not become the keeper.
+        // Limit the wait for a snapshot: a gateway that never gets one must not become the coordinator.
         let is_young = |since| now.since(since) < config.trimmed_after.min(Config::TRIMMED_AFTER);
         let waits = self.loads_since.is_some_and(|since| heard <= since && is_young(since));
         let is_cut_off = self.unproved >= config.cutoff;

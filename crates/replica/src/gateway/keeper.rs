@@ -1,9 +1,8 @@
-//! What one gateway does for all: it ends sessions that no gateway has a link of, sees to the settings that count for
-//! all, and says what the log may forget.
+//! The coordinator role: one gateway expires sessions that have no connection, replicates its settings, and decides
+//! how far the log is trimmed.
 //!
-//! It is the one that joined first of those that are there. Two that take themselves for it do no harm, nor does one that
-//! has not read all of the log: what they want is in the log, and names the session it means and the last link of it that
-//! they know of.
+//! The coordinator is the current gateway that joined first. A second or lagging coordinator is harmless, because
+//! its actions go through the log, and an expiry names the session and its last known attachment.
 
 use std::time::Duration;
 
@@ -21,19 +20,20 @@ use crate::erasure::Deadline;
 use crate::sessions::Identity;
 use crate::sessions::timers::Timers;
 
-/// What the keeper knows; other gateways know nothing here.
+/// The coordinator's state. It is unused on other gateways.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keeper {
     is_on: bool,
-    /// When sessions end that are alone.
+    /// The expiry timers of sessions without a connection.
     timers: Timers,
-    /// The search for those: behind whom it goes on, if anybody is left.
+    /// The scan for sessions without a connection, if one is running, with the client after which it continues.
     searches: Option<Option<ClientId>>,
-    /// When the settings are looked at again.
+    /// When settings, retention and trimming are next checked.
     tends_from: Instant,
-    /// Up to there the log was told to forget.
+    /// The position up to which a trim was last requested.
     trimmed: Position,
-    /// The next such place, since when nobody needs what is before it, and how much the log had said by then.
+    /// The next trim position, the time since which no gateway has needed earlier entries, and the bytes read by
+    /// then.
     to_trim: (Position, Instant, u64),
     pub(super) erasure: Erasure,
 }
@@ -48,28 +48,28 @@ impl Keeper {
         [searches, self.timers.next()].into_iter().flatten().min()
     }
 
-    /// Begins or ends to be the keeper. One that begins knows nothing, and looks at all sessions.
+    /// Starts or stops acting as coordinator. A new coordinator has no timers and scans all sessions.
     pub(super) fn turn(&mut self, is_on: bool, told: u64) {
         let to_trim = (Position::default(), Instant::default(), told);
         *self = Self { is_on, trimmed: self.trimmed, to_trim, ..Self::default() };
         self.search();
     }
 
-    /// A gateway is gone: some sessions may be alone now.
+    /// Restarts the scan for sessions without a connection, for example after a gateway departs.
     pub(super) fn search(&mut self) {
         if self.is_on {
             self.searches = Some(None);
         }
     }
 
-    /// A session is not alone, or is over.
+    /// Stops a session's expiry timer, because it has a connection or has ended.
     pub(super) fn forget(&mut self, who: &Identity) {
         self.timers.stop(who);
     }
 }
 
 impl Gateway {
-    /// Does what is due, if this gateway is the keeper.
+    /// Performs the coordinator's due tasks, if this gateway is the coordinator.
     pub(super) fn keep(&mut self) {
         let first = self.state.keeper().map(|(_, member)| member.joined);
         let is_keeper = first.is_some() && first == self.me;
@@ -106,14 +106,14 @@ impl Gateway {
         }
     }
 
-    /// Counts the time of a session if it is alone now.
+    /// Starts the session's expiry timer if it has no connection.
     pub(super) fn watch_over(&mut self, who: Identity) {
         if self.keeper.is_on && self.is_alone(&who) {
             self.keeper.timers.set(self.now + self.state.directory.grace(), who);
         }
     }
 
-    /// Looks for sessions that are alone, some at a time.
+    /// Scans the next portion of sessions and starts timers for those without a connection.
     fn find_alone(&mut self) {
         let Some(after) = self.keeper.searches.take() else { return };
         let sessions = self.state.directory.live_sessions_after(after.as_ref());
@@ -131,7 +131,7 @@ impl Gateway {
         }
     }
 
-    /// Sees to what the log has to say for all.
+    /// Queues the due format, settings and retention commands, and requests a log trim if one is due.
     fn tend(&mut self) {
         let directory = &self.state.directory;
         let known = self.state.gateways.values().map(|member| member.about.format);
@@ -149,7 +149,8 @@ impl Gateway {
         if self.now.since(since) < self.config.trimmed_after && !is_long {
             return;
         }
-        // One that has said nothing yet may never have a state, and must not fill the log.
+        // Once the log is large, ignore gateways that never reported a saved position: they may never get a
+        // snapshot, and must not let the log fill up.
         let kept = self.state.gateways.values().map(|member| member.kept);
         let needed = kept.filter(|kept| kept.0 > 0 || !is_long).min();
         let is_erasing = self.keeper.trimmed < self.keeper.erasure.marker;
@@ -166,9 +167,9 @@ impl Gateway {
     }
 }
 
-/// How often the keeper looks at settings.
+/// How often the coordinator checks settings, retention and trimming.
 const TENDING: Duration = Duration::from_secs(1);
-/// So many sessions end together.
+/// The maximum number of sessions expired in one round.
 const EXPIRED_AT_ONCE: usize = 1_000;
-/// So many sessions are looked at before what else happens has its turn.
+/// The maximum number of sessions scanned before other input is handled.
 const SEARCHED_AT_ONCE: usize = 4_096;

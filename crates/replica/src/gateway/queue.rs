@@ -1,5 +1,5 @@
-//! What a gateway wants of the log: steps that wait for the next batch, and batches that were given to the log and have
-//! not come back from it. Each step knows who waits for it.
+//! A gateway's outgoing steps: those waiting for the next batch, and batches sent to the log store but not yet read
+//! back. Each step has a waiter for its result.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,30 +13,30 @@ use crate::command::CallId;
 use crate::consensus::ids::Position;
 use crate::{Format, LinkId};
 
-/// Who waits for a step.
+/// The local recipient of a step's result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Waiter {
-    /// Nobody, or nobody any more.
+    /// The step has no waiter, or its request has timed out.
     #[default]
     Nobody,
-    /// A link, for its session.
+    /// A connection that waits for its session.
     Session(LinkId),
-    /// Whoever asked for a write, until then.
+    /// A client's write request, with its deadline.
     Write(LinkId, RequestId, Instant),
     /// A call of this gateway.
     Call(CallId),
 }
 
-/// One gateway's steps on their way.
+/// One gateway's queued and in-flight steps.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
     waiting: VecDeque<(Step, Waiter)>,
-    /// Batches that the log may have, by their numbers.
+    /// The numbers and waiters of batches that were sent but not yet read back.
     given: VecDeque<(u64, Vec<Waiter>)>,
     last: u64,
-    /// For how long this gateway has run since it gave the log the last one, if the log has yet to say that it has it.
+    /// The running time since the last batch was sent, or `None` once the log store has confirmed it.
     busy_for: Option<Duration>,
-    /// Up to there this gateway has said that it has kept the state.
+    /// The saved position that this gateway last reported.
     told: Position,
 }
 
@@ -58,12 +58,12 @@ impl Queue {
         self.told
     }
 
-    /// Whether so much waits that clients must ask elsewhere.
+    /// Whether the queue is full, so that client requests are rejected as overloaded.
     pub(super) fn is_full(&self) -> bool {
         self.waiting.len() >= MOST_WAITING
     }
 
-    /// Whether what the keeper wants has to wait, so that there is room for clients.
+    /// Whether the coordinator must hold back its own steps to leave space for clients.
     pub(super) fn is_half_full(&self) -> bool {
         self.waiting.len() >= MOST_WAITING / 2
     }
@@ -92,14 +92,14 @@ impl Queue {
         Some((self.last, bytes))
     }
 
-    /// The log has a batch: the next one may follow.
+    /// Records that the log store has appended a batch, so that the next one can be sent.
     pub(super) fn appended(&mut self, number: u64) {
         if number == self.last {
             self.busy_for = None;
         }
     }
 
-    /// This gateway has run for so long since it was asked last. For how long the log has not taken a batch.
+    /// Adds `ran` of running time, and returns how long the current batch has been unconfirmed.
     pub(super) fn has_waited(&mut self, ran: Duration) -> Duration {
         self.busy_for.as_mut().map_or(Duration::ZERO, |busy_for| {
             *busy_for += ran;
@@ -107,30 +107,31 @@ impl Queue {
         })
     }
 
-    /// A batch has come back from the log: who waits for its steps, in their order.
+    /// Handles a batch read back from the log, and returns the waiters of its steps in order.
     pub(super) fn came_back(&mut self, number: u64) -> Vec<Waiter> {
-        // In the log it is, whether that was answered or not.
+        // The batch is in the log, whether or not the append was confirmed.
         self.appended(number);
         let first = self.given.pop_front_if(|(first, _)| *first == number);
         first.map(|(_, waiters)| waiters).unwrap_or_default()
     }
 
-    /// Those who have waited too long for a write: first those whose write the log does not have and will not get, then
-    /// those of whose write nothing is known.
+    /// Removes the writes that timed out. The first list has unsent writes, which will never be applied; the second
+    /// has sent writes, whose outcome is unknown.
     pub(super) fn end_waiting(&mut self, now: Instant) -> [Vec<(LinkId, RequestId)>; 2] {
         self.take(|due| due <= now)
     }
 
-    /// What this gateway wanted counts for nothing, as it is counted as gone: nobody waits any more, and what was given to
-    /// the log was not and will not be applied.
+    /// Discards all steps after this gateway has departed, and returns the waiting writes. Batches that were sent
+    /// but not read back will never be applied.
     pub(super) fn begin_anew(&mut self) -> Vec<(LinkId, RequestId)> {
         let waiting = self.take(|_| true).concat();
-        // Later numbers than before: the log may yet answer what it was given.
+        // Keep the batch counter, because confirmations of earlier batches may still arrive.
         *self = Self { last: self.last, ..Self::default() };
         waiting
     }
 
-    /// A state took the place of the one before in which these batches are: who waited for their steps.
+    /// Drops the sent batches up to number `through`, which will not be read back (for example after a snapshot
+    /// install), and returns their waiters.
     pub(super) fn passed_over(&mut self, through: u64) -> Vec<Waiter> {
         let mut waiting = Vec::new();
         while let Some((number, waiters)) = self.given.pop_front_if(|(first, _)| *first <= through)
@@ -162,7 +163,7 @@ impl Queue {
     }
 }
 
-/// The most steps that wait.
+/// The maximum number of queued steps.
 const MOST_WAITING: usize = 65_536;
-/// The most bytes of a batch: what an etcd takes unless told otherwise, with some room.
+/// The maximum size of a batch in bytes, safely below etcd's default request limit.
 const BATCH_BYTES: usize = 1 << 20;

@@ -1,7 +1,8 @@
-//! Reads of a gateway's clients: each is answered from a state that has all that the log had when it was asked.
+//! Linearizable reads on a gateway. Each read is answered from a state that includes everything that was in the log
+//! when the read arrived.
 //!
-//! The log is asked how far that is, once for all reads that wait. It is asked now and then in any case: that is how a
-//! gateway knows that it is up to date.
+//! One read point request to the log store serves all waiting reads. A request is also sent periodically without
+//! reads, to confirm that the gateway is up to date.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,14 +13,14 @@ use crate::consensus::ids::{Position, ReadId};
 
 #[derive(Clone, Debug)]
 pub(super) struct Reads {
-    /// Not asked for yet, each with the time until which it waits.
+    /// Reads that no read point request covers yet, each with its deadline.
     waiting: Vec<(ReadId, Instant)>,
-    /// The question that is not answered.
+    /// The read point request in flight.
     asked: Option<Question>,
-    /// Those that are answered, and wait until so much is applied.
+    /// Answered read point requests, each waiting until its position is applied.
     known: VecDeque<(Position, Question)>,
     last: u64,
-    /// Until when this state was the newest.
+    /// The latest time at which the state is known to have been current.
     heard: Instant,
 }
 
@@ -39,10 +40,10 @@ impl Reads {
         self.waiting.push((read, until));
     }
 
-    /// The number of a question to the log, if one is due and none is on its way.
+    /// Starts a read point request and returns its ticket, if one is due and none is in flight.
     pub(super) fn poll(&mut self, now: Instant) -> Option<u64> {
         let is_due = !self.waiting.is_empty() || now >= self.heard + EVERY || self.last == 0;
-        // What the last one brings is waited for too: else they would pile up.
+        // Also limit the answered requests that wait for their position, or they would pile up.
         if !is_due || self.asked.is_some() || self.known.len() >= MOST_KNOWN {
             return None;
         }
@@ -51,12 +52,12 @@ impl Reads {
         Some(self.last)
     }
 
-    /// Something else proves that the state was the newest until then.
+    /// Records other evidence that the state was current at `until`.
     pub(super) fn hear(&mut self, until: Instant) {
         self.heard = self.heard.max(until);
     }
 
-    /// The log has said how far it is.
+    /// Handles the log store's response to a read point request.
     pub(super) fn answered(&mut self, ticket: u64, point: Position) {
         if ticket == self.last
             && let Some(question) = self.asked.take()
@@ -65,7 +66,7 @@ impl Reads {
         }
     }
 
-    /// The reads that this state answers.
+    /// Removes and returns the reads that a state at `position` can answer.
     pub(super) fn release(&mut self, position: Position) -> Vec<ReadId> {
         let mut released = Vec::new();
         while let Some((_, question)) = self.known.pop_front_if(|(point, _)| *point <= position) {
@@ -75,7 +76,7 @@ impl Reads {
         released
     }
 
-    /// Those that have waited too long.
+    /// Removes and returns the reads whose deadline has passed.
     pub(super) fn end_waiting(&mut self, now: Instant) -> Vec<ReadId> {
         let of_questions = self.known.iter_mut().map(|(_, question)| question);
         let of_questions = of_questions.chain(&mut self.asked).map(|question| &mut question.reads);
@@ -84,13 +85,13 @@ impl Reads {
         over.map(|(read, _)| read).collect()
     }
 
-    /// Since when nothing proves that this state is the newest.
+    /// The latest time at which the state is known to have been current.
     pub(super) const fn heard(&self) -> Instant {
         self.heard
     }
 }
 
-/// How often the log is asked where nobody reads.
+/// How often a read point is requested when there are no reads.
 pub(super) const EVERY: Duration = Duration::from_millis(500);
-/// The most questions whose answers wait for the state.
+/// The maximum number of answered read point requests that wait for their position to be applied.
 const MOST_KNOWN: usize = 64;

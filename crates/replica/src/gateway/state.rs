@@ -1,4 +1,4 @@
-//! What all gateways of a directory agree on: the same after the same entries.
+//! The replicated state of gateways. The same log entries always produce the same state.
 
 use std::collections::BTreeMap;
 
@@ -13,45 +13,45 @@ use crate::directory::{Bounds, Directory, Effect, Outcome};
 use crate::fault::{Fault, planted};
 use crate::sessions::Identity;
 
-/// The directory, and who serves it.
+/// The directory and the gateways that serve it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    /// The last entry of which all is in it.
+    /// The position of the last fully applied entry.
     pub position: Position,
-    /// The gateways that are there.
+    /// The current gateways, by node id.
     pub gateways: BTreeMap<NodeId, Member>,
-    /// The directory itself.
+    /// The replicated directory.
     pub directory: Directory,
 }
 
-/// A gateway that is there.
+/// A gateway that has joined and not departed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Where in the log it joined.
+    /// The log position at which the gateway joined.
     pub joined: Position,
-    /// What it said of itself then.
+    /// The information that the gateway published when it joined.
     pub about: About,
-    /// The number of its last batch.
+    /// The number of the gateway's last batch.
     pub batch: u64,
-    /// Up to there it finds the state again after a restart: the log must not lose what comes later.
+    /// The position up to which the gateway has saved its state. The log must retain later entries.
     pub kept: Position,
 }
 
 impl State {
-    /// The state of a directory whose log begins at this place.
+    /// Creates the empty state of a directory whose log starts at `begins_at`.
     #[must_use]
     pub fn new(begins_at: Position, first: Revision, format: Format) -> Self {
         let directory = Directory::new(first, Bounds::default()).in_format(format);
         Self { position: begins_at, gateways: BTreeMap::new(), directory }
     }
 
-    /// Whether the gateway is there that joined at this place.
+    /// Whether the gateway that joined at this position is still a member.
     #[must_use]
     pub fn is_there(&self, gateway: Position) -> bool {
         self.gateways.values().any(|member| member.joined == gateway)
     }
 
-    /// The gateway that sees to what one has to do for all: of those that are there, the one that joined first.
+    /// The coordinator, which is the current gateway that joined first.
     #[must_use]
     pub fn keeper(&self) -> Option<(NodeId, &Member)> {
         let first = self.gateways.iter().min_by_key(|(_, member)| member.joined);
@@ -63,18 +63,20 @@ impl State {
         if self.directory.applied() > Index(0) { self.position } else { Position(0) }
     }
 
-    /// Whether any gateway that is there has a link of this client.
+    /// Whether any current gateway has a connection of this client.
     pub(crate) fn is_attached(&self, client: &ClientId) -> bool {
         self.directory.attached(client).iter().any(|gateway| self.is_there(*gateway))
     }
 
-    /// Whether this entry was taken in before. Of those that share a position it does no harm to take one in twice.
+    /// Whether the entry was already applied. Departures and member lists can share a position, and are safe to
+    /// apply twice.
     pub(crate) fn has(&self, at: Position, entry: &Entry) -> bool {
         let is_alone = matches!(entry, Entry::Joined { .. } | Entry::Batch(_));
         at < self.position || at == self.position && is_alone
     }
 
-    /// Takes in the next entry. Gives back the batch whose steps are to be applied now, if it counts.
+    /// Starts applying the next entry. If it is a batch that takes effect, returns it so that the caller applies
+    /// its steps.
     pub(crate) fn begin(
         &mut self,
         at: Position,
@@ -82,7 +84,7 @@ impl State {
     ) -> Result<Option<Batch>, Unreadable> {
         match entry {
             Entry::Joined { node, about } => {
-                // What it has kept it says with its first batch.
+                // The gateway reports its saved position in its first batch.
                 let member = Member { joined: at, about, batch: 0, kept: Position(0) };
                 self.gateways.insert(node, member);
             }
@@ -135,7 +137,8 @@ impl State {
         Ok(())
     }
 
-    /// Whether a batch counts: its gateway is there, and it did not come before.
+    /// Records a batch's header and returns whether the batch takes effect: its gateway is a member and it is not a
+    /// duplicate.
     fn heeds(&mut self, head: &Head) -> bool {
         let Head { gateway, number, kept } = *head;
         let sender = self.gateways.values_mut().find(|member| member.joined == gateway);
@@ -146,12 +149,13 @@ impl State {
         is_new
     }
 
-    /// All of the entry that began is applied.
+    /// Marks the entry at `at` as fully applied.
     pub(crate) const fn finish(&mut self, at: Position) {
         self.position = at;
     }
 
-    /// A number that is another one where states went apart: each change has a revision, and what is refused has none.
+    /// A cheap checksum that detects diverged states. Counters suffice, because every change takes a revision and a
+    /// refused write takes none.
     pub(crate) fn sum(&self) -> u64 {
         let Self { directory, gateways, .. } = self;
         let numbers = [
@@ -165,13 +169,13 @@ impl State {
         numbers.iter().fold(0, |sum: u64, number| sum.wrapping_mul(0x0100_0000_01b3) ^ number)
     }
 
-    /// Applies a command.
+    /// Applies a command at the next index.
     pub(crate) fn apply(&mut self, command: Command, effects: &mut Vec<Effect>) -> Outcome {
         let next = self.directory.applied().next();
         self.directory.apply(next, command, effects)
     }
 
-    /// Ends a session, unless a link came of which the keeper did not know yet.
+    /// Ends a session, unless it has had an attachment that the coordinator had not yet read.
     pub(crate) fn expire(
         &mut self,
         client: ClientId,
@@ -184,7 +188,7 @@ impl State {
         }
     }
 
-    /// A gateway has a link of a client.
+    /// Records that `gateway` has a connection of a client, and opens its session if necessary.
     pub(crate) fn attach(&mut self, gateway: Position, (client, principal): Identity) -> Opened {
         let open = Command::Open { client: client.clone(), principal };
         let Outcome::Opened(opened) = self.apply(open, &mut Vec::new()) else {
@@ -196,7 +200,7 @@ impl State {
         opened
     }
 
-    /// A gateway has no link of a client any more.
+    /// Records that `gateway` has no more connections of a client.
     pub(crate) fn detach(&mut self, gateway: Position, (client, principal): &Identity) {
         if self.directory.live_session(client).is_some_and(|(_, owner)| owner == principal) {
             self.set_attached(client, gateway, false);

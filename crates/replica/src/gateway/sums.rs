@@ -1,5 +1,5 @@
-//! Whether all gateways have the same state: now and then each takes a sum of its own, and the keeper says in the log which
-//! one it should be.
+//! Detects diverged gateways. Each gateway periodically computes a checksum of its state, and compares it with the
+//! one that the coordinator appends to the log.
 
 use super::entry::Step;
 use super::queue::Waiter;
@@ -8,7 +8,7 @@ use crate::ClientOutput;
 use crate::consensus::ids::Index;
 
 impl Gateway {
-    /// Takes the sum of the state when it is due. The keeper tells all.
+    /// Computes the state's checksum when one is due. The coordinator also appends it to the log.
     pub(super) fn sum_up(&mut self) {
         let applied = self.state.directory.applied();
         let is_new = self.sums.back().is_none_or(|(last, _)| *last < applied);
@@ -24,7 +24,8 @@ impl Gateway {
         }
     }
 
-    /// The state of the gateway that joined first had this sum.
+    /// Compares the coordinator's checksum at index `after` with the local one, and requests a snapshot if they
+    /// differ.
     pub(super) fn compare(&mut self, after: Index, theirs: u64) {
         let differs = |(at, ours): &(Index, u64)| *at == after && *ours != theirs;
         if self.sums.iter().any(differs) {
@@ -35,7 +36,7 @@ impl Gateway {
     }
 }
 
-/// After so many commands the states of all gateways are compared.
+/// The number of commands between checksums.
 pub(super) const SUM_EVERY: u64 = 1_024;
-/// So many sums are kept: what the keeper says is of a while ago.
+/// The number of checksums retained, since the coordinator's arrive with a delay.
 const SUMS: usize = 64;

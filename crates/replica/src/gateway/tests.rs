@@ -1,4 +1,4 @@
-//! A few gateways on a log that takes and gives everything at once; what can go wrong with logs is the simulator's.
+//! Tests of a few gateways on an instant in-memory log. The simulator covers log store failures.
 
 mod calls;
 mod erasure;
@@ -15,14 +15,14 @@ use crate::command::{Applied, Command, Principal, Write, Written};
 use crate::consensus::ids::{Index, ReadId};
 use crate::directory::{Bounds, Directory, MessageBounds};
 
-/// The log, and who reads it.
+/// An in-memory log and the gateways that read it.
 struct World {
     now: Instant,
     log: Vec<(Position, Entry)>,
     gateways: Vec<Reader>,
-    /// What every gateway begins with.
+    /// The initial state of every gateway.
     begins_with: State,
-    /// What the log was told to forget.
+    /// The highest trim position requested so far.
     trimmed: Position,
 }
 
@@ -30,13 +30,13 @@ struct Reader {
     gateway: Gateway,
     node: NodeId,
     read: usize,
-    /// Whether it runs.
+    /// Whether the gateway is running rather than paused.
     runs: bool,
-    /// Whether it is told what is in the log.
+    /// Whether the gateway receives log entries.
     hears: bool,
-    /// Whether the log takes what it says.
+    /// Whether the log accepts the gateway's appends and joins.
     is_heard: bool,
-    /// What the log has yet to take.
+    /// Appends and joins that the log has not accepted yet.
     unheard: VecDeque<Output>,
     told: Vec<ClientOutput>,
 }
@@ -97,7 +97,7 @@ impl World {
         self.gateways[gateway - 1].gateway.handle(self.now, input);
     }
 
-    /// A gateway gets the state of another one.
+    /// Installs the state of gateway `from` on `gateway`.
     fn install(&mut self, gateway: usize, from: usize) {
         let (state, read) = (self.gateways[from - 1].gateway.state().clone(), self.log.len());
         assert!(self.gateways[gateway - 1].gateway.install(state));
@@ -115,7 +115,7 @@ impl World {
         at
     }
 
-    /// Lets all happen that is due now.
+    /// Runs all gateways until they are idle, without advancing time.
     fn run(&mut self) {
         for _ in 0..1_000 {
             let mut is_quiet = true;
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    /// How many users there are, on all gateways alike.
+    /// Asserts that all running gateways have the same state, and returns the number of users.
     fn users(&self) -> usize {
         let states: Vec<_> =
             self.gateways.iter().filter(|it| it.runs).map(|it| it.gateway.state()).collect();
@@ -224,7 +224,7 @@ fn what_one_gateway_writes_all_have_and_do_once() {
     world.link(1, 1, "ann");
     let first = world.connect(1, 1, 1, "ann");
     assert!(matches!(first, Written::Applied(Applied::Connected { .. })), "{first:?}");
-    // The same client asks once more elsewhere.
+    // The same client retries on another gateway.
     world.link(2, 7, "ann");
     assert_eq!(world.connect(2, 7, 1, "ann"), first);
     assert_eq!(world.users(), 1);
@@ -261,7 +261,7 @@ fn the_sessions_of_a_gateway_that_is_gone_end_after_their_grace_and_it_is_not_he
         world.link(gateway, gateway as u64, &format!("client-{gateway}"));
         world.connect(gateway, gateway as u64, 1, &format!("user-{gateway}"));
     }
-    // The keeper itself stands still, with something on its tongue.
+    // Pause the coordinator with a batch that reaches the log only after its departure.
     world.gateways[0].runs = false;
     let write = Write::Sequence { count: 1 };
     let late =
@@ -276,7 +276,7 @@ fn the_sessions_of_a_gateway_that_is_gone_end_after_their_grace_and_it_is_not_he
     assert_eq!(world.gateways[1].gateway.state().directory.next_number(), 1);
     world.pass(GRACE + Duration::from_secs(1));
     assert_eq!(world.users(), 1);
-    // Awake again, it finds out, and its client has to begin anew.
+    // After resuming, the gateway reads its departure and tells its client that the session has ended.
     world.gateways[0].told.clear();
     world.gateways[0].runs = true;
     world.pass(Duration::from_secs(1));
@@ -321,7 +321,7 @@ fn whoever_waits_for_a_batch_is_answered_when_another_state_comes_in_its_midst()
     }
     world.tell(1, Input::Client(ClientInput::Read { read: ReadId(1) }));
     world.run();
-    // It applies three of the five, and has a state with all of them before it comes to the rest.
+    // The gateway applies three of the five writes, then installs a snapshot that contains all five.
     let (place, entry) = world.log.last().cloned().unwrap();
     world.tell(1, Input::Entry(place, entry));
     while let Some(output) = world.gateways[0].gateway.poll_output() {
@@ -341,7 +341,7 @@ fn whoever_waits_for_a_batch_is_answered_when_another_state_comes_in_its_midst()
     assert_eq!(answered, [(2, None), (3, None), (4, None), (5, unknown), (6, unknown)]);
 }
 
-/// Which request that is the answer to, and why it was refused if it was.
+/// The request id that `output` answers, and the reason if the request was refused.
 fn answered(output: &ClientOutput) -> Option<(u64, Option<Refused>)> {
     match output {
         ClientOutput::Written { request, .. } => Some((request.0, None)),
@@ -485,7 +485,7 @@ fn what_a_state_has_is_not_taken_in_again() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
-    // As where an earlier reading of the log goes on for a moment.
+    // Deliver the entries again, as when an earlier log reader keeps running briefly.
     for (at, entry) in world.log.clone() {
         world.tell(2, Input::Entry(at, entry));
     }
@@ -556,7 +556,7 @@ fn the_links_of_an_earlier_log_hold_nobody_in_a_directory_that_was_restored() {
     for (index, piece) in (1..).zip(before.pieces()) {
         state.directory.apply(Index(index), Command::Load(piece), &mut Vec::new());
     }
-    // The first gateway joins where the first one of the other log did.
+    // The first gateway joins at the same position as the first gateway of the old log.
     let mut world = World::of(state, 1);
     assert_eq!(world.users(), 1);
     world.pass(GRACE + Duration::from_secs(1));
@@ -567,7 +567,7 @@ fn the_links_of_an_earlier_log_hold_nobody_in_a_directory_that_was_restored() {
 fn a_gateway_whose_state_is_another_one_answers_nobody_until_it_has_a_right_one() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
-    // As by a fault of its own: it would give out other numbers.
+    // Simulate a bug that would make this gateway issue different sequence numbers.
     let directory = &mut world.gateways[1].gateway.state.directory;
     *directory = directory.clone().with_numbers_from(1_000_000);
     for request in 1..=SUM_EVERY + 1 {

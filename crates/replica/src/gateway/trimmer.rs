@@ -14,14 +14,14 @@ use crate::fault::{Fault, planted};
 #[derive(Clone, Debug, Default)]
 pub struct Trimmer {
     running: Option<Task>,
-    /// The last position that the gateways no longer need, until it is trimmed.
+    /// The requested trim position, until the trim completes.
     requested: Option<Position>,
     stored: Option<Stored>,
     /// The last position that this gateway trimmed.
     trimmed: Position,
     /// Whether the running task is the first step of an erasure (G17).
     is_erasing: bool,
-    /// The log bytes received when the last snapshot began.
+    /// The total log bytes read when the last snapshot began.
     told_then: u64,
     inspect_at: Instant,
     retry_at: Instant,
@@ -44,7 +44,7 @@ pub enum Task {
 pub enum Finished {
     /// The store has this snapshot and all entries after it.
     Stored(Stored),
-    /// The store is not enough to rebuild the state.
+    /// The store's snapshot and log are not enough to rebuild the state.
     Incomplete,
     /// The log is trimmed.
     Trimmed,
@@ -55,9 +55,9 @@ pub enum Finished {
 /// A snapshot in the store. The beginning of an untrimmed log counts as one of 0 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The last entry that it includes.
+    /// The position of the last entry that the snapshot includes.
     pub position: Position,
-    /// Its size.
+    /// The snapshot's size in bytes.
     pub bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What committed entries do here: to the state, and to those who wait for them.
+//! Applies committed entries to the state and answers the requests that wait for them.
 
 use rollcall_shared::id::{ClientId, RequestId};
 use rollcall_shared::wire::RequestKind;
@@ -15,7 +15,7 @@ use crate::sessions::writes::PendingWrite;
 use super::{Output, Refused, Replica};
 
 impl Replica {
-    /// Applies committed entries in order, as many as there is room for in this round.
+    /// Applies committed entries in order until this round's budget is used up.
     pub(super) fn apply_some(&mut self) {
         let mut state = None;
         while self.is_behind() && self.room > 0 {
@@ -38,14 +38,14 @@ impl Replica {
                     self.apply(next, command);
                 }
             }
-            // Until the cluster is in use some server may still be empty and need INIT itself (R26).
+            // Take no snapshot until the cluster is in use, because an empty server may still need INIT (R26).
             if is_point && self.directory.applied() > Index(0) {
                 state = Some((next, self.directory.clone()));
             }
         }
         self.release_reads();
-        // Where a snapshot is taken is the same on all servers, however many entries come at once: so
-        // a copy that began at one of them can go on at another (R11).
+        // All servers take snapshots at the same indexes, however many entries they apply at once, so a transfer
+        // that starts from one server can resume from another (R11).
         if let Some((index, state)) = state {
             self.consensus.compact(self.now, index, state);
         }
@@ -58,7 +58,7 @@ impl Replica {
                 let outcome = self.change(index, Command::Open { client, principal });
                 let Outcome::Opened(opened) = outcome else { return };
                 self.opened(index, &who, opened);
-                // Other links of the client keep the session alive too (R29).
+                // The client's other connections also keep the session alive (R29).
                 if self.live_generation(&who).is_some() {
                     for link in self.links.with(&who, LinkSession::Without) {
                         self.ask_for_session(link);
@@ -100,7 +100,7 @@ impl Replica {
                 let who = owner.map(|owner| (client.clone(), owner));
                 let outcome = self.change(index, Command::Expire { client, generation });
                 let (Outcome::Expired(true), Some(who)) = (outcome, who) else { return };
-                // Only a server that was cut off can have links of it left (R34).
+                // Only a partitioned server can still have connections of an expired session (R34).
                 for link in self.links.with(&who, LinkSession::Live(generation)) {
                     self.outputs.push_back(Output::Client(ClientOutput::SessionEnded { link }));
                 }
@@ -108,8 +108,8 @@ impl Replica {
         }
     }
 
-    /// Answers those who wait for the write of an entry. What depends on the session is said only
-    /// to writes of that one: others have entries of their own.
+    /// Answers the requests that wait for an applied write. A result that depends on the session goes only to
+    /// writes of the same generation; others have their own entries.
     fn answer_write(
         &mut self,
         client: &ClientId,
@@ -118,7 +118,7 @@ impl Replica {
         kind: RequestKind,
         written: &Written,
     ) {
-        // These outcomes are not remembered, so a later copy may be applied.
+        // These results are not stored, so a duplicate later in the log may still be applied.
         let is_temporary = matches!(written, Written::Full | Written::Early | Written::Revoked);
         let is_known = !is_temporary || self.writes.copies(client, request) <= 1;
         let of_session = is_temporary || *written == Written::NotCurrent;
@@ -145,7 +145,7 @@ impl Replica {
         outcome
     }
 
-    /// The state of a snapshot takes the place of what was applied.
+    /// Replaces the applied state with a snapshot.
     pub(super) fn install(&mut self, snapshot: &Snapshot) {
         self.directory = snapshot.directory.clone();
         self.applied = snapshot.index;
@@ -158,12 +158,12 @@ impl Replica {
         }
         self.release_reads();
         self.compare_links();
-        // Writes that the snapshot contains are answered when they are applied once more.
+        // Resubmit pending writes: those that the snapshot contains get their stored result from the retry.
         self.pass_on_again();
     }
 
-    /// Does for the links here what the entries would have done that a snapshot stands for: a
-    /// session that was opened is asked for, one that has ended ends its links.
+    /// Updates client connections for the entries that a snapshot skipped: attaches those whose session was opened,
+    /// and closes those whose session ended.
     fn compare_links(&mut self) {
         let last = self.directory.generation_at(self.applied);
         let (opened, ended) = self.links.compare(|who| self.live_generation(who), last);
@@ -176,5 +176,5 @@ impl Replica {
     }
 }
 
-/// As many other entries take as long as one that loads a part of a backup.
+/// The cost of applying one backup chunk, in ordinary entries.
 const LOAD: u64 = 64;

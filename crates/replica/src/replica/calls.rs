@@ -1,4 +1,4 @@
-//! Carries calls to the leader and into the log (R45).
+//! Forwards calls to the leader and appends them to the log (R45).
 
 use rollcall_shared::time::Instant;
 
@@ -46,7 +46,7 @@ impl Replica {
     }
 }
 
-/// Appends an attempt to the log, with the leader's time.
+/// Appends a call attempt to the log, with the leader's time.
 pub(super) fn propose(
     consensus: &mut Consensus,
     now: Instant,

@@ -1,4 +1,4 @@
-//! The clients of this server: their sessions and requests, whoever leads (R19, R22, R29, R34).
+//! The sessions and requests of this server's clients, whether it leads or follows (R19, R22, R29, R34).
 
 use rollcall_shared::id::{ClientId, NodeId, RequestId};
 use rollcall_shared::time::Instant;
@@ -55,7 +55,8 @@ impl Replica {
         }
     }
 
-    /// A request waits for the session of its link. Whether it does: there is a bound.
+    /// Queues a request until its connection has a session. Returns false if the connection is unknown, or if its
+    /// queue is full and the request was refused.
     fn await_session(&mut self, link: LinkId, request: Request) -> bool {
         let id = request.id();
         let Some(known) = self.links.get_mut(link) else { return false };
@@ -82,7 +83,8 @@ impl Replica {
         }
     }
 
-    /// Asks the leader, if there is one, for the session of a link; a new leader is asked anew.
+    /// Requests a connection's session from the leader, if there is one. The request is repeated to each new
+    /// leader.
     pub(super) fn ask_for_session(&mut self, link: LinkId) {
         let Some(known) = self.links.get(link) else { return };
         let (who, had) = (known.who.clone(), known.session.generation());
@@ -95,8 +97,8 @@ impl Replica {
         }
     }
 
-    /// Sends a message to the leader this server follows, on the link on which it reported its own.
-    /// The leader's epoch, if that was possible.
+    /// Sends a message to the leader, on the peer connection over which this server reported its clients. Returns
+    /// the leader's epoch if it was sent.
     pub(super) fn tell_leader(&mut self, body: SessionBody) -> Option<Epoch> {
         let Following { leader, link, epoch, .. } = self.following?;
         let counted = match body {
@@ -112,7 +114,7 @@ impl Replica {
         sent.then_some(epoch)
     }
 
-    /// The leader's answer for a link (R30).
+    /// Handles the leader's response to a connection's session request (R30).
     pub(super) fn handle_attached(
         &mut self,
         link: LinkId,
@@ -121,7 +123,7 @@ impl Replica {
         let Some(known) = self.links.get(link) else { return };
         let client = known.who.0.clone();
         if let Ok(session) = &mut session {
-            // More may have been applied here since the leader answered.
+            // This server may have applied more requests since the leader responded.
             let next_id = self.directory.next_id(&client).unwrap_or_default();
             session.next_id = session.next_id.max(next_id);
         }
@@ -132,7 +134,7 @@ impl Replica {
         }
     }
 
-    /// Puts a write on its way: into the log, to the leader, or aside until there is one.
+    /// Submits a write: appends it to the log, forwards it to the leader, or holds it until there is a leader.
     fn submit(&mut self, client: ClientId, mut pending: PendingWrite) {
         let (link, request) = (pending.link, pending.request);
         if self.writes.is_full(&client) {
@@ -158,7 +160,7 @@ impl Replica {
         }
     }
 
-    /// Gives a write to the leader, if there is one.
+    /// Proposes a write if this server leads, or forwards it to the leader if there is one.
     fn pass_on(&mut self, client: &ClientId, pending: &mut PendingWrite) -> Result<(), Refused> {
         let epoch = if let Some(leading) = &self.leading {
             let epoch = leading.epoch();
@@ -179,15 +181,15 @@ impl Replica {
         Ok(())
     }
 
-    /// Puts all writes on their way once more: the leader is another one, or may not have had them.
-    /// Which of them are applied already is told by their numbers (R23).
+    /// Resubmits all pending writes and calls, because the leader changed or may have missed them. Request ids
+    /// deduplicate those already applied (R23).
     pub(super) fn pass_on_again(&mut self) {
         self.pass_on_where(|_| true);
         self.caller.retry_all(self.now);
     }
 
-    /// Puts these writes on their way once more. One for which there is no room waits for the next
-    /// occasion.
+    /// Resubmits the pending writes that `which` selects. A write rejected as overloaded waits for the next
+    /// resubmission.
     pub(super) fn pass_on_where(&mut self, which: impl Fn(&PendingWrite) -> bool) {
         let mut writes = std::mem::take(&mut self.writes);
         for (client, pending) in writes.each().filter(|(_, pending)| which(pending)) {
@@ -196,10 +198,10 @@ impl Replica {
         self.writes = writes;
     }
 
-    /// This server follows a leader: it hears of the clients linked here before all else (R32).
+    /// Starts following a leader, and reports this server's client connections before anything else (R32).
     pub(super) fn follow(&mut self, leader: NodeId, link: PeerLink, epoch: Epoch) {
         if !self.consensus.is_member(self.consensus.me()) {
-            // It copies, and serves nobody: a leader reckons with members alone (R31).
+            // A guest replicates the log but serves no clients, since the leader tracks only members (R31).
             return;
         }
         self.following = Some(Following { leader, link, epoch, since: self.now });
@@ -217,7 +219,7 @@ impl Replica {
     pub(super) fn handle_from_leader(&mut self, following: Following, body: SessionBody) {
         match body {
             SessionBody::Attached { link, session } => {
-                // It answers what it was told then, or later.
+                // The response proves contact at or after the time of the report.
                 self.heard = self.heard.max(following.since);
                 self.handle_attached(link, session);
             }
@@ -255,7 +257,7 @@ impl Replica {
         }
     }
 
-    /// Answers the reads for which enough is applied now.
+    /// Answers the reads whose read point has been applied.
     pub(super) fn release_reads(&mut self) {
         while let Some(&(point, read)) = self.readable.first()
             && point <= self.applied
@@ -267,13 +269,13 @@ impl Replica {
     }
 
     pub(super) fn wait_for(&mut self, waiter: Waiter) {
-        // Most are answered long before. Those that are due at about the same time share one deadline, so that a
-        // server which answers thousands a second is not woken for each.
+        // Round deadlines up so that nearby ones coincide. Most requests finish long before, and a busy server
+        // should not wake up for each.
         let at = (self.now + self.patience).as_micros().next_multiple_of(DUE_TOGETHER);
         self.deadlines.push_back((Instant::from_micros(at), waiter));
     }
 
-    /// Answers what has waited too long (R22).
+    /// Fails the requests and reads whose deadline has passed (R22).
     pub(super) fn end_waiting(&mut self) {
         while let Some(&(at, waiter)) = self.deadlines.front()
             && at <= self.now
@@ -313,20 +315,21 @@ impl Replica {
         self.outputs.push_back(Output::Client(ClientOutput::Refused { link, request, why }));
     }
 
-    /// Refuses a write that no leader got from this link. From another link of the client it may
-    /// have the same one.
+    /// Refuses a write that was not forwarded from this connection. The outcome is unknown if a leader may have the
+    /// same request from another of the client's connections.
     fn refuse_write(&mut self, link: LinkId, request: RequestId, why: Refused) {
         let client = self.links.get(link).map(|known| &known.who.0);
         let copies = client.map_or(0, |client| self.writes.copies(client, request));
         self.refuse(link, request, if copies > 0 { Refused::OutcomeUnknown } else { why });
     }
 
-    /// Clients of a server that has heard of no leader for long are told to move, once (R34).
+    /// Tells clients to move to another server, once per outage, after `cutoff` without contact with a leader
+    /// (R34).
     pub(super) fn cut_off_clients(&mut self) {
         let config = self.consensus.config();
         let alone = config.members.ids().eq([config.me]);
         let timings = &config.timings;
-        // Whoever did not run itself first hears what was said meanwhile.
+        // After a pause, first allow time to receive the messages sent meanwhile.
         let listened = self.now.since(self.consensus.woke()) >= timings.echoes();
         let cutoff = timings.cutoff;
         self.heard = self.heard.max(self.consensus.confirmed(self.now));
@@ -337,12 +340,12 @@ impl Replica {
         }
     }
 
-    /// The live session of a client, if it is its principal's.
+    /// The generation of the client's live session, if it belongs to this principal.
     pub(super) fn live_generation(&self, (client, principal): &Identity) -> Option<Generation> {
         let (generation, owner) = self.directory.live_session(client)?;
         (owner == principal).then_some(generation)
     }
 }
 
-/// Deadlines of requests are a multiple of so many microseconds.
+/// Request deadlines are rounded up to a multiple of this many microseconds.
 const DUE_TOGETHER: u64 = 25_000;

@@ -1,5 +1,4 @@
-//! The leader's part for sessions: attaching, expiring, and taking the writes of other servers
-//! (R30–R33).
+//! The leader's session duties: attaching, expiring, and accepting writes forwarded by other servers (R30–R33).
 
 use std::time::Duration;
 
@@ -17,11 +16,11 @@ use crate::sessions::message::{Attach, Session, SessionBody, SessionMessage};
 use crate::{Format, NoSession};
 
 impl Replica {
-    /// This server leads: what is linked here is attached first.
+    /// Starts leading, and first attaches this server's own client connections.
     pub(super) fn begin_leading(&mut self, epoch: Epoch) {
         self.following = None;
         let config = self.consensus.config();
-        // One that was removed may not know it yet.
+        // After a membership change, a removed server may still have clients because it does not know yet.
         let alone = config.members.count() == 1 && config.members.number() == 0;
         let unheard = if alone { Duration::ZERO } else { config.timings.cutoff_wait };
         let waits = Waits { grace: config.timings.grace, unheard };
@@ -33,8 +32,8 @@ impl Replica {
         self.pass_on_again();
     }
 
-    /// Takes in that this leader is settled, once all is applied that was committed then: what follows
-    /// from it depends on the state. Whether anything was done.
+    /// Acts on this leader becoming settled once it has applied all that was committed then, because the actions
+    /// depend on the state. Returns whether it did.
     pub(super) fn settle(&mut self) -> bool {
         let due = self.settles.take_if(|(_, index)| *index <= self.applied);
         if let Some((epoch, _)) = due {
@@ -43,7 +42,8 @@ impl Replica {
         due.is_some()
     }
 
-    /// A commit quorum has this leader's log: timers begin for whoever is attached nowhere (R32).
+    /// Runs once a commit quorum has this leader's log: starts timers for unattached sessions (R32) and replicates
+    /// its settings.
     fn settled(&mut self, epoch: Epoch) {
         let Some(leading) = &mut self.leading else { return };
         if leading.epoch() != epoch {
@@ -52,8 +52,8 @@ impl Replica {
         let live = self.directory.live_sessions_after(None);
         let live = live.map(|(client, principal)| (client.clone(), principal.clone()));
         leading.settled(self.now, live);
-        // From here on the cluster goes by what this leader was told, if that is something else. That comes
-        // first: who has applied any command of a new cluster has applied this.
+        // Replicate this leader's settings if they differ. They come first, so a server that has applied any
+        // command of a new cluster has applied them.
         let config = self.consensus.config();
         let (bounds, grace) = (config.bounds, config.timings.grace);
         if self.directory.grace() != grace {
@@ -62,9 +62,8 @@ impl Replica {
         if self.directory.bounds() != bounds {
             let _ = self.consensus.propose(self.now, Command::Bounds(bounds));
         }
-        // A leader of a new cluster took none before (R26). From now on it may, and does at once what
-        // any request of a client would do: so the loss of a server before the first request is no
-        // other than the loss of one after it.
+        // A new cluster's leader accepted no writes until it settled (R26). Mark the cluster as in use at once, so
+        // that losing a server before the first client request is no different from losing one after it.
         if self.directory.applied() == Index(0) {
             let _ = self.consensus.propose(self.now, Command::Begin);
         }
@@ -72,8 +71,8 @@ impl Replica {
         self.pass_on_where(|pending| !pending.was_passed_on(epoch));
     }
 
-    /// Lets the log say what is new once all servers are linked and know it (R38). Said again until it is
-    /// applied, it does no harm.
+    /// Advances the log's format once all servers are connected and support a newer one (R38). Proposing it
+    /// repeatedly until it is applied is harmless.
     pub(super) fn go_over_to_newer_format(&mut self) {
         let newest =
             self.consensus.common_format().filter(|newest| *newest > self.directory.format());
@@ -82,8 +81,8 @@ impl Replica {
         }
     }
 
-    /// Sees to how much is kept of what is said, and for how long. The log says both, so that all servers keep the
-    /// same.
+    /// Proposes the due retention and expiry commands. They go through the log so that all servers retain the same
+    /// messages.
     pub(super) fn tend_messages(&mut self) {
         let is_due = self.now >= self.tends_from && self.directory.format() >= Format(3);
         if !is_due || self.is_behind() || !self.may_decide() {
@@ -105,8 +104,8 @@ impl Replica {
         Some(self.now + Duration::from_millis(left))
     }
 
-    /// This server leads no longer. Where nobody is heard any more, nothing can be said of open
-    /// writes (R21); where another one takes over, it is asked.
+    /// Stops leading. If the leader lost its quorum, its pending writes fail with an unknown outcome (R21). If it
+    /// was replaced, they wait for the next leader.
     pub(super) fn resigned(&mut self, replaced: bool) {
         (self.leading, self.settles) = (None, None);
         if replaced {
@@ -118,7 +117,8 @@ impl Replica {
         }
     }
 
-    /// The link to another server has ended: what it kept alive is alone now (R31).
+    /// Handles a closed peer connection: detaches that server's clients and starts timers for sessions left
+    /// unattached (R31).
     pub(super) fn server_lost(&mut self, node: NodeId, link: PeerLink) {
         self.following = self.following.filter(|it| (it.leader, it.link) != (node, link));
         self.suspect_clients_of(node);
@@ -131,7 +131,7 @@ impl Replica {
         self.leading = Some(leading);
     }
 
-    /// The last link of `who` on a server has ended.
+    /// Records that the client's last connection to server `node` has closed.
     pub(super) fn detach(&mut self, node: NodeId, who: &Identity) {
         let live = self.live_generation(who).is_some();
         let all_told = self.consensus.hears_everyone();
@@ -180,8 +180,8 @@ impl Replica {
         }
     }
 
-    /// Puts the write of a client into the log, with the time at which a device appears or says something, if
-    /// the log can say that.
+    /// Appends a client's write to the log, with the leader's timestamp on joins and messages if the format stores
+    /// it.
     pub(super) fn propose_write(&mut self, mut command: Command) -> Result<Index, Rejected> {
         if let Command::Write { write, .. } = &mut command {
             write.set_date(self.date_ms, self.directory.format());
@@ -202,8 +202,8 @@ impl Replica {
         }
     }
 
-    /// Answers the links for which enough is applied, if the leader may (R30). Whether anything
-    /// was done.
+    /// Answers the session requests whose preceding entries are applied, if the leader may serve clients (R30).
+    /// Returns whether it handled any.
     pub(super) fn answer_owed(&mut self) -> bool {
         let mut done = false;
         while self.may_decide() {
@@ -227,7 +227,8 @@ impl Replica {
         done
     }
 
-    /// Whether this server leads, may serve clients, and has applied all that it had to for that.
+    /// Whether this server is a settled leader that holds its lease and has applied all that was committed when it
+    /// settled.
     fn may_decide(&self) -> bool {
         let settled = self.consensus.is_settled() && self.settles.is_none();
         settled && self.consensus.holds_lease(self.now)
@@ -250,7 +251,7 @@ impl Replica {
         }
     }
 
-    /// The entry at `index` opened a session, or found that it cannot be.
+    /// Handles the result of the `Open` command at `index`.
     pub(super) fn opened(&mut self, index: Index, who: &Identity, opened: Opened) {
         let live = matches!(opened, Opened::Live { .. });
         let Some(leading) = &mut self.leading else { return };
@@ -269,13 +270,13 @@ impl Replica {
         self.answer_attach(&owed, session);
     }
 
-    /// Ends the sessions whose timer has ended (R33): some at a time, so that many that end together
-    /// hold up nothing else.
+    /// Expires the sessions whose timer has fired (R33), in limited batches so that a mass expiry delays nothing
+    /// else.
     pub(super) fn expire_sessions(&mut self) {
         if self.now < self.expires_from {
             return;
         }
-        // What is committed and not applied yet may be the very end of a session, or a new one.
+        // Wait for committed entries to be applied, since they may end or reopen a session.
         if self.may_decide() && !self.is_behind() {
             for _ in 0..MAX_EXPIRED {
                 let Some(leading) = &mut self.leading else { return };
@@ -288,8 +289,8 @@ impl Replica {
         self.expires_from = self.now + self.consensus.config().timings.heartbeat;
     }
 
-    /// Appends the end of a session, if that is live. Whether that was possible; if not, its timer
-    /// is as it was.
+    /// Proposes the expiry of a session if it is live. If the proposal is rejected, sets the timer again and
+    /// returns false.
     fn expire(&mut self, who: &Identity) -> bool {
         let Some(generation) = self.live_generation(who) else { return true };
         let expire = Command::Expire { client: who.0.clone(), generation };
@@ -301,7 +302,7 @@ impl Replica {
     }
 }
 
-/// How often the leader looks at how old messages are.
+/// How often the leader checks message retention.
 const TENDING: Duration = Duration::from_secs(1);
-/// The most sessions that end in one heartbeat.
+/// The maximum number of sessions expired per heartbeat.
 const MAX_EXPIRED: usize = 1_000;

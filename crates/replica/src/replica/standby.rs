@@ -10,7 +10,8 @@ use crate::sessions::Identity;
 use crate::sessions::message::{SessionBody, SessionMessage};
 
 impl Replica {
-    /// Without a leader the report is dropped, since every server checks all connections under the next one.
+    /// Reports a silent connection to the leader. Without a leader the report is dropped, since every server checks
+    /// all connections under the next one.
     pub(super) fn handle_suspect(&mut self, link: LinkId) {
         let Some(who) = self.links.get(link).map(|it| it.who.clone()) else { return };
         if self.leading.is_some() {
@@ -27,7 +28,8 @@ impl Replica {
         self.send_checks(leading.servers_of(who), Some(who));
     }
 
-    /// A lost server cannot report on its connections.
+    /// Requests checks on the servers that share clients with a lost server, which cannot report its own
+    /// connections.
     pub(super) fn suspect_clients_of(&mut self, node: NodeId) {
         let Some(leading) = &self.leading else { return };
         self.send_checks(leading.servers_sharing_clients(node), None);
@@ -51,5 +53,5 @@ impl Replica {
     }
 }
 
-/// The first format with these messages.
+/// The first format that supports standby check messages.
 const SINCE: Format = Format(4);

@@ -1,7 +1,6 @@
-//! Scenarios of the replica: `alone` as transcripts of one server, the others of several: `cluster`
-//! as clients see it, `copies` of one write in the log, `attaching` links to their sessions, `order`
-//! of what links between servers carry, `cut_off` servers, `shown` what may be read without asking,
-//! `steps` in which much is applied.
+//! Replica scenarios and their shared helpers. `alone` runs transcripts on a single server. The other modules use a
+//! test cluster for sessions, retries, message order, partitions, membership, restores, local reads and large
+//! backlogs.
 
 mod alone;
 mod attaching;
@@ -27,7 +26,7 @@ use crate::consensus::ids::{Lsn, PeerLink};
 use crate::test_cluster::World;
 use crate::{ClientInput, ClientOutput, Format, Input, LinkId, Output, Replica};
 
-/// A grace, and how much longer where a server was lost; see `Timings::default`.
+/// The grace period in milliseconds, followed by its extension after a server is lost; see `Timings::default`.
 const GRACE: u64 = 10_000;
 const UNHEARD: u64 = 3_000;
 
@@ -71,7 +70,7 @@ fn open(world: &mut World, id: u32, link: LinkId, request: u64) {
     world.tell(id, Input::Client(ClientInput::Open { link, request: RequestId(request) }));
 }
 
-/// What the link was told since it was asked for last, shortly.
+/// Takes the outputs for connection `to` since the last call, as short texts.
 fn told(world: &mut World, id: u32, to: LinkId) -> Vec<String> {
     let mut texts = Vec::new();
     world.server(id).outputs.retain(|output| match text(output) {
@@ -111,13 +110,13 @@ fn online(world: &World, id: u32) -> usize {
     world.replica(id).users().registrations()
 }
 
-/// Something happens at `id`, and what follows from it has to wait.
+/// Passes an input to server `id` without polling its outputs.
 fn tell_only(world: &mut World, id: u32, input: Input) {
     let now = world.now;
     world.server(id).replica.as_mut().unwrap().handle(now, input);
 }
 
-/// All that is due at `id`; what it sends is on its way then.
+/// Drains the outputs of server `id`, leaving the messages that it sends in flight.
 fn poll(world: &mut World, id: u32) {
     while let Some(output) = world.server(id).replica.as_mut().and_then(Replica::poll_output) {
         match output {
@@ -134,7 +133,7 @@ fn poll(world: &mut World, id: u32) {
     }
 }
 
-/// What is on its way from one server to another arrives, and what follows from it has to wait.
+/// Delivers the in-flight messages from one server to another, without polling the receiver.
 fn carry(world: &mut World, from: u32, to: u32) {
     let wires = std::mem::take(&mut world.wires);
     for (one, other, link, frame) in wires {
@@ -146,7 +145,7 @@ fn carry(world: &mut World, from: u32, to: u32) {
     }
 }
 
-/// A new link takes the place of the one between two servers, and what follows has to wait.
+/// Replaces the connection between two servers, without polling either.
 fn relink(world: &mut World, a: u32, b: u32) -> PeerLink {
     world.unlink(a, b);
     world.next_link += 1;

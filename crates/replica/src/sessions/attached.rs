@@ -1,7 +1,7 @@
-//! At the leader: which servers keep which session alive, when a session that none keeps will end,
-//! and which links still wait for their session (R30–R33).
+//! The leader's session tracking: which servers keep each session alive, when unattached sessions expire, and which
+//! connections still wait for a session (R30–R33).
 //!
-//! Owns no decision about the log: what is to be appended is decided by the replica.
+//! The replica decides what to append to the log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,22 +15,22 @@ use crate::LinkId;
 use crate::consensus::ids::{Epoch, Index, PeerLink};
 use crate::fault::{Fault, planted};
 
-/// How long sessions are waited for.
+/// The delays before an unattached session expires.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waits {
-    /// How long a session outlives its last link.
+    /// How long a session outlives its last connection.
     pub(crate) grace: Duration,
-    /// How much longer where a server may hold links unheard of; zero for a server alone.
+    /// The extra delay while another server may have unreported connections. Zero for a single server.
     pub(crate) unheard: Duration,
 }
 
-/// What a leader knows of sessions, in one epoch.
+/// A leader's session attachments and timers in one epoch.
 #[derive(Clone, Debug)]
 pub(crate) struct Attached {
     epoch: Epoch,
     waits: Waits,
-    /// Since when the leader is settled, and since when the links to all servers stand: another
-    /// server may hold links unheard of for a while after either (R31).
+    /// When the leader settled or last lost a peer connection, whichever is later. For a while after either,
+    /// another server may have unreported client connections (R31).
     quiet_since: Option<Instant>,
     servers: BTreeMap<Identity, BTreeSet<NodeId>>,
     timers: Timers,
@@ -38,19 +38,19 @@ pub(crate) struct Attached {
     opening: BTreeMap<Index, Owed>,
 }
 
-/// A link that waits for its session (R30).
+/// A client connection that waits for its session (R30).
 #[derive(Clone, Debug)]
 pub(crate) struct Owed {
-    /// The server that has the link.
+    /// The server that has the client connection.
     pub(crate) node: NodeId,
-    /// On which link that server asked; none where it is the leader itself. The answer goes nowhere
-    /// else: after a restart the same number may be another client's link.
+    /// The peer connection on which the request arrived, or `None` for the leader's own client. The response must
+    /// use only this connection: after a restart, the same `LinkId` may belong to another client.
     pub(crate) on: Option<PeerLink>,
-    /// The link there.
+    /// The client connection's id on that server.
     pub(crate) link: LinkId,
-    /// Whose.
+    /// The connection's client id and principal.
     pub(crate) who: Identity,
-    /// What the leader's log held on arrival: it must be applied first.
+    /// The leader's last log index when the request arrived, which must be applied before responding.
     pub(crate) after: Index,
 }
 
@@ -71,7 +71,7 @@ impl Attached {
         self.epoch
     }
 
-    /// A link on `owed.node` needs its session: it does not end from here on.
+    /// Attaches a client to the requesting server, stops its expiry timer and queues the response.
     pub(crate) fn attach(&mut self, owed: Owed) {
         if !planted(Fault::ExpiryOfAttached) {
             self.timers.stop(&owed.who);
@@ -80,8 +80,8 @@ impl Attached {
         self.owed.push_back(owed);
     }
 
-    /// The last link of `who` on `node` has ended: answers still owed there are cancelled. `all_told` where every
-    /// server has said which links it has: then nobody can have one unheard.
+    /// Records that the client's last connection to `node` has closed, and cancels its pending responses there. If
+    /// every server has reported its connections, the timer needs no extra delay.
     pub(crate) fn detach(
         &mut self,
         now: Instant,
@@ -105,8 +105,8 @@ impl Attached {
         }
     }
 
-    /// The link to `node` has ended. Gives back who is left attached nowhere: of these, the live
-    /// ones need a timer.
+    /// Detaches all clients from `node` after its peer connection closed. Returns those left unattached; the caller
+    /// starts timers for the live ones.
     pub(crate) fn server_lost(&mut self, now: Instant, node: NodeId) -> Vec<Identity> {
         if self.quiet_since.is_some() {
             self.quiet_since = Some(now);
@@ -123,7 +123,7 @@ impl Attached {
         alone
     }
 
-    /// The leader is settled: every live session that is attached nowhere gets a fresh timer (R32).
+    /// Starts a timer for every live, unattached session when the leader settles (R32).
     pub(crate) fn settled(&mut self, now: Instant, live: impl Iterator<Item = Identity>) {
         self.quiet_since = Some(now);
         for who in live {
@@ -147,14 +147,14 @@ impl Attached {
         self.servers.contains_key(who)
     }
 
-    /// Starts a timer for a live session that is attached nowhere, in place of any it has.
+    /// Starts or restarts the expiry timer of a live, unattached session.
     pub(crate) fn start_timer(&mut self, now: Instant, who: Identity) {
         let quiet = self.quiet_since.is_some_and(|since| now.since(since) >= self.waits.unheard);
         let unheard = if quiet { Duration::ZERO } else { self.waits.unheard };
         self.timers.set(now + self.waits.grace + unheard, who);
     }
 
-    /// The times at which sessions end that are attached nowhere.
+    /// The expiry timers of unattached sessions.
     pub(crate) const fn timers(&self) -> &Timers {
         &self.timers
     }
@@ -163,23 +163,23 @@ impl Attached {
         &mut self.timers
     }
 
-    /// The next link whose session can be looked up, when all up to `applied` is applied.
+    /// The next session request that can be answered from the state at index `applied`.
     pub(crate) fn poll_owed(&mut self, applied: Index) -> Option<Owed> {
-        // A log in use only grows, so none waits for less than those before it.
+        // A leader's log only grows, so the queue is sorted by `after`.
         self.owed.pop_front_if(|owed| owed.after <= applied)
     }
 
-    /// A session is being opened for a link, by the entry at `index`.
+    /// Records that the entry at `index` opens a session for a waiting connection.
     pub(crate) fn opening(&mut self, index: Index, owed: Owed) {
         self.opening.insert(index, owed);
     }
 
-    /// For which link the entry at `index` opened a session, if it waits still.
+    /// Takes the connection that waits for the `Open` entry at `index`, if it is still waiting.
     pub(crate) fn opened(&mut self, index: Index) -> Option<Owed> {
         self.opening.remove(&index)
     }
 
-    /// A link whose session could not be looked at is looked at again.
+    /// Puts a session request that could not be handled back at the front of the queue.
     pub(crate) fn owe_again(&mut self, owed: Owed) {
         self.owed.push_front(owed);
     }

@@ -1,5 +1,4 @@
-//! The links of this server's clients: whose they are, which session they have, and the requests on
-//! them that wait for it (R29).
+//! This server's client connections: their identity, their session, and the requests that wait for it (R29).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,14 +12,14 @@ use crate::directory::Effect;
 use crate::fault::{Fault, planted};
 use crate::{ClientOutput, LinkId, NoSession, Refused};
 
-/// All links of this server.
+/// All client connections of this server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Links {
     links: BTreeMap<LinkId, Link>,
     by_identity: BTreeMap<Identity, BTreeSet<LinkId>>,
 }
 
-/// A client's link.
+/// A client connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Link {
     pub(crate) who: Identity,
@@ -29,28 +28,28 @@ pub(crate) struct Link {
     pub(crate) waiting: VecDeque<Request>,
 }
 
-/// What a link has of a session.
+/// The session state of a client connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkSession {
-    /// It needs none so far.
+    /// The connection has not needed a session yet.
     Without,
-    /// It has asked the leader; before, it had that one.
+    /// The connection has requested a session. Holds its previous generation, if any.
     Asked(Option<Generation>),
-    /// It has this one.
+    /// The connection has a live session of this generation.
     Live(Generation),
 }
 
 /// A request that waits for a session.
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
-    /// A `Hello`.
+    /// A `Hello` request.
     Open(RequestId),
     /// A write, and the `iat` of its token.
     Write(RequestId, Write, Option<u64>),
 }
 
 impl LinkSession {
-    /// The session the link has or had.
+    /// The generation of the connection's current or previous session.
     pub(crate) const fn generation(self) -> Option<Generation> {
         match self {
             Self::Without => None,
@@ -61,7 +60,7 @@ impl LinkSession {
 }
 
 impl Link {
-    /// A request waits for the session, or is given back where too many do.
+    /// Queues a request until the session is known, or returns it if the queue is full.
     #[allow(clippy::result_large_err, reason = "the error returns the argument")]
     pub(crate) fn push_waiting(&mut self, request: Request) -> Result<(), Request> {
         if self.waiting.len() >= MAX_PENDING {
@@ -71,7 +70,7 @@ impl Link {
         Ok(())
     }
 
-    /// Takes back a request that waits for the session.
+    /// Removes and returns a request that waits for the session.
     pub(crate) fn take_waiting(&mut self, request: RequestId) -> Option<Request> {
         let at = self.waiting.iter().position(|waiting| waiting.id() == request)?;
         self.waiting.remove(at)
@@ -87,10 +86,10 @@ impl Request {
 }
 
 impl Links {
-    /// A link says whose it is.
+    /// Adds a connection with its identity.
     ///
     /// # Panics
-    /// When it has said so before: the driver's bug.
+    /// If the connection was already added, which is a bug in the driver.
     pub(crate) fn insert(&mut self, link: LinkId, who: Identity) {
         self.by_identity.entry(who.clone()).or_default().insert(link);
         let (session, waiting) = (LinkSession::Without, VecDeque::new());
@@ -98,7 +97,7 @@ impl Links {
         assert!(before.is_none(), "a link says once whose it is");
     }
 
-    /// A link has ended: whose it was, and whether it was the last.
+    /// Removes a closed connection. Returns its identity, and whether it was that identity's last connection.
     pub(crate) fn remove(&mut self, link: LinkId) -> Option<(Identity, bool)> {
         let Link { who, .. } = self.links.remove(&link)?;
         let mut last = false;
@@ -120,15 +119,14 @@ impl Links {
         self.links.get_mut(&link)
     }
 
-    /// Sets what a link has of a session.
     pub(crate) fn set_session(&mut self, link: LinkId, session: LinkSession) {
         if let Some(link) = self.links.get_mut(&link) {
             link.session = session;
         }
     }
 
-    /// A link has asked for its session, and this is the answer (R30): what its client hears, and the writes that
-    /// waited for it.
+    /// Handles the response to a connection's session request (R30). Returns the outputs for its client and the
+    /// writes that were waiting.
     pub(crate) fn attached(
         &mut self,
         link: LinkId,
@@ -171,7 +169,7 @@ impl Links {
         (outputs, writes)
     }
 
-    /// All sessions have to be asked for once more: whoever kept them alive here counts as gone.
+    /// Marks every live connection as requesting its session again, after this gateway has departed.
     pub(crate) fn ask_anew(&mut self) {
         for link in self.links.values_mut() {
             if let LinkSession::Live(generation) = link.session {
@@ -180,7 +178,7 @@ impl Links {
         }
     }
 
-    /// What clients that are linked here hear of what a command did to a session.
+    /// The notifications that a command's effect causes for this server's clients.
     pub(crate) fn hear(&self, effect: &Effect) -> Vec<ClientOutput> {
         match effect {
             Effect::Changed(_) => Vec::new(),
@@ -200,9 +198,9 @@ impl Links {
         }
     }
 
-    /// Compares the links with a state that took the place of the one before, in which sessions are `live` and `last`
-    /// is the last generation that could begin. Gives back those that need the session that was opened meanwhile, and
-    /// those whose session has ended.
+    /// Compares the connections with an installed snapshot, given its `live` sessions and its highest possible
+    /// generation `last`. Returns the connections whose session was opened meanwhile, and those whose session has
+    /// ended.
     pub(crate) fn compare(
         &self,
         live: impl Fn(&Identity) -> Option<Generation>,
@@ -213,7 +211,7 @@ impl Links {
             let live = live(&link.who);
             match link.session {
                 LinkSession::Without if live.is_some() => opened.push(id),
-                // One that is opened after the snapshot is not in it yet.
+                // A generation above `last` was opened after the snapshot, so it has not ended.
                 LinkSession::Live(has) if live != Some(has) && has <= last => ended.push(id),
                 _ => {}
             }
@@ -221,7 +219,7 @@ impl Links {
         (opened, ended)
     }
 
-    /// The links of `who` that have this of a session.
+    /// The client's connections that are in the given session state.
     pub(crate) fn with(&self, who: &Identity, session: LinkSession) -> Vec<LinkId> {
         let has = |link: &LinkId| self.links.get(link).is_some_and(|it| it.session == session);
         self.of(who).filter(has).collect()
@@ -237,17 +235,17 @@ impl Links {
         }
     }
 
-    /// The links of `who`.
+    /// The connections of one client.
     pub(crate) fn of(&self, who: &Identity) -> impl Iterator<Item = LinkId> {
         self.by_identity.get(who).into_iter().flatten().copied()
     }
 
-    /// All links, and whose they are.
+    /// All connections with their ids.
     pub(crate) fn each(&self) -> impl Iterator<Item = (LinkId, &Link)> {
         self.links.iter().map(|(id, link)| (*id, link))
     }
 
-    /// All links that need a session: what a leader is told on a new link or in a new epoch.
+    /// All connections that need a session, as reported to the leader on a new peer connection or in a new epoch.
     pub(crate) fn report(&self) -> Vec<Attach> {
         let needs = self.links.iter().filter(|(_, link)| link.session != LinkSession::Without);
         let attach = |(&link, Link { who: (client, principal), .. }): (&LinkId, &Link)| Attach {

@@ -1,6 +1,6 @@
-//! What servers tell each other about the sessions and writes of clients (section 7).
+//! The peer messages about client sessions and writes (section 7 of docs/internals/replication.md).
 //!
-//! Owns the types; the rules are kept by `sessions`.
+//! This module defines only the types; `sessions` implements the rules.
 
 use rollcall_shared::id::{ClientId, RequestId, SessionNumber};
 use serde::{Deserialize, Serialize};
@@ -10,55 +10,54 @@ use crate::consensus::ids::Epoch;
 use crate::format::OnlySince;
 use crate::{LinkId, NoSession, Since};
 
-/// A message about sessions. Each carries the epoch of the leader it is to or from, and is ignored
-/// in any other.
+/// A peer message about sessions. It carries the epoch of the sending or receiving leader, and is ignored in any
+/// other epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionMessage {
     /// The leader's epoch.
     pub epoch: Epoch,
-    /// What it says.
+    /// The message's content.
     pub body: SessionBody,
 }
 
-/// What a [`SessionMessage`] says.
+/// The content of a [`SessionMessage`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SessionBody {
-    /// To the leader: these links need a session (R29, R32); [`MAX_ATTACHES`] at most.
+    /// To the leader: these client connections need a session (R29, R32). At most [`MAX_ATTACHES`] per message.
     Attach(Vec<Attach>),
-    /// From the leader: the session of a link (R30).
+    /// From the leader: the session of a client connection (R30).
     Attached {
-        /// The link, of the server that asked.
+        /// The client connection on the requesting server.
         link: LinkId,
-        /// Its session, or why it has none.
+        /// The connection's session, or why it was denied one.
         session: Result<Session, NoSession>,
     },
-    /// To the leader: the last link of a client has ended here (R31).
+    /// To the leader: a client's last connection to the sender has closed (R31).
     Detach {
-        /// Whose.
+        /// The session's client id.
         client: ClientId,
-        /// Who stands behind it.
+        /// The session's owner.
         principal: Principal,
     },
-    /// To the leader: a client's write. It is answered by whoever has the link, when it has applied
-    /// it.
+    /// To the leader: a client's write. The client's server responds once it has applied the write.
     Write {
-        /// Whose.
+        /// The client that sent the write.
         client: ClientId,
-        /// The session it belongs to.
+        /// The session generation of the write.
         generation: Generation,
-        /// Its number.
+        /// The write's request id.
         request: RequestId,
-        /// What to do.
+        /// The operation to apply.
         write: Write,
         /// See [`crate::command::Command::Write`].
         #[serde(with = "Since::<5>")]
         issued_at_s: Option<u64>,
     },
-    /// From the leader: a write was not taken because too much waits already.
+    /// From the leader: a write was rejected because too many entries are pending.
     Overloaded {
-        /// Whose.
+        /// The client that sent the write.
         client: ClientId,
-        /// Its number.
+        /// The rejected write's request id.
         request: RequestId,
     },
     /// To the leader: an attempt of a call (R45).
@@ -71,28 +70,28 @@ pub enum SessionBody {
     CheckStandby(#[serde(with = "OnlySince::<4>")] Option<(ClientId, Principal)>),
 }
 
-/// The most links in one [`SessionBody::Attach`]: some hundred KiB where all ids are as long as they
-/// may be.
+/// The maximum number of connections in one [`SessionBody::Attach`]. With ids of maximum length, that is a few
+/// hundred KiB.
 pub const MAX_ATTACHES: usize = 1_000;
 
-/// A live session, as its client is told of it.
+/// A live session, as reported to its client's server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Session {
-    /// Which life of the client's session.
+    /// The generation, which identifies one lifetime of the client's session.
     pub generation: Generation,
-    /// The same for clients.
+    /// The session number shown to the client, derived from the generation.
     pub number: SessionNumber,
-    /// Above every request applied so far.
+    /// A request id above all that the session has applied.
     pub next_id: RequestId,
 }
 
-/// A link that needs a session.
+/// A client connection that needs a session.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Attach {
-    /// The link, of the server that asks.
+    /// The client connection on the requesting server.
     pub link: LinkId,
-    /// Whose it is.
+    /// The connection's client id.
     pub client: ClientId,
-    /// Who stands behind it.
+    /// The principal that the connection authenticated as.
     pub principal: Principal,
 }

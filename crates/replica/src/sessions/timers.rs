@@ -1,4 +1,4 @@
-//! When sessions that no link keeps alive will end.
+//! Expiry timers for sessions that have no connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use rollcall_shared::time::Instant;
 
 use super::Identity;
 
-/// One time for each of them at most.
+/// Session expiry deadlines, at most one per session.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timers {
     deadlines: BTreeMap<Identity, Instant>,
@@ -14,7 +14,7 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
-    /// The time of `who` is `at`, whatever it was before.
+    /// Sets a session's deadline to `at`, replacing any earlier timer.
     pub(crate) fn set(&mut self, at: Instant, who: Identity) {
         self.stop(&who);
         self.deadlines.insert(who.clone(), at);
@@ -31,12 +31,12 @@ impl Timers {
         self.deadlines.contains_key(who)
     }
 
-    /// When the next one ends.
+    /// The earliest deadline.
     pub(crate) fn next(&self) -> Option<Instant> {
         self.by_time.first().map(|(deadline, _)| *deadline)
     }
 
-    /// One whose time has ended by `now`.
+    /// Removes and returns a session whose deadline has passed at `now`.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<Identity> {
         self.next().filter(|deadline| *deadline <= now)?;
         let (_, who) = self.by_time.pop_first()?;

@@ -1,8 +1,8 @@
-//! Writes of this server's clients that are on their way through the log, each until an entry
-//! answers it or it has waited too long (R22, R23).
+//! The pending writes of this server's clients. Each stays until an applied entry answers it or it times out (R22,
+//! R23).
 //!
-//! A write goes to each new leader again, so the log may have it more than once, and what one copy
-//! came to says nothing of the others where the directory does not remember it.
+//! A write is forwarded again to each new leader, so the log may contain duplicates. If the directory does not
+//! store one attempt's result, that result says nothing about the other attempts.
 
 use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -14,16 +14,15 @@ use crate::command::{Command, Generation, Token, Write};
 use crate::consensus::ids::Epoch;
 use crate::{Format, LinkId};
 
-/// The most writes of one client that are on their way from one server, and the most requests that
-/// wait on a link for its session. A client keeps to one window; its earlier links may have left
-/// as many.
+/// The maximum number of pending writes per client on one server, and of requests that wait for one connection's
+/// session. A client stays within one window, but each of its earlier connections may have left another.
 pub(crate) const MAX_PENDING: usize = 4 * limits::WINDOW;
 
-/// The writes of all clients, of each in the order in which they came.
+/// The pending writes of each client, in arrival order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Writes(BTreeMap<ClientId, VecDeque<PendingWrite>>);
 
-/// A write on its way.
+/// A client's write that has no result yet.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingWrite {
     pub(crate) link: LinkId,
@@ -31,14 +30,14 @@ pub(crate) struct PendingWrite {
     pub(crate) request: RequestId,
     pub(crate) write: Write,
     issued_at_s: Option<u64>,
-    /// How often a leader may have got it.
+    /// How many times a leader may have received the write.
     copies: u32,
-    /// The epoch of the last of these leaders.
+    /// The epoch of the last leader to which the write was forwarded.
     epoch: Option<Epoch>,
 }
 
 impl PendingWrite {
-    /// A write that no leader has yet.
+    /// Creates a write that has not been forwarded yet.
     pub(crate) const fn new(
         link: LinkId,
         generation: Generation,
@@ -49,24 +48,24 @@ impl PendingWrite {
         Self { link, generation, request, write, issued_at_s, copies: 0, epoch: None }
     }
 
-    /// The leader of `epoch` may have it now.
+    /// Records that the write was forwarded to the leader of `epoch`.
     pub(crate) const fn passed_on(&mut self, epoch: Epoch) {
         self.copies += 1;
         self.epoch = Some(epoch);
     }
 
-    /// Whether the leader of `epoch` may have it.
+    /// Whether the write was forwarded to the leader of `epoch`.
     pub(crate) fn was_passed_on(&self, epoch: Epoch) -> bool {
         self.epoch == Some(epoch)
     }
 
-    /// The token's `iat`, if a log in `format` can store it. It is kept for later copies, which may
-    /// reach a newer log.
+    /// The token's `iat`, if a log in `format` can store it. The value is kept for retries, which may reach a log
+    /// with a newer format.
     pub(crate) fn issued_at_s(&self, format: Format) -> Option<u64> {
         self.issued_at_s.filter(|_| format >= Token::SINCE)
     }
 
-    /// The command for a log in `format`.
+    /// Builds the command for this write, for a log in `format`.
     pub(crate) fn command(&self, client: ClientId, format: Format) -> Command {
         let Self { generation, request, ref write, .. } = *self;
         let (write, issued_at_s) = (write.clone(), self.issued_at_s(format));
@@ -75,23 +74,22 @@ impl PendingWrite {
 }
 
 impl Writes {
-    /// Whether the client has as many on their way as it may.
+    /// Whether the client has reached its limit of pending writes.
     pub(crate) fn is_full(&self, client: &ClientId) -> bool {
         self.0.get(client).is_some_and(|writes| writes.len() >= MAX_PENDING)
     }
 
-    /// A write is on its way.
     pub(crate) fn push(&mut self, client: ClientId, write: PendingWrite) {
         self.0.entry(client).or_default().push_back(write);
     }
 
-    /// In how many copies leaders may have the write with this number, from all links together.
+    /// How many attempts of this request leaders may have received, over all of the client's connections.
     pub(crate) fn copies(&self, client: &ClientId, request: RequestId) -> u32 {
         let writes = self.0.get(client).into_iter().flatten();
         writes.filter(|write| write.request == request).map(|write| write.copies).sum()
     }
 
-    /// The links that wait for a write with this number that `is_meant`; they wait no longer.
+    /// Removes the pending writes with this request id that the predicate accepts, and returns their connections.
     pub(crate) fn take(
         &mut self,
         client: &ClientId,
@@ -104,7 +102,7 @@ impl Writes {
         let writes = of_client.get_mut();
         let is_meant = |write: &PendingWrite| write.request == request && is_meant(write);
         let mut links = Vec::new();
-        // Nearly always the oldest one, and only that.
+        // Fast path: the match is nearly always the oldest write.
         while let Some(write) = writes.pop_front_if(|write| is_meant(write)) {
             links.push(write.link);
         }
@@ -121,7 +119,7 @@ impl Writes {
         links
     }
 
-    /// Takes one write of one link back. Whether there was one.
+    /// Removes one pending write of one connection, and returns whether it existed.
     pub(crate) fn take_one(&mut self, client: &ClientId, link: LinkId, request: RequestId) -> bool {
         let Some(writes) = self.0.get_mut(client) else { return false };
         let same = |write: &PendingWrite| write.link == link && write.request == request;
@@ -133,7 +131,7 @@ impl Writes {
         taken.is_some()
     }
 
-    /// Nobody waits on `link` any more.
+    /// Removes the pending writes of a closed connection.
     pub(crate) fn forget_link(&mut self, client: &ClientId, link: LinkId) {
         let Some(writes) = self.0.get_mut(client) else { return };
         let (gone, stay): (Vec<_>, Vec<_>) = writes.drain(..).partition(|write| write.link == link);
@@ -150,7 +148,7 @@ impl Writes {
         }
     }
 
-    /// All of them, in the order of each client's.
+    /// All pending writes, in arrival order within each client.
     pub(crate) fn each(&mut self) -> impl Iterator<Item = (&ClientId, &mut PendingWrite)> {
         let each =
             |(client, writes)| std::iter::repeat(client).zip(IntoIterator::into_iter(writes));
@@ -158,8 +156,8 @@ impl Writes {
     }
 }
 
-/// Whoever waits for the same write on another link reckons with the copies of one that nobody
-/// waits for any more.
+/// Adds the attempts of a removed write to the same request on other connections, since those attempts may still be
+/// applied.
 fn leave_copies(others: &mut VecDeque<PendingWrite>, gone: &PendingWrite) {
     for other in others.iter_mut().filter(|other| other.request == gone.request) {
         other.copies += gone.copies;

@@ -1,4 +1,4 @@
-//! What is no frame, and that no message is too long for one.
+//! Tests that invalid frames are rejected and that the largest messages fit into a frame.
 
 use std::sync::Arc;
 
@@ -18,9 +18,9 @@ use crate::consensus::log::Outline;
 use crate::consensus::message::{Message, Part};
 use crate::sessions::message::{Attach, MAX_ATTACHES, SessionBody, SessionMessage};
 
-/// As many as `consensus` puts into one message.
+/// The maximum number of entries that `consensus` puts into one message.
 const ENTRIES: usize = 256;
-/// As many as `consensus` keeps for servers that are behind.
+/// The number of entries that `consensus` retains for lagging servers.
 const KEPT: u64 = 65_536;
 const EPOCH: Epoch = Epoch(u64::MAX);
 
@@ -74,7 +74,7 @@ fn no_message_is_too_long_for_a_frame() {
         principal: Principal::Subject(longest(limits::SUBJECT_BYTES)),
     };
     let body = SessionBody::Attach(vec![attach; MAX_ATTACHES]);
-    // Every entry of the longest log in an epoch of its own, of as many as indices go.
+    // The worst-case outline: the longest log, with every entry in its own epoch and very large indexes.
     let held = MAX_UNCOMMITTED + KEPT + Config::SNAPSHOT_EVERY;
     let runs = (0..held).map(|at| (EPOCH, Index((1 << 53) + at))).collect();
     let outline = Outline { base: (Index(0), Epoch(0)), runs, last };

@@ -19,11 +19,10 @@ use crate::salts::Salts;
 use crate::segment::{self, Size};
 
 impl<F: Folder> Journal<F> {
-    /// Opens the journal of a server, or begins one in an empty folder. `seed` is random.
+    /// Opens a server's journal, or creates one in an empty data directory. `seed` must be random.
     ///
     /// # Errors
-    /// [`OpenError`] says what is wrong with the folder. Nothing in it has changed then, except where
-    /// the disk failed.
+    /// [`OpenError`] says why the data directory is unusable. It is left unchanged, unless the disk failed.
     pub fn open(
         folder: F,
         node: NodeId,
@@ -45,7 +44,7 @@ impl<F: Folder> Journal<F> {
         settings: Settings,
         seed: u64,
     ) -> Result<(Self, Stored, Option<Cut>), Failed> {
-        // What a process that was killed has written is there, but perhaps not durable.
+        // Files left by a killed process may be visible but not durable yet.
         folder.sync().map_err(Failed::new("sync", "the data directory"))?;
         let Recovered { stored, cut, segments: mut found, base, next_snapshot } = recovered;
         let mut salts = Salts::new(seed);
@@ -66,7 +65,7 @@ impl<F: Folder> Journal<F> {
         let mut make = |found: &VecDeque<Found>, anew: &VecDeque<Found>, size| {
             let newest = anew.back().or_else(|| found.back());
             let number = newest.map_or(1, |newest| newest.end.number + 1);
-            // What was cut off the log since may have needed a newer one.
+            // Entries that have since been truncated from the log may have required a newer format.
             let before = anew.back().map(|found| found.format).unwrap_or_default();
             let format = stored.log.format().max(before).for_files();
             let (state, group) = beginning(&stored, !found.is_empty(), anew, format);
@@ -129,7 +128,7 @@ fn remove_leftovers<F: Folder>(
         needed.insert(names::READMITTED.to_owned());
     }
     if !began_with_backup(stored) {
-        // What a cluster is to begin with is not ours to remove unless one has.
+        // Keep a restored backup unless the cluster has started from it.
         needed.insert(names::RESTORED.to_owned());
     }
     let found = folder.names().map_err(Failed::new("read", "the data directory"))?;
@@ -147,8 +146,8 @@ pub(super) fn began_with_backup(stored: &Stored) -> bool {
     }
 }
 
-/// What a segment begins with: the state before its group, and that. `anew` is what the group is to
-/// replace, and whether something is kept that is before it says `kept`.
+/// The initial state and first group of the segment created on opening. `anew` holds the segments that the group
+/// replaces, and `kept` says whether earlier segments remain.
 fn beginning(
     stored: &Stored,
     kept: bool,

@@ -1,5 +1,5 @@
-//! A server and its folder, life after life, with all that happens on the way: what the tests of the
-//! journal are made of.
+//! The harness for the journal tests: a simulated server that writes to an in-memory data directory across
+//! restarts.
 
 mod damage;
 mod faults;
@@ -19,22 +19,23 @@ use crate::memory::{Memory, MemoryFile};
 use crate::recovery::{Cut, Recovered, recover};
 use crate::testing::{NODE, Random, Server, difference, prefix};
 
-/// A server and its folder. What it was given is known to the end of the next start.
+/// A simulated server and its data directory. Appended records are remembered until the next start has been checked
+/// against them.
 struct Run {
     folder: Memory,
     server: Server,
     random: Random,
     salts: Random,
     settings: Settings,
-    /// What the last start found, what was given since, and how much of that is durable.
+    /// The state recovered at the last start, the records appended since, and how many of those are durable.
     start: Stored,
     given: Vec<Record>,
     durable: usize,
-    /// Where the snapshot is that is known to count.
+    /// The index of the newest snapshot that is known to be the journal's durable base.
     noted: Index,
 }
 
-/// One life of its journal.
+/// The journal and its background work, from one start to the next.
 struct Life {
     journal: Journal<Memory>,
     writer: Option<SnapshotWriter<Memory>>,
@@ -57,7 +58,7 @@ impl Run {
         }
     }
 
-    /// Small files of all sizes.
+    /// A run with small, randomly chosen size limits.
     fn random(seed: u64) -> Self {
         let mut random = Random::new(seed.rotate_left(32));
         let settings = Settings {
@@ -68,7 +69,7 @@ impl Run {
         Self::new(seed, settings)
     }
 
-    /// Starts, and compares what is found with what was given before.
+    /// Opens the journal and checks the recovered state against the records appended before.
     fn open(&mut self) -> Result<Life, OpenError> {
         let (journal, stored, _) = open(&self.folder, self.settings, self.salts.seed())?;
         self.check(&stored);
@@ -77,7 +78,8 @@ impl Run {
         Ok(Life { journal, writer: None, written: None, spare: None })
     }
 
-    /// Whether this is what was given, up to some point that is not before what is durable.
+    /// Asserts that the recovered state results from a prefix of the appended records that includes all durable
+    /// ones.
     fn check(&self, found: &Stored) {
         let Self { server, start, given, durable, noted, .. } = self;
         let checked = prefix(found, start, given, *durable, &server.snapshots);
@@ -85,7 +87,7 @@ impl Run {
         assert!(found.log.snapshot_index() >= *noted, "an older snapshot than {noted}");
     }
 
-    /// Gives the next record.
+    /// Appends the server's next record to the journal.
     fn give(&mut self, life: &mut Life) -> Result<(), Failed> {
         let record = self.server.record();
         self.given.push(record.clone());
@@ -102,7 +104,7 @@ impl Run {
         Ok(())
     }
 
-    /// Does one thing or another.
+    /// Performs one random journal operation.
     fn step(&mut self, life: &mut Life) -> Result<(), Failed> {
         match self.random.below(24) {
             0..12 => self.give(life)?,
@@ -152,7 +154,7 @@ impl Run {
         Ok(())
     }
 
-    /// Makes all durable and leaves a mark.
+    /// Makes all records durable and writes the durability marker.
     fn finish(&mut self, life: &mut Life) -> Result<(), Failed> {
         self.sync(life)?;
         life.journal.write()?;
@@ -160,7 +162,7 @@ impl Run {
         life.journal.mark()
     }
 
-    /// The power fails.
+    /// Simulates a power failure, which loses all, none or some of the unsynced data.
     fn crash(&mut self) {
         let random = &mut self.random;
         match random.below(4) {

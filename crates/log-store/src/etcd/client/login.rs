@@ -93,7 +93,7 @@ fn lifetime(token: &str) -> Option<Duration> {
     Duration::from_secs(expiry).checked_sub(SystemTime::now().duration_since(UNIX_EPOCH).ok()?)
 }
 
-/// A login costs etcd a bcrypt computation.
+/// The minimum time between token renewals, because each login costs etcd a bcrypt computation.
 const RENEWAL_MIN: Duration = Duration::from_millis(500);
-/// A third of etcd's default token lifetime.
+/// The maximum time between token renewals: a third of etcd's default token lifetime.
 const RENEWAL_MAX: Duration = Duration::from_secs(100);

@@ -27,7 +27,7 @@ pub(super) async fn are_dedicated(clients: [&Client; 2]) -> Result<bool, Error> 
 
 /// Warns about the one durability setting that a session cannot override.
 pub(super) async fn check_fsync(client: &Client) -> Result<(), Error> {
-    // A halted gateway reopens the store every second.
+    // Warn only once, because a halted gateway reopens the store every second.
     static HAS_WARNED: AtomicBool = AtomicBool::new(false);
     let row = client.query_typed_one("SELECT current_setting('fsync')::bool", &[]).await?;
     if !row.try_get::<_, bool>(0)? && !HAS_WARNED.swap(true, Ordering::Relaxed) {

@@ -1,4 +1,4 @@
-//! Who leads when somebody is gone, and who does not (R2–R12a, R21, R24, R25).
+//! Tests for elections, partitions and leadership transfer (R2–R12a, R21, R24, R25).
 
 use super::*;
 use crate::ClientInput;
@@ -72,7 +72,7 @@ fn a_leader_that_is_cut_off_steps_down_and_answers_nothing() {
     assert!(world.write(3).is_none());
 }
 
-/// R12a: one follower promised an epoch whose candidate gave up, and obeys nothing below it.
+/// R12a: a follower promised an epoch whose candidate gave up, and rejects all lower epochs.
 #[test]
 fn a_leader_takes_a_new_epoch_for_a_follower_that_promised_too_much() {
     let mut world = World::started(3);
@@ -88,8 +88,7 @@ fn a_leader_takes_a_new_epoch_for_a_follower_that_promised_too_much() {
     assert!(committed && next > index, "server 1 follows again");
 }
 
-/// R12a where the leader is a commit quorum by itself: nobody else acknowledges anything. Found by
-/// the simulator.
+/// R12a for a leader that is a commit quorum by itself, and so receives no acknowledgements.
 #[test]
 fn a_leader_of_two_takes_a_new_epoch_for_the_other_one() {
     let mut world = World::started(2);
@@ -125,7 +124,7 @@ fn a_leader_that_hands_over_and_stays_follows() {
     world.pass(2_000);
     assert_eq!((world.leader(), world.core(3).role()), (Some(2), RoleKind::Follower));
     assert_eq!(world.servers[&3].stopped, None);
-    // It may lead again, and ends as any other.
+    // After the transfer, the server can lead again and shuts down normally.
     world.crash(2);
     world.pass(2_000);
     assert!(world.leader().is_some());

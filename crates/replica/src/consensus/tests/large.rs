@@ -1,4 +1,4 @@
-//! The largest messages: how many of them wait, and travel at once.
+//! Tests for backlog and frame size limits with messages of the maximum size.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ fn say(request: u64) -> Command {
 fn what_people_say_waits_before_who_comes_and_goes() {
     let mut world = World::started(3);
     let (leader, now) = (world.leader().unwrap(), world.now);
-    // Nothing is stored or sent meanwhile.
+    // Outputs are not polled here, so nothing is stored or sent.
     let core = world.server(leader).replica.as_mut().unwrap().consensus_mut();
     let said = (1..).take_while(|request| core.propose(now, say(*request)).is_ok()).count();
     assert!((500..1000).contains(&said), "{said} messages wait");
@@ -58,7 +58,7 @@ fn every_part_of_a_log_fits_into_a_frame() {
         let next = Index(first.0 + entries.len() as u64);
         assert!(next > first, "nothing is sent of what comes after {first:?}");
         let message = Message::Append { epoch, first, entries, commit: last };
-        // Whatever is too long for a frame ends the test here.
+        // Encoding fails if the message exceeds the frame size.
         encode(Format::NEWEST, &Frame { number: 1, message }).unwrap();
         first = next;
     }
@@ -70,7 +70,7 @@ fn every_part_of_a_log_fits_into_a_frame() {
 #[test]
 fn a_server_that_missed_a_thousand_catches_up_frame_by_frame() {
     let mut world = World::new(3);
-    // It gets them one by one, and no snapshot in their place.
+    // Avoid snapshots, so that the late server receives every entry.
     world.snapshot_every = 10_000;
     for id in 1..=3 {
         world.start(id);
@@ -79,7 +79,7 @@ fn a_server_that_missed_a_thousand_catches_up_frame_by_frame() {
     let leader = world.leader().unwrap();
     let late = leader % 3 + 1;
     world.crash(late);
-    // Until then it might answer reads, and what it lacks is not committed.
+    // Let the crashed server's read lease expire, because commits wait for it until then.
     world.pass(10_000);
     for request in 1..=1000 {
         let now = world.now;

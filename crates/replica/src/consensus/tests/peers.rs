@@ -1,5 +1,5 @@
-//! What peers may send: any bytes, any message out of turn. It ends the link at worst, never the
-//! server, and the others go on.
+//! Tests with arbitrary bytes and out-of-order messages from peers. At worst they close the connection: the server
+//! never stops, and the cluster stays available.
 
 use std::sync::LazyLock;
 
@@ -13,8 +13,8 @@ use crate::consensus::message::{Frame, Message, Part};
 use crate::wire;
 use crate::{ClientInput, Format, Input};
 
-/// Every message of a small world with elections, a lost disk, a stale leader, a snapshot, clients of
-/// a follower and a hand-over, as bytes.
+/// The encoded messages of a small scenario with elections, a lost disk, a stale leader, a snapshot, clients on a
+/// follower and a leadership transfer.
 static RECORDED: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     let mut recorded = Vec::new();
     let mut world = World::new(3);
@@ -45,7 +45,7 @@ static RECORDED: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     recorded
 });
 
-/// Sessions, relayed writes, a question for a read point, and more entries than a snapshot leaves.
+/// Generates sessions, forwarded writes, a read point request, and enough entries to require a snapshot transfer.
 fn talk_of_clients(world: &mut World) {
     let link = world.link(1, "client");
     for request in 1..60 {
@@ -62,7 +62,7 @@ fn talk_of_clients(world: &mut World) {
     }
     world.crash(1);
     world.start(1);
-    // It has no lease yet.
+    // The restarted server has no lease yet, so it must ask the leader for a read point.
     world.read(1);
     let again = world.link(1, "client");
     world.tell(1, Input::Client(ClientInput::Open { link: again, request: RequestId(99) }));
@@ -122,7 +122,7 @@ proptest! {
         let _ = wire::decode(Format::NEWEST, &bytes);
     }
 
-    /// A peer that repeats, mixes up and damages real messages, at a server in any role.
+    /// A peer replays, reorders and corrupts real messages, sent to a server in any role.
     #[test]
     fn no_message_out_of_turn_stops_a_server(
         to in 1_u32..4,
@@ -150,7 +150,7 @@ proptest! {
             let Ok(frame) = wire::decode(Format::NEWEST, &bytes) else { continue };
             world.forge(from, to, frame.message);
         }
-        // It may have said anything, but it cannot stop the world: when it is gone, the rest works.
+        // Whatever the faulty peer sent, the other servers must keep running after it is gone.
         world.crash(from);
         world.pass(30_000);
         let others: Vec<u32> = (1..=3).filter(|id| *id != from).collect();

@@ -1,5 +1,4 @@
-//! One server whose peers say exactly what a test wants, in the order it wants: runs that a tidy
-//! world does not come to.
+//! Tests of one server against scripted peers, for message orders that the simulated cluster does not produce.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,14 +26,14 @@ mod followers;
 mod leaders;
 mod silences;
 
-/// The server under test, with a disk that is done at once.
+/// The server under test, with a disk that completes writes immediately.
 struct Scripted {
     now: Instant,
     core: Consensus,
     links: BTreeMap<u32, (PeerLink, u64)>,
     stored: u64,
     disk: Stored,
-    /// What it said since it was asked last.
+    /// The messages that the server has sent since the test last took them.
     said: Vec<(u32, Message)>,
     closed: Vec<(u32, CloseReason)>,
     read: Vec<ReadId>,
@@ -42,16 +41,16 @@ struct Scripted {
 }
 
 const CLUSTER: ClusterId = ClusterId(77);
-/// So small that a snapshot of a few clients has many pieces.
+/// A chunk size so small that a snapshot of a few clients has many chunks.
 const PIECE_BYTES: usize = 700;
 
-/// The boot that the first entry names for a server.
+/// The boot id that the INIT entry lists for a server.
 const fn first_boot(node: u32) -> Boot {
     Boot(10 + node as u64)
 }
 
 impl Scripted {
-    /// Server `me` of `members`, with `boot` if its disk is empty.
+    /// Starts server `me` of `members` servers, with an empty disk and the boot id `boot`.
     fn new(me: u32, members: u32, boot: Boot) -> Self {
         let config = Config {
             me: NodeId(me),
@@ -100,7 +99,7 @@ impl Scripted {
         std::mem::take(&mut self.said)
     }
 
-    /// The leader of epoch 0 of three servers, settled and in use.
+    /// The settled leader of epoch 0 in a three-server cluster that is in use.
     fn leader() -> Self {
         let mut scripted = Self::new(3, 3, first_boot(3));
         for peer in [1, 2] {
@@ -120,7 +119,7 @@ impl Scripted {
         scripted
     }
 
-    /// A client writes something.
+    /// Proposes one client write.
     fn write(&mut self) {
         let entry = write(0, self.core.last().0);
         let Op::Command(command) = &entry.op else { unreachable!("a write is a command") };
@@ -128,12 +127,12 @@ impl Scripted {
         self.drain();
     }
 
-    /// A new link to `peer`, which says who it is.
+    /// Opens a new connection to `peer` and delivers its HELLO.
     fn link(&mut self, peer: u32) {
         self.link_as(peer, Some(CLUSTER));
     }
 
-    /// The same, with what it says of its cluster.
+    /// Opens a new connection to `peer` and delivers a HELLO that names `cluster`.
     fn link_as(&mut self, peer: u32, cluster: Option<ClusterId>) {
         let link = PeerLink(self.links.values().map(|(link, _)| link.0).max().unwrap_or(0) + 1);
         self.links.insert(peer, (link, 0));
@@ -152,7 +151,7 @@ impl Scripted {
         self.hear(peer, Message::Hello(hello));
     }
 
-    /// The link to `peer` ends.
+    /// Closes the connection to `peer`.
     fn lose(&mut self, peer: u32) {
         let (link, _) = self.links[&peer];
         self.core.handle(self.now, Input::LinkDown { peer: NodeId(peer), link });

@@ -17,14 +17,14 @@ const HUNG_MS: u64 = 1_000_000_000;
 /// The cost of one failover, until the new leader is settled.
 #[derive(Debug)]
 struct Cost {
-    /// The epochs that had a candidate.
+    /// The number of epochs that had a candidate.
     rounds: usize,
-    /// The most syncs of one server.
+    /// The highest number of disk syncs on any one server.
     syncs: u64,
     millis: u64,
 }
 
-/// A cluster in use. `seed` varies the random waits.
+/// Starts a cluster and commits one write. `seed` varies the random timeouts.
 fn cluster(members: u32, seed: u64) -> World {
     let mut world = World::new(members);
     world.next_process = 100 * seed;
@@ -64,7 +64,7 @@ fn fail_over(members: u32, slow: impl IntoIterator<Item = u32>, stall: u64, seed
     await_successor(&mut world)
 }
 
-/// The number of survivors that a majority does not need.
+/// The number of servers beyond a majority that remain after the leader crashes.
 const fn spare(members: u32) -> usize {
     (members - 1 - (members / 2 + 1)) as usize
 }
@@ -81,7 +81,8 @@ fn a_slow_survivor_that_is_needed_costs_one_round_and_two_syncs() {
     }
 }
 
-/// A slow candidate looks like a hung one, so each spare server may start a round. Those overlap.
+/// A slow candidate looks like a hung one, so each server beyond the majority may start an election round. Those
+/// rounds overlap.
 #[test]
 fn with_all_disks_slow_an_election_takes_four_syncs_in_sequence() {
     for members in 3..=7 {
@@ -151,7 +152,7 @@ fn a_hung_survivor_is_bypassed_when_another_server_returns() {
     }
 }
 
-/// Server 4 reaches a majority only with the hung server 1. Servers 2, 3 and 5 could elect.
+/// Server 4 reaches a majority only with the hung server 1, while servers 2, 3 and 5 could elect a leader.
 #[test]
 fn a_candidate_does_not_wait_forever_for_a_hung_voter() {
     let mut world = cluster(5, 0);

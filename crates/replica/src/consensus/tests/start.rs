@@ -1,4 +1,4 @@
-//! The beginning of a cluster, and servers that lost their disk (R0, R12, R26–R28).
+//! Tests for cluster bootstrap and for readmission after disk loss (R0, R12, R26–R28).
 
 use super::*;
 
@@ -26,8 +26,7 @@ fn nothing_begins_while_one_is_missing() {
     assert_eq!(world.leader(), Some(3));
 }
 
-/// An empty server that INIT names may come back late, and needs it from whoever has it. Found by the
-/// simulator.
+/// An empty server that INIT lists may return late, and must then get INIT from any server that has it.
 #[test]
 fn the_first_entry_is_kept_until_the_cluster_is_in_use() {
     let mut world = World::new(3);
@@ -48,8 +47,8 @@ fn the_first_entry_is_kept_until_the_cluster_is_in_use() {
     assert!((1..=3).all(|id| world.core(id).entry(Index(1)).is_none()));
 }
 
-/// Once all were there the cluster is in use, although no client has asked for anything: the loss of
-/// a server then is like any other.
+/// Once all servers have joined, the cluster is in use even without client requests, and handles the loss of a
+/// server normally.
 #[test]
 fn a_cluster_that_nobody_has_used_goes_on_when_its_leader_is_lost() {
     let mut world = World::started(3);
@@ -82,7 +81,7 @@ fn a_server_that_lost_its_disk_is_admitted_again() {
     world.pass(600);
     assert_eq!(world.core(1).role(), RoleKind::Follower);
     assert_eq!(world.core(1).commit(), world.core(3).commit());
-    // Its vote counts: the other follower may go.
+    // The readmitted server's vote counts, so the cluster survives the loss of the other follower.
     world.crash(2);
     world.pass(200);
     assert!(world.write(3).unwrap().1);

@@ -23,19 +23,19 @@ pub enum Call {
     },
     /// Allocates sequence numbers.
     Sequence {
-        /// How many numbers.
+        /// How many sequence numbers to allocate.
         count: u32,
     },
     /// Deletes a message from a room's history.
     Delete {
-        /// The room.
+        /// The room that contains the message.
         room: RoomName,
         /// The revision of the message.
         revision: Revision,
     },
     /// Revokes a subject's tokens. Neither value of an existing revocation is lowered.
     Revoke {
-        /// The subject.
+        /// The subject whose tokens are revoked.
         subject: Subject,
         /// Tokens issued before this time are refused, in Unix seconds.
         issued_before: u64,
@@ -71,7 +71,7 @@ pub enum Call {
 pub struct Idempotency {
     /// The key's scope; `None` on a server without authentication.
     pub subject: Option<Subject>,
-    /// The key.
+    /// The key as the client sent it.
     pub key: Vec<u8>,
     /// A hash of the request body.
     pub digest: [u8; 32],
@@ -84,14 +84,14 @@ pub enum Called {
     Published {
         /// The revision of the first message.
         first: Revision,
-        /// How many messages.
+        /// How many messages were published.
         count: u32,
     },
-    /// The numbers were allocated.
+    /// Sequence numbers were allocated.
     Numbers {
-        /// The first number.
+        /// The first allocated number.
         first: u64,
-        /// How many numbers.
+        /// How many numbers were allocated.
         count: u32,
     },
     /// The message was deleted.
@@ -118,22 +118,22 @@ pub enum Called {
 pub struct CallId {
     /// A random number that the server process chose at its start.
     pub origin: u64,
-    /// Increases with each call of that process.
+    /// A counter that increases with each call of the origin process.
     pub number: u64,
 }
 
 /// One attempt of a call, as the log stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Submitted {
-    /// The same in all attempts.
+    /// The call's id, which is the same in all attempts.
     pub id: CallId,
-    /// The origin waits for no call with a lower number.
+    /// The origin's lowest unanswered call number. Results below it can be dropped.
     pub floor: u64,
     /// The last command that the origin had applied before the first attempt.
     pub since: Index,
     /// The time in Unix milliseconds, set by the leader or the gateway.
     pub at_ms: u64,
-    /// The write.
+    /// The operation to apply.
     pub call: Call,
     /// The JWT that authorized the call. Other credentials cannot be revoked.
     #[serde(with = "Since::<5>")]
@@ -143,15 +143,15 @@ pub struct Submitted {
 /// The claims of a JWT that decide whether it is revoked (R47).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Token {
-    /// The subject.
+    /// The token's subject.
     pub subject: Subject,
     /// The `iat` claim in Unix seconds, or 0 if it is missing.
     pub issued_at_s: u64,
 }
 
 impl Token {
-    /// The first format in which every write carries its token. In an older one, the server that accepts a
-    /// write must check the token at a read point.
+    /// The first format in which every write carries its token. With an older format, the server that accepts a
+    /// write must check the token for revocation at a read point.
     pub const SINCE: Format = Format(5);
 }
 

@@ -12,7 +12,7 @@ pub struct Publication {
     pub username: Username,
     /// The subject that receives the message, if it is not for a room.
     pub user: Option<Subject>,
-    /// The content.
+    /// The message payload.
     pub data: Data,
     /// How the message is named, retained and delivered.
     pub options: MessageOptions,

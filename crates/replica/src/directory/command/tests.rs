@@ -1,5 +1,4 @@
-//! Tests of the compact form: what servers send each other and store comes back as it was, and
-//! bytes that are none of it are refused.
+//! Tests that the binary encoding of commands and results round-trips, and that invalid bytes are rejected.
 
 use proptest::prelude::*;
 
@@ -94,7 +93,7 @@ fn any_applied() -> impl Strategy<Value = Applied> {
     ]
 }
 
-/// Whatever is read from `bytes` can be written, and read again as the same.
+/// Asserts that any value decoded from `bytes` round-trips through the encoding.
 fn reads_soundly(bytes: &[u8]) -> Result<(), TestCaseError> {
     if let Ok(command) = postcard::from_bytes::<Command>(bytes) {
         let again = postcard::to_allocvec(&command).unwrap();
@@ -151,7 +150,7 @@ fn what_was_never_valid_is_refused() {
         assert!(!read(&connect(json)), "{json}");
     }
     assert!(!read(&connect(&format!(r#"{{"a":"{}"}}"#, "x".repeat(1024)))));
-    // A space within the name.
+    // Make the username invalid by inserting a space.
     let mut bytes = connect("{}");
     let at = bytes.windows(3).position(|part| part == b"ann").unwrap();
     bytes[at + 1] = b' ';

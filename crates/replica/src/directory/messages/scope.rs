@@ -73,5 +73,5 @@ pub(super) fn subject_key(subject: &Subject) -> String {
     format!(" {subject}")
 }
 
-/// Sorts after every subject's key, and not after any username.
+/// A key that sorts after every subject's key, and not after any username.
 const AFTER_SUBJECTS: &str = "!";

@@ -1,5 +1,5 @@
-//! Pieces put together again, with a look at every one: they come from elsewhere, and a state that
-//! is not whole or contradicts itself must not begin to live.
+//! Reassembles a state from snapshot chunks. The chunks come from a peer or a disk, so each is validated: an
+//! incomplete or inconsistent state must never be used.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,33 +15,33 @@ use crate::directory::session::{Results, Session};
 use crate::directory::users::{Holder, Registration, Users};
 use crate::directory::{Bounds, Directory, ENDED_SESSIONS};
 
-/// Puts the pieces of one state together. Cloning it is cheap.
+/// Assembles a directory from snapshot chunks. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Builder {
-    /// What there is so far.
+    /// The state assembled so far.
     pub(super) directory: Directory,
-    /// The entries that opened a session, each one, or ended some; and which of the two.
+    /// The log indexes at which sessions were opened or ended. An entry opens one session or ends any number.
     indices: OrdMap<Index, Entry>,
     pub(super) next: Cursor,
 }
 
-/// Why a piece is refused. After all but [`BadPiece::Elsewhere`] and [`BadPiece::Unfinished`] the
-/// builder has taken in a part of it and is of no further use.
+/// Why a snapshot chunk was rejected. Except after [`BadPiece::Elsewhere`] and [`BadPiece::Unfinished`], the
+/// builder has applied part of the chunk and must be discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadPiece {
-    /// It does not begin where the one before it ended.
+    /// The chunk does not start where the previous one ended.
     Elsewhere,
-    /// Its items are not in order, or it goes on somewhere else than after its last one.
+    /// The chunk's items are out of order, or its next cursor is not at its last item.
     Order,
-    /// A number cannot be: it is above the counter it was taken from, or was taken twice.
+    /// A revision, index or sequence number is impossible: it exceeds its counter or is used twice.
     Number,
-    /// The remembered results of a session are not what a session remembers.
+    /// A session's stored results are not a valid result window.
     Results,
-    /// The session that holds a registration is not there, or not live.
+    /// A registration's session is missing or has ended.
     Holder,
-    /// There is more of it than the rules of every cluster allow.
+    /// The snapshot exceeds a limit that applies to every cluster.
     Full,
-    /// There are pieces to come.
+    /// The last chunk has not arrived.
     Unfinished,
 }
 
@@ -62,14 +62,13 @@ impl fmt::Display for BadPiece {
 impl std::error::Error for BadPiece {}
 
 impl Default for Builder {
-    /// Nothing yet.
     fn default() -> Self {
         let directory = Directory::new(Revision(0), Bounds::default());
         Self { directory, indices: OrdMap::new(), next: Cursor::start() }
     }
 }
 
-/// What an entry did to sessions.
+/// Whether a log entry opened or ended sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Entry {
     Opened,
@@ -77,10 +76,10 @@ enum Entry {
 }
 
 impl Builder {
-    /// Takes in the piece at [`Builder::next`].
+    /// Adds the chunk that starts at [`Builder::next`].
     ///
     /// # Errors
-    /// [`BadPiece`] says what is wrong with it.
+    /// Returns [`BadPiece`] if the chunk is out of sequence or invalid.
     pub fn push(&mut self, piece: Piece) -> Result<(), BadPiece> {
         if piece.from != self.next || self.is_whole() {
             return Err(BadPiece::Elsewhere);
@@ -120,7 +119,8 @@ impl Builder {
             last = place;
         }
         self.next = match piece.next {
-            // Nothing at all is no state, and a piece without items would be asked for forever.
+            // A snapshot must contain the counters, and an empty chunk with a next cursor would be requested
+            // forever.
             _ if last == Place::Start => return Err(BadPiece::Order),
             None => Cursor(Place::End),
             Some(next) if next.0 == last && next != self.next => next,
@@ -129,22 +129,22 @@ impl Builder {
         Ok(())
     }
 
-    /// Where the next piece begins.
+    /// The cursor at which the next chunk must start.
     #[must_use]
     pub const fn next(&self) -> &Cursor {
         &self.next
     }
 
-    /// Whether the last piece has come.
+    /// Whether the last chunk has been added.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.next.0 == Place::End
     }
 
-    /// The state.
+    /// Returns the assembled directory.
     ///
     /// # Errors
-    /// [`BadPiece::Unfinished`] if a piece is missing.
+    /// [`BadPiece::Unfinished`] if a chunk is missing.
     pub fn finish(self) -> Result<Directory, BadPiece> {
         if self.is_whole() { Ok(self.directory) } else { Err(BadPiece::Unfinished) }
     }
@@ -237,12 +237,12 @@ impl Builder {
     }
 
     pub(super) fn check_revision(&self, revision: Revision) -> Result<(), BadPiece> {
-        // What was restored has the revisions of its earlier life.
+        // A restored state keeps revisions from its earlier incarnation, which may precede `first`.
         let anew = self.directory.first < revision || self.directory.earlier > 0;
         let fits = anew && revision <= self.directory.revision();
         if fits { Ok(()) } else { Err(BadPiece::Number) }
     }
 }
 
-/// The most a counter can have come to. It leaves room to count on for as long as anything lives.
+/// The maximum accepted counter value. It leaves enough headroom that counters never overflow in practice.
 const COUNTER: u64 = 1 << 62;

@@ -1,4 +1,5 @@
-//! The part of a snapshot that calls create: results, keys, revocations, reserved prefixes and webhooks.
+//! The snapshot records that calls create: call results, idempotency keys, revocations, reserved prefixes and
+//! webhooks.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub(super) enum RecordPlace {
     Key(Key),
     Revocation(Subject),
     Reserved(Prefix),
-    /// An endpoint at revision 0, followed by its queue.
+    /// A webhook endpoint (at revision 0) or one of its queued events (at the event's revision).
     Webhook(String, Revision),
 }
 

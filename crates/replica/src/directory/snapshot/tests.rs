@@ -1,5 +1,4 @@
-//! Tests of snapshots: what is cut into pieces is put together as it was, and what does not fit
-//! together is refused.
+//! Tests that snapshots round-trip through chunks, and that inconsistent chunks are rejected.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -28,7 +27,7 @@ fn run(directory: &mut Directory, commands: &[Command]) -> Vec<(Outcome, Vec<Eff
     commands.iter().map(apply).collect()
 }
 
-/// All pieces of a state, each as it would arrive.
+/// Splits a state into chunks, passing each through its encoding.
 fn cut(directory: &Directory, max_bytes: usize) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut from = Some(Cursor::start());
@@ -95,13 +94,13 @@ proptest! {
     fn bytes_that_are_no_piece_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         if let Ok((piece, _)) = postcard::take_from_bytes::<Piece>(&bytes) {
             let mut builder = Builder::default();
-            // Such a piece is taken for the one that is due.
+            // Make the builder expect this chunk.
             builder.next = piece.from.clone();
             let _ = builder.push(piece);
         }
     }
 
-    /// Some bytes of a state are others: what is taken all the same is a state like any.
+    /// A snapshot with corrupt bytes is either rejected or yields a fully usable state.
     #[test]
     fn a_damaged_state_is_refused_or_lives_on(
         commands in any_commands(),
@@ -109,7 +108,7 @@ proptest! {
         damage in proptest::collection::vec((any::<prop::sample::Index>(), 1_u8..4), 1..4),
     ) {
         let mut bytes = postcard::to_allocvec(&cut(&state(&commands), usize::MAX)).unwrap();
-        // Small numbers stay small and letters letters, so that the bytes can mostly be read.
+        // Small increments keep integers small and letters valid, so the bytes usually still decode.
         for (at, by) in damage {
             let at = at.index(bytes.len());
             bytes[at] = bytes[at].wrapping_add(by);
@@ -175,7 +174,7 @@ fn the_largest_items_are_no_larger_than_said() {
     assert!(postcard::to_allocvec(&none).unwrap().len() + 10 <= PIECE_BYTES);
 }
 
-/// Three sessions, of which the third has ended, and three registrations.
+/// A directory with three sessions, the third of them ended, and three registrations.
 fn small() -> Directory {
     let mut directory = Directory::new(Revision(1000), Bounds::default());
     let open = |words: &[&str]| {
@@ -211,7 +210,7 @@ const C: usize = 3;
 const ANN_DESK: usize = 4;
 const ANN_PHONE: usize = 5;
 
-/// What becomes of the small state after a change of its items.
+/// Applies `change` to the snapshot items of `small()`, and returns the builder's error, if any.
 fn changed(change: impl FnOnce(&mut Vec<Item>)) -> Option<BadPiece> {
     let mut piece = small().piece(&Cursor::start(), usize::MAX);
     change(&mut piece.items);
@@ -265,13 +264,13 @@ fn numbers_are_below_the_counters() {
     assert_eq!(session(A, |s| s.generation = Generation(0)), number);
     assert_eq!(session(A, |s| s.generation = Generation(10)), number);
     assert_eq!(session(C, |s| s.ended_at = Some(Index(10))), number);
-    // Before it was opened.
+    // The session would have ended before it was opened.
     assert_eq!(session(C, |s| s.generation = Generation(10)), number);
     assert_eq!(session(C, |s| s.generation = Generation(9)), number);
-    // By an entry that opened another one.
+    // The session would have been opened by an entry that opened another one.
     assert_eq!(session(B, |s| s.generation = Generation(1)), number);
     assert_eq!(session(C, |s| s.generation = Generation(2)), number);
-    // One may end several; but who has ended holds nothing.
+    // One entry may end several sessions, but an ended session cannot hold registrations.
     assert_eq!(session(B, |s| s.ended_at = Some(Index(9))), Some(BadPiece::Holder));
     assert_eq!(registration(ANN_DESK, |r| r.revision = Revision(1000)), number);
     assert_eq!(registration(ANN_DESK, |r| r.revision = Revision(1004)), number);
@@ -316,7 +315,7 @@ fn a_session_remembers_what_it_can() {
 fn bounds_come_with_a_snapshot() {
     let pieces = || cut(&small(), usize::MAX);
     assert_eq!(build(pieces()).map(|directory| directory.bounds()), Ok(small().bounds()));
-    // A state may hold more than may be added to it: the bounds were lowered meanwhile.
+    // A state may exceed its limits if they were lowered later.
     let mut lowered = small();
     let bounds = Bounds { registrations: 2, sessions: 1 };
     let next = lowered.applied().next();
@@ -396,7 +395,7 @@ fn pieces_follow_one_another() {
         for other in others {
             assert_eq!(builder.push(other.clone()), Err(BadPiece::Elsewhere));
         }
-        // It does not go on where it ends: back, further on, or not at all.
+        // Reject a next cursor that is not at the chunk's last item.
         for next in [&piece.from, &pieces[0].from, &Cursor(Place::End)] {
             let piece = Piece { next: Some(next.clone()), ..piece.clone() };
             assert_eq!(builder.clone().push(piece), Err(BadPiece::Order));
@@ -413,8 +412,8 @@ fn pieces_follow_one_another() {
 }
 
 proptest! {
-    /// Loaded in a new life, a state is the same but for where its numbers go on, and can be cut into
-    /// pieces and loaded again.
+    /// A state restored into a new incarnation is unchanged except for its counters, and can itself be snapshotted
+    /// and restored.
     #[test]
     fn what_is_loaded_is_what_there_was(commands in any_commands(), more in any_commands()) {
         let mut old = Directory::new(Revision(1000), Bounds::default());

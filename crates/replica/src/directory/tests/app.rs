@@ -1,4 +1,4 @@
-//! A directory with helpers for the application API. Each one is checked against its own snapshot when dropped.
+//! A test directory with helpers for the application API. On drop, it checks that its snapshot round-trips.
 
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision, Username};
 use rollcall_shared::meta::Data;
@@ -34,7 +34,7 @@ impl App {
         super::apply(&mut self.directory, format.read(&bytes).unwrap().0, &mut self.effects)
     }
 
-    /// An attempt by an origin that has no other call pending.
+    /// Builds a call attempt from an origin that has no other call pending.
     pub(super) fn attempt(&self, origin: u64, call: Call) -> Command {
         let (since, at_ms) = (self.directory.applied(), self.now_ms);
         let id = CallId { origin, number: since.0 };
@@ -57,7 +57,7 @@ impl App {
         self.write_with(client, write, None)
     }
 
-    /// The same with the `iat` of a token.
+    /// Like `write`, with the `iat` of the client's token.
     pub(super) fn write_with(
         &mut self,
         client: &str,

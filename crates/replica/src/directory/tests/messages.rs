@@ -1,4 +1,4 @@
-//! What is said, who may hear it, and what is kept of it.
+//! Tests of sending messages, their recipients and their retention.
 
 use std::cell::Cell;
 use std::ops::Bound;
@@ -114,7 +114,7 @@ fn all_together_is_bounded_by_bytes_and_by_age() {
         room_bytes: None,
     });
     assert_eq!(kept(&messages), [7, 8, 9, 10]);
-    // Of what is gone only its own room lacks something.
+    // An eviction marks a gap only in its own room.
     assert!(lacks(&messages, "room-6/", 5) && !lacks(&messages, "room-6/", 6));
     assert!(!lacks(&messages, "room-9/", 0) && !lacks(&messages, "other/", 0));
     assert!(lacks(&messages, "room-", 5) && !lacks(&messages, "room-", 6));
@@ -131,13 +131,13 @@ fn so_many_rooms_are_remembered_that_lack_something() {
         messages.forget_before(revision + 1);
     }
     assert_eq!(messages.rooms_that_lack(Bound::Unbounded).count(), LACKING_ROOMS);
-    // Of the first ten it is only known that it was so long ago.
+    // The first ten rooms are no longer tracked individually and share the eviction floor.
     assert!(lacks(&messages, "room-3/", 9) && !lacks(&messages, "room-3/", 10));
     assert!(!lacks(&messages, "other/", 10));
 }
 
 proptest! {
-    /// Those that the rooms lead to are the last ones of all that are heard.
+    /// The per-room search returns the same newest messages as filtering the whole history.
     #[test]
     fn the_newest_are_found_by_their_rooms(
         names in proptest::collection::vec(("(a/|ab/|a/b/|)[ab]{1,2}", any::<bool>()), 1..40),

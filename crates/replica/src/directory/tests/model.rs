@@ -1,9 +1,9 @@
-//! Random commands, and a second directory that is as plain as can be: it keeps every write ever
-//! applied, finds what a session holds by looking at all registrations, and speaks in text.
+//! Compares the directory with a naive reference model under random commands. The model keeps every applied write,
+//! finds a session's registrations by scanning all of them, and returns results as text.
 //!
-//! Besides equal outcomes, changes and users it is checked that the changes alone rebuild the
-//! users, that equal commands do equal things, that pictures taken earlier stay as they were, and
-//! that the history gives exactly its tail.
+//! Besides comparing outcomes, changes and users, the test checks that the changes alone rebuild the users, that
+//! commands are deterministic, that earlier snapshots stay unchanged, and that the history holds exactly the most
+//! recent changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::{History, transcript};
 
 const CLIENTS: [&str; 4] = ["a", "b", "c", "d"];
 const SUBJECTS: [&str; 2] = ["sam", "tom"];
-/// Some are prefixes of others, and `a\u{10ffff}` is the last one that begins with `a`.
+/// Test usernames. Some are prefixes of others, and `a\u{10ffff}` sorts last among those that start with `a`.
 const NAMES: [&str; 5] = ["a", "ab", "abc", "b", "a\u{10ffff}"];
 const DEVICES: [&str; 3] = ["phone", "desk", "d"];
 const PLACES: [&str; 3] = ["10.0.0.1:80", "10.0.0.1:81", "10.0.0.1:80 {\"a\":1}"];
@@ -38,7 +38,7 @@ proptest! {
     }
 }
 
-/// Random commands, each of which means what the ones before it left there.
+/// Generates random commands whose generations and request ids are based on the preceding commands.
 pub(in crate::directory) fn any_commands() -> impl Strategy<Value = Vec<Command>> {
     proptest::collection::vec(any_step(), 1..400).prop_map(|steps| {
         let (mut model, mut lives) = (Model::default(), BTreeMap::new());
@@ -47,7 +47,7 @@ pub(in crate::directory) fn any_commands() -> impl Strategy<Value = Vec<Command>
     })
 }
 
-/// A step, its numbers still relative to what was before.
+/// A random step, with its generation and request id relative to earlier steps.
 #[derive(Clone, Debug)]
 enum Step {
     Open { client: usize, subject: Option<usize> },
@@ -55,7 +55,7 @@ enum Step {
     Expire { client: usize, lives_ago: usize },
 }
 
-/// A request's number, relative to the client's highest so far.
+/// A request id, relative to the client's highest so far.
 #[derive(Clone, Copy, Debug)]
 enum Number {
     Above(u64),
@@ -66,8 +66,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     // Client a writes most, so that its writes fill the window.
     let client = || prop_oneof![4 => Just(0), 2 => Just(1), 1 => Just(2), 1 => Just(3)];
     let lives_ago = || prop_oneof![20 => Just(0_usize), 1 => 1_usize..3];
-    // Mostly the principal that the client has for good: a and b are one's, c another's, and d is
-    // nobody's but its own.
+    // Usually use the client's normal principal: a and b share a subject, c has another, and d has none.
     let open = (client(), 0_usize..12).prop_map(|(client, odd)| {
         let own = [Some(0), Some(0), Some(1), None][client];
         let subject = match odd {
@@ -102,15 +101,15 @@ fn any_write() -> impl Strategy<Value = String> {
     })
 }
 
-/// The second directory.
+/// The reference implementation of the directory.
 #[derive(Default)]
 struct Model {
-    /// By name and device: client, principal, place, revision.
+    /// Maps username and device to client, principal, address and revision.
     registrations: BTreeMap<(String, String), (String, String, String, u64)>,
     sessions: BTreeMap<String, SessionModel>,
-    /// Every write ever applied: client, number, first word, outcome.
+    /// Every applied write, as client, request id, verb and outcome.
     writes: Vec<(String, u64, String, String)>,
-    /// The revisions at which something was said.
+    /// The revisions of all messages.
     said: Vec<u64>,
     commands: u64,
     changes: u64,
@@ -277,7 +276,7 @@ fn key(name: &str) -> (String, String) {
     (name.to_owned(), device.to_owned())
 }
 
-/// What there is, in the maps of the standard library.
+/// A copy of all registrations in standard library maps.
 type Copied = BTreeMap<Username, BTreeMap<Device, Arc<Registration>>>;
 
 fn copy(users: &Users) -> Copied {
@@ -285,7 +284,7 @@ fn copy(users: &Users) -> Copied {
     all.map(|(name, user)| (name.clone(), user.devices().iter().cloned().collect())).collect()
 }
 
-/// Makes a copy follow a change, using nothing but the change.
+/// Updates `copied` using only the information in `change`.
 fn replay(copied: &mut Copied, change: &Change) {
     let Change { username, device, event, .. } = change;
     let devices = copied.entry(username.clone()).or_default();
@@ -370,7 +369,7 @@ fn run(
     Ok(())
 }
 
-/// The command that a step is now, and what the model says comes of it.
+/// Resolves a step into a command, and returns it with the output that the model expects.
 fn settle(
     step: &Step,
     model: &mut Model,
@@ -467,7 +466,7 @@ fn principal(principal: &Principal) -> &str {
     }
 }
 
-/// The history is the longest tail of all changes within both bounds.
+/// Checks that the history is the longest suffix of all changes that fits both limits.
 fn check_history(
     history: &History,
     changes: &[Arc<Change>],
@@ -485,7 +484,7 @@ fn check_history(
     let floor = floor.map_or(Revision(FIRST), |dropped| dropped.revision);
     prop_assert_eq!(history.floor(), floor);
     for known in floor.0..=FIRST + changes.len() as u64 + 1 {
-        // One after the other, comings and goings and what was said.
+        // Presence events and messages are merged in revision order.
         let found = history.after(Revision(known), users.messages());
         let found: Vec<_> = found.map(|it| it.revision().0).take(3).collect();
         let expected = changes.iter().map(|change| change.revision.0).filter(|at| *at > known);

@@ -1,4 +1,4 @@
-//! Scenarios of registrations: devices, ownership, takeover, the end with the session, the bounds.
+//! Registration scenarios: devices, ownership, takeover, session expiry and limits.
 
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision};
 use rollcall_shared::limits;
@@ -302,7 +302,7 @@ fn what_was_not_applied_is_not_remembered() {
     );
 }
 
-/// The bounds of format 3, beyond what a transcript can show.
+/// Checks the per-session and per-subject limits of format 3, which are too large for a transcript.
 #[test]
 fn a_session_holds_so_many_and_all_of_a_subject_ten_times_as_many() {
     let bounds = Bounds { registrations: usize::MAX, sessions: 100 };

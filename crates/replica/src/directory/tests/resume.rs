@@ -1,4 +1,4 @@
-//! The content and cost of resuming a subscription.
+//! Tests which events a resuming subscription finds, and at what cost.
 
 use std::sync::Arc;
 

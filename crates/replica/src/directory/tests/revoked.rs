@@ -33,7 +33,7 @@ fn is_refused(outcome: &Outcome) -> bool {
     )
 }
 
-/// Everything that the writes below can change.
+/// The parts of the state that the tested writes can change.
 fn state(app: &App) -> (Revision, u64, usize) {
     (app.users().revision(), app.directory.next_number(), app.users().revocations().len())
 }
@@ -107,7 +107,8 @@ fn every_attempt_of_a_call_has_the_result_of_the_first() {
     let published = app.apply(&early);
     app.call(revoke("eve"));
     assert_eq!(app.apply(&early), published);
-    // A new request learns nothing from the idempotency key.
+    // A new request with the revoked token is refused, instead of getting the result stored for its idempotency
+    // key.
     let late = signed(&app, "eve", 49, keyed());
     assert!(is_refused(&app.apply(&late)));
     app.check_snapshot();

@@ -1,4 +1,4 @@
-//! Scenarios of sessions: lives and principals, retries, the window, the sequence.
+//! Session scenarios: generations, principals, retries, the result window and sequence numbers.
 
 use rollcall_shared::id::{ClientId, RequestId, Revision};
 
@@ -353,7 +353,7 @@ fn the_last_100000_ended_sessions_are_remembered() {
     );
 }
 
-/// Opens the session of `name`, takes `count` numbers in it one by one, and ends it.
+/// Opens the session of `name`, allocates `count` sequence numbers in separate writes, and expires it.
 fn live_a_life(directory: &mut Directory, name: &str, count: u64) -> Generation {
     let client = ClientId::new(name).unwrap();
     let principal = Principal::Client(client.clone());
@@ -386,11 +386,11 @@ fn ended_sessions_are_forgotten_when_they_remember_too_much_together() {
     directory.max_ended_results = 10;
     let first = live_a_life(&mut directory, "a", 4);
     let second = live_a_life(&mut directory, "b", 4);
-    // A session that lives again counts for nothing until it ends again, with all it remembers.
+    // A reopened session's results do not count toward the limit until it ends again. Then all of them do.
     live_a_life(&mut directory, "a", 1);
     assert_eq!(directory.ended_results, 9);
     assert!(matches!(take(&mut directory, "b", second, 1), Written::Applied(_)));
-    // The eleventh result is one too many: the session that ended first is forgotten.
+    // The eleventh result exceeds the limit, so the session that ended first is evicted.
     live_a_life(&mut directory, "c", 2);
     assert_eq!(take(&mut directory, "b", second, 1), Written::NotCurrent);
     assert!(matches!(take(&mut directory, "a", first, 1), Written::Applied(_)));

@@ -101,7 +101,7 @@ fn a_full_backlog_replaces_its_oldest_events_by_one_gap() {
 
 #[test]
 fn each_batch_has_the_cluster_of_its_events() {
-    /// The last revision and the origin of each batch.
+    /// The last revision and the originating cluster of each webhook batch.
     fn batches(app: &App) -> Vec<(u64, Option<u64>)> {
         let backlog = app.users().webhooks().get("app").unwrap();
         let next = |after| backlog.batch(after, usize::MAX);
@@ -112,7 +112,7 @@ fn each_batch_has_the_cluster_of_its_events() {
         app.directory = app.directory.clone().taken_from(ClusterId(cluster))
     };
     let mut app = App::new();
-    // Four events fit.
+    // The backlog has space for four events.
     app.call(Call::SetWebhooks(vec![endpoint("app", "", 1400)]));
     take(&mut app, 6);
     for cluster in [7, 8] {

@@ -28,24 +28,26 @@ pub(crate) struct Progress {
     gap: Option<(Revision, Revision)>,
     dropped: u64,
     missing_since_ms: Option<u64>,
-    /// The restored clusters that still have undelivered events, each with its last such revision, oldest first.
+    /// The cluster incarnations before a restore that still have undelivered events, oldest first, each with the
+    /// revision of its last such event.
     #[serde(with = "Since::<5>")]
     origins: Vec<(Revision, ClusterId)>,
 }
 
-/// The events of one request.
+/// The events of one webhook request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// JSON objects, in delivery order.
     pub events: Vec<String>,
     /// The revision of the last event.
     pub through: Revision,
-    /// The cluster in which the events happened, if that was before a restore.
+    /// The cluster in which the events happened, if they predate a restore.
     pub origin: Option<ClusterId>,
 }
 
 impl Batch {
-    /// A request names one cluster, so a batch ends where the origin changes.
+    /// Builds a batch of up to `max_bytes`. A webhook request names one cluster, so the batch ends where the
+    /// events' cluster changes.
     fn fill(
         revisions: impl Iterator<Item = (Revision, Vec<String>)>,
         progress: &Progress,
@@ -130,7 +132,7 @@ impl Backlog {
         self.progress.dropped
     }
 
-    /// Since when the sender's configuration lacks the endpoint, in Unix milliseconds.
+    /// When the endpoint went missing from the sender's configuration, in Unix milliseconds.
     #[must_use]
     pub const fn missing_since_ms(&self) -> Option<u64> {
         self.progress.missing_since_ms
@@ -217,7 +219,7 @@ impl Backlog {
             && let Some((revision, events)) = self.pop()
         {
             let Progress { gap, dropped, origins, .. } = &mut self.progress;
-            // A gap belongs to the cluster of its last revision.
+            // A gap is attributed to the cluster of its last revision.
             origins.retain(|(last, _)| *last >= revision);
             *dropped = dropped.saturating_add(events as u64);
             if !planted(Fault::WebhookGapOmitted) {

@@ -35,7 +35,7 @@ pub enum EventType {
 }
 
 impl EventType {
-    /// The types of native endpoints.
+    /// The event types that native (non-adapter) endpoints can select.
     pub const ALL: [Self; 8] = [
         Self::UserConnected,
         Self::UserUpdated,
@@ -47,7 +47,7 @@ impl EventType {
         Self::RoomVacated,
     ];
 
-    /// The name in the configuration and in a request.
+    /// The event type's name in the configuration and in webhook requests.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -63,7 +63,7 @@ impl EventType {
         }
     }
 
-    /// The type with this name.
+    /// Parses an event type from its name.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == word)
@@ -95,11 +95,11 @@ impl FromIterator<EventType> for EventTypes {
 /// One queued event, for an encoder other than the native one.
 #[derive(Clone, Copy, Debug)]
 pub struct QueuedEvent<'a> {
-    /// The type.
+    /// The event's type.
     pub kind: EventType,
     /// The user who joined, left or sent a message.
     pub username: &'a Username,
-    /// That user's device.
+    /// The device that joined, left or sent a message.
     pub device: &'a Device,
     /// Whether a join or leave was the first or last of its name and room.
     pub edges: Edges,
@@ -137,7 +137,7 @@ enum Detail {
 }
 
 impl Recorded {
-    /// `None` for a change that causes no webhook event.
+    /// Converts a change to its stored form. Returns `None` if it causes no webhook event.
     pub(super) fn new(change: &Change) -> Option<Self> {
         let Change { revision, username, device, event, edges } = change.clone();
         let detail = match event {
@@ -211,7 +211,7 @@ impl Recorded {
         kinds.map(move |kind| QueuedEvent { kind, username, device, edges: *edges, message })
     }
 
-    /// The approximate memory. It decides evictions, so it must not depend on the build.
+    /// The approximate memory usage in bytes. It decides evictions, so it must not depend on the build.
     pub(super) fn bytes(&self) -> u64 {
         let detail = match &self.detail {
             Detail::Connected(presence) | Detail::Updated(presence) => {
@@ -281,7 +281,7 @@ impl Recorded {
                     .user(user)
                     .add_members(object);
             }
-            // No native endpoint selects it.
+            // No native endpoint selects transient messages.
             Detail::Transient(..) => {}
             Detail::Deleted(room, deleted) => {
                 MessageDeleted::new(room.into(), deleted, revision).add_members(object)
@@ -290,6 +290,6 @@ impl Recorded {
     }
 }
 
-/// The record, its queue slot, and the allocator's overhead for it and its texts.
+/// The estimated size of a record, its queue slot, and the allocator overhead for it and its strings.
 const FIXED_BYTES: usize = 320;
 const _: () = assert!(2 * size_of::<Recorded>() <= FIXED_BYTES);

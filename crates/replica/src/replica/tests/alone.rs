@@ -1,4 +1,4 @@
-//! Scenarios of the replica, as transcripts: links, grace, takeover and refusals, with the time.
+//! Transcript tests of a single server over time: connections, the grace period, takeovers and refusals.
 
 use std::time::Duration;
 
@@ -329,13 +329,13 @@ fn a_link_has_one_owner() {
     );
 }
 
-/// Runs a transcript on an empty replica with a grace of ten seconds. Each command begins with its
-/// time in milliseconds:
+/// Runs a transcript on an empty replica with a grace period of ten seconds. Each command starts with its time in
+/// milliseconds:
 /// - `link LINK CLIENT [as SUBJECT]` and `unlink LINK`
 /// - `open LINK ID` and `write LINK ID WRITE`
-/// - `wake`: the time is told
+/// - `wake`: runs the timers
 ///
-/// A line about the timer is there where it is another one than before.
+/// The output includes a timer line whenever the next session expiry changes.
 fn check(transcript: &str) {
     let mut server = Server::new();
     transcript::check(transcript, |command| {
@@ -357,7 +357,7 @@ fn check(transcript: &str) {
     });
 }
 
-/// A server alone, whose disk answers at once.
+/// A single server with an instant disk.
 struct Server {
     replica: Replica,
     lsn: u64,
@@ -405,7 +405,7 @@ impl Server {
         lines
     }
 
-    /// When a session ends: requests that wait are answered at once here.
+    /// The next session expiry. Request deadlines are ignored, since requests complete at once here.
     fn timer(&self) -> Option<Instant> {
         self.replica.leading.as_ref().and_then(|it| it.timers().next())
     }

@@ -1,4 +1,4 @@
-//! Links and the sessions they get: reports, snapshots, refusals and expiry (R29–R33).
+//! Tests of attaching connections to sessions: reports, snapshots, refusals and expiry (R29–R33).
 
 use rollcall_shared::id::{RequestId, SessionNumber};
 use rollcall_shared::time::Instant;
@@ -10,10 +10,10 @@ use crate::sessions::message::{Session, SessionBody, SessionMessage};
 use crate::test_cluster::World;
 use crate::{ClientInput, ClientOutput, Input, LinkId, NoSession, Output};
 
-/// More than one message reports.
+/// More connections than fit into one ATTACH message.
 const MANY: usize = 2_500;
 
-/// Server 1 gets this answer for a link, whatever it asked.
+/// Forges the leader's ATTACHED response to server 1 for a connection.
 fn answer(world: &mut World, link: LinkId, session: Result<Session, NoSession>) {
     let epoch = world.core(1).epoch();
     let body = SessionBody::Attached { link, session };
@@ -48,7 +48,7 @@ fn many_links_are_reported_in_many_messages() {
     let reports = world.record.take().unwrap();
     let sizes: Vec<_> = reports.iter().filter_map(|frame| attach(&frame.message)).collect();
     assert_eq!(sizes, [1000, 1000, 500]);
-    // All of them were heard.
+    // No session expires, so the leader received every report.
     world.pass(2 * GRACE);
     assert_eq!(online(&world, 2), MANY);
 }
@@ -65,7 +65,7 @@ fn a_snapshot_tells_which_links_keep_a_session_alive() {
         sequence(&mut world, 3, used, request);
         world.pass(5);
     }
-    // A link that never asks, at a server that does not know the session yet.
+    // A connection that never requests a session, on a server that does not know the session yet.
     world.cut(&[1], &[2, 3]);
     world.start(1);
     world.link(1, "c");
@@ -97,7 +97,7 @@ fn a_snapshot_ends_the_links_of_sessions_it_does_not_have() {
     world.outputs(1);
     let snapshot = world.core(3).stored().log.snapshot().cloned().unwrap();
     let replica = world.server(1).replica.as_mut().unwrap();
-    // One that the leader opened after the snapshot.
+    // A session that the leader opened after the snapshot.
     let (generation, number) = (Generation(1_000), SessionNumber(1_000));
     replica.handle_attached(ahead, Ok(Session { generation, number, next_id: RequestId(1) }));
     replica.install(&snapshot);
@@ -192,7 +192,7 @@ fn a_leader_without_its_lease_ends_no_session_and_comes_back_to_it() {
     world.tell(3, Input::Client(ClientInput::Unlinked { link }));
     world.pass(GRACE - 200);
     let (last, timer) = (world.core(3).last(), timer(&world));
-    // For a while nothing arrives.
+    // Run the leader's timers without delivering any messages.
     for _ in 0..10 {
         world.now = world.replica(3).poll_timeout().unwrap();
         let now = world.now;

@@ -34,7 +34,7 @@ fn a_session_is_one_whichever_servers_its_links_are_on() {
     let first = told(&mut world, 1, one);
     assert_eq!(first.len(), 1);
     assert_eq!(told(&mut world, 2, two), first);
-    // Either link keeps it alive.
+    // Either connection keeps the session alive.
     connect(&mut world, 1, one, 2, "ann");
     world.tell(1, Input::Client(ClientInput::Unlinked { link: one }));
     world.pass(GRACE + UNHEARD + 1_000);
@@ -54,7 +54,7 @@ fn a_retry_at_another_server_is_applied_once() {
     sequence(&mut world, 2, two, 7);
     assert_eq!(told(&mut world, 1, one), ["number 1"]);
     assert_eq!(told(&mut world, 2, two), ["number 1"]);
-    // And on two links of one server at once.
+    // Send one request on two connections of the same server at once.
     let other = world.link(2, "c");
     for link in [two, other] {
         sequence(&mut world, 2, link, 8);
@@ -84,7 +84,7 @@ fn a_lost_server_ends_only_the_sessions_it_alone_kept() {
     assert!(left.get(&"both".parse().unwrap()).is_some());
 }
 
-/// Where every server has said which links it has, nobody can have one that is not known of.
+/// Once every server has reported its connections, none can be unknown, so the grace period is not extended.
 #[test]
 fn who_leaves_soon_after_the_start_is_gone_after_the_grace() {
     for id in 1..=3 {
@@ -123,7 +123,7 @@ fn a_write_on_its_way_survives_its_leader_and_counts_once() {
     let link = world.link(1, "c");
     sequence(&mut world, 1, link, 1);
     assert_eq!(told(&mut world, 1, link), ["number 1"]);
-    // The leader is cut off and the write with it; the next leader gets it again.
+    // Partition the leader before the write reaches it. The write is forwarded again to the next leader.
     world.cut(&[3], &[1, 2]);
     sequence(&mut world, 1, link, 2);
     world.pass(600);
@@ -192,7 +192,7 @@ fn a_session_that_ended_elsewhere_closes_the_link_that_had_it() {
     let link = world.link(1, "c");
     connect(&mut world, 1, link, 1, "ann");
     told(&mut world, 1, link);
-    // Cut off for longer than any wait, with its link left open.
+    // Partition the server until the session has expired, leaving its client connection open.
     world.cut(&[1], &[2, 3]);
     world.pass(GRACE + UNHEARD + 500);
     assert_eq!(online(&world, 3), 0);
@@ -233,7 +233,7 @@ fn a_server_far_behind_gets_the_snapshot() {
     assert!(world.outputs(1).iter().any(|output| matches!(output, Output::Installed { .. })));
     assert_eq!(world.replica(1).directory(), world.replica(3).directory());
     assert_eq!(world.replica(1).applied(), world.replica(3).applied());
-    // Pushes go on from there.
+    // Change events continue after the snapshot.
     connect(&mut world, 3, link, 60, "bob");
     world.pass(50);
     let appears = |output: &Output| matches!(output, Output::Changed(change) if matches!(change.event, Event::Connected(_)));
@@ -307,8 +307,7 @@ fn the_number_of_a_session_is_the_same_on_all_servers() {
     assert_eq!(world.core(1).leader(), Some(NodeId(4)));
 }
 
-/// Started anew one after the other, with other settings: no server keeps another one out for that, and
-/// what the leader was told counts everywhere.
+/// In a rolling restart with new settings, servers still accept each other, and the leader's settings apply to all.
 #[test]
 fn settings_change_while_servers_are_replaced_one_by_one() {
     let mut world = World::started(3);
@@ -338,7 +337,7 @@ fn settings_change_while_servers_are_replaced_one_by_one() {
     assert_eq!(online(&world, 3), 0);
 }
 
-/// A new version takes the place of the old one on one server after the other.
+/// Simulates a rolling upgrade from the first version.
 #[test]
 fn the_log_says_what_is_new_once_all_servers_know_it() {
     let mut world = World::new(3);
@@ -370,14 +369,14 @@ fn the_log_says_what_is_new_once_all_servers_know_it() {
         }
     }
     assert_eq!(without_address(&mut world, 1), ["connected"]);
-    // And no entry says it again.
+    // The format command is not appended again.
     let last = world.core(1).last();
     world.pass(1_000);
     assert_eq!(world.core(1).last(), last);
 }
 
-/// Entries are applied again at every start, perhaps by servers that were told other limits by then:
-/// what was refused stays so, and what was not is not lost.
+/// Entries are replayed at every start, possibly under different configured limits. Refused writes must stay
+/// refused, and applied writes must not be lost.
 #[test]
 fn limits_that_change_do_not_change_what_was() {
     let told_to_start = |world: &mut World, registrations| {
@@ -396,9 +395,9 @@ fn limits_that_change_do_not_change_what_was() {
     let mut number = 0;
     for (registrations, names, online_then) in [
         (4, 0..8, 4),
-        // The four that were refused are not there now; two more are.
+        // The four refused users stay offline, and two new ones join.
         (6, 8..12, 6),
-        // All six are, though fewer could come now.
+        // All six stay online although the limit is lower.
         (2, 12..14, 6),
         (7, 14..16, 7),
     ] {
@@ -415,7 +414,7 @@ fn limits_that_change_do_not_change_what_was() {
             assert_eq!(*world.replica(id).directory(), state, "server {id}");
         }
     }
-    // And all of them are when the log is read once more.
+    // All seven survive another replay of the log.
     let before = world.replica(1).directory().revision();
     told_to_start(&mut world, 1);
     assert!((1..=3).all(|id| online(&world, id) == 7));

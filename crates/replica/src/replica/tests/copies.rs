@@ -1,5 +1,4 @@
-//! One write that the log has twice, many writes at once, and writes that no entry answers (R22,
-//! R23).
+//! Tests of duplicate writes in the log, limits on pending writes, and writes that time out (R22, R23).
 
 use std::time::Duration;
 
@@ -13,8 +12,8 @@ use crate::sessions::message::{SessionBody, SessionMessage};
 use crate::test_cluster::World;
 use crate::{ClientInput, ClientOutput, Config, Input, LinkId, Output, Refused, Replica};
 
-/// Three servers; what is written at server 1 stays open for a while, as server 2 may answer reads
-/// and does not hear of it.
+/// Three servers on which writes through server 1 stay pending for a while, because server 2 holds a read lease and
+/// is partitioned from the leader.
 fn stalled() -> (World, [LinkId; 2]) {
     let mut world = World::started(3);
     let links = [world.link(1, "c"), world.link(1, "c")];
@@ -27,7 +26,7 @@ fn stalled() -> (World, [LinkId; 2]) {
     (world, links)
 }
 
-/// Server 1 is told by its leader that a write was not taken.
+/// Forges the leader's OVERLOADED response to server 1 for a write.
 fn overload(world: &mut World, request: u64) {
     let leader = world.core(1).leader().unwrap().0;
     let epoch = world.core(1).epoch();
@@ -45,8 +44,8 @@ fn write(link: LinkId, request: u64, write: Write) -> Input {
     })
 }
 
-/// Server 1 writes a device for which there is no room: leader 3 has that in its log, and server 2
-/// too, but not committed, when it is lost. Server 2 makes room and gets the write again.
+/// Server 1 registers a device beyond the user's limit. Leader 3 replicates the entry to server 2 and crashes
+/// before committing it. Server 2 frees a slot and then receives the retry.
 #[test]
 fn no_room_for_the_first_copy_says_nothing_of_the_second() {
     let mut world = World::started(3);
@@ -186,7 +185,7 @@ fn a_client_has_so_many_writes_under_way_and_no_more() {
     }
     sequence(&mut world, 1, link, 1000);
     assert_eq!(told(&mut world, 1, link), ["Overloaded"]);
-    // One that is under way already may be in the log.
+    // A retry of a pending write has an unknown outcome, since the write may be in the log.
     sequence(&mut world, 1, link, 3);
     assert_eq!(told(&mut world, 1, link), ["OutcomeUnknown"]);
     world.pass(200);
@@ -217,7 +216,7 @@ fn a_leaders_own_client_is_answered_in_time_too() {
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);
     let mut replica = world.server(1).replica.take().unwrap();
-    // From here on its disk is silent.
+    // From here on, the server's disk never responds.
     replica.handle(world.now, write(link, 2, Write::Sequence { count: 1 }));
     assert_eq!(refusals(&mut replica), []);
     let late = world.now + Config::PATIENCE;

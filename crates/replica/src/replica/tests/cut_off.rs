@@ -1,4 +1,4 @@
-//! Servers that hear of no leader (R34).
+//! Tests of servers that lose contact with the leader (R34).
 
 use super::{open, told};
 use crate::ClientOutput;
@@ -23,7 +23,7 @@ fn a_link_that_got_its_session_in_a_moment_of_contact_is_told_to_move_too() {
     assert_eq!(times_told(&mut world), 1);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);
-    // The leader hears the report and answers; no heartbeat comes that echoes a time.
+    // The leader answers the report, but no heartbeat echoes the server's timestamp.
     world.heal();
     assert_eq!(told(&mut world, 1, link).len(), 1);
     world.cut(&[1], &[2, 3]);

@@ -1,4 +1,4 @@
-//! Cuts that are not clean: any pairs of servers lose sight of each other, and the others do not.
+//! Tests of partial partitions, in which arbitrary pairs of servers are disconnected.
 
 use super::{sequence, told};
 use crate::consensus::timings::Timings;
@@ -6,13 +6,13 @@ use crate::test_cluster::World;
 
 type Pair = (u32, u32);
 
-/// Whether so many servers are a majority, or half with the leader.
+/// Whether `set` is a quorum: a majority, or half including the leader.
 fn are_enough(members: u32, set: &[u32]) -> bool {
     let twice = 2 * u32::try_from(set.len()).unwrap();
     twice > members || (twice == members && set.contains(&members))
 }
 
-/// Every way to cut pairs of servers after which enough of them still see each other.
+/// Every set of disconnected pairs that leaves a fully connected quorum.
 fn cuts(members: u32) -> impl Iterator<Item = Vec<Pair>> {
     let pairs: Vec<Pair> =
         (1..=members).flat_map(|a| (a + 1..=members).map(move |b| (a, b))).collect();
@@ -29,7 +29,8 @@ fn cuts(members: u32) -> impl Iterator<Item = Vec<Pair>> {
         .filter(move |cut| sets.iter().any(|set| !cut.iter().any(|pair| parts(set, pair))))
 }
 
-/// Makes a cut, and lets `millis` pass until enough servers have answered writes sent right after it.
+/// Disconnects the pairs, sends a write to each server, and asserts that a quorum of servers responds within
+/// `millis`.
 #[track_caller]
 fn check(members: u32, cut: &[Pair], noticed: bool, millis: u64) {
     let mut world = World::started(members);
@@ -55,7 +56,7 @@ fn check(members: u32, cut: &[Pair], noticed: bool, millis: u64) {
     assert!(are_enough(members, &answer), "of {members} without {cut:?} only {answer:?} work");
 }
 
-/// Where nobody is told of a cut, the half second begins when the silence is noticed.
+/// For a silent partition, the half second starts when the silence is detected.
 #[test]
 fn enough_servers_that_see_each_other_work_within_half_a_second() {
     let silent = u64::try_from(Timings::default().suspect.as_millis()).unwrap();

@@ -1,4 +1,4 @@
-//! Servers that come, go and move while the cluster works (R40–R43).
+//! Tests of adding, removing and moving servers in a running cluster (R40–R43).
 
 use rollcall_shared::id::NodeId;
 
@@ -13,12 +13,12 @@ fn remove(id: u32) -> MemberChange {
     MemberChange::Remove(NodeId(id))
 }
 
-/// The members as `id` knows them.
+/// The member list of server `id`.
 fn members(world: &World, id: u32) -> Vec<u32> {
     world.core(id).config().members.ids().map(|id| id.0).collect()
 }
 
-/// Writes through whoever leads after a moment; whether that is committed.
+/// Waits briefly, writes through the leader, and returns whether the write committed.
 fn writes(world: &mut World) -> bool {
     world.pass(300);
     let leader = world.leader().expect("somebody leads");
@@ -60,7 +60,7 @@ fn a_dead_server_gives_its_place_to_a_new_one() {
     world.change(&add(4)).unwrap();
     world.pass(500);
     assert_eq!(members(&world, 1), [4, 2, 1]);
-    // It comes back, and is told.
+    // The removed server restarts and learns of its removal.
     world.start(3);
     world.pass(300);
     assert_eq!(world.server(3).stopped, Some(StopReason::Removed));
@@ -99,7 +99,8 @@ fn a_new_server_counts_by_the_disk_with_which_it_was_named() {
     world.crash(3);
     world.lose_disk(3);
     world.heal();
-    // It copies the entry that names it, and has no vote: were that one committed now, server 1 could not get it.
+    // Server 3 copies the entry that adds it but has no vote. If that entry committed at this point, server 1 could
+    // not receive it.
     world.start(3);
     world.pass(500);
     world.start(1);
@@ -158,7 +159,7 @@ fn a_change_that_would_harm_is_refused() {
     assert_eq!(world.change(&elsewhere), Err(taken));
     let same = MemberChange::Add(NodeId(3), "ws://2".to_owned());
     assert_eq!(world.change(&same), Err(Unchanged::SameUrl(NodeId(2))));
-    // Two of four are dead: the others need each other.
+    // With two of four servers down, neither survivor can be removed.
     let mut world = World::started(4);
     let leader = world.leader().unwrap();
     let others: Vec<_> = (1..=4).filter(|id| *id != leader).collect();
@@ -210,7 +211,7 @@ fn check_catch_up(mut world: World, absent: u32, lost: u32) {
 
 #[test]
 fn a_member_that_missed_a_change_catches_up_without_a_leader() {
-    // After 50 writes the copy starts with a snapshot.
+    // After 50 writes, the catch-up starts with a snapshot.
     for (lost, count) in [(2, 1), (3, 1), (2, 50), (3, 50)] {
         for (size, change) in [(2, add(3)), (4, remove(4))] {
             let mut world = World::started(size);

@@ -1,5 +1,5 @@
-//! What a link between servers carries about sessions: nothing before it has begun and the links of
-//! clients are reported (R32), and no answer to what an earlier link asked.
+//! Tests the order of session messages on a peer connection: none precedes the handshake and the report of client
+//! connections (R32), and no response to an earlier connection's request is sent.
 
 use rollcall_shared::id::{NodeId, RequestId};
 
@@ -20,7 +20,7 @@ fn number(link: LinkId, request: u64) -> Input {
     })
 }
 
-/// What is on its way from one server to another on a link.
+/// The messages in flight from one server to another on a peer connection.
 fn on_its_way(world: &World, from: u32, to: u32, link: PeerLink) -> Vec<&Message> {
     let there = world.wires.iter().filter(|wire| (wire.0, wire.1, wire.2) == (from, to, link));
     there.map(|(.., frame)| &frame.message).collect()
@@ -65,7 +65,7 @@ fn a_report_for_a_link_that_is_gone_goes_nowhere() {
     }
     carry(&mut world, 1, 3);
     poll(&mut world, 3);
-    // The leader speaks: this server follows, on a link that ends before it says so.
+    // Server 1 starts following the leader, but the connection closes before it sends its report.
     carry(&mut world, 3, 1);
     let fresh = relink(&mut world, 1, 3);
     poll(&mut world, 1);
@@ -89,7 +89,7 @@ fn a_session_is_told_only_on_the_link_that_asked() {
     poll(&mut world, 1);
     carry(&mut world, 1, 3);
     poll(&mut world, 3);
-    // The session is opened by an entry that all have.
+    // Replicate the entry that opens the session to all servers.
     for id in [1, 2] {
         carry(&mut world, 3, id);
         poll(&mut world, id);
@@ -106,7 +106,7 @@ fn a_session_is_told_only_on_the_link_that_asked() {
     assert_eq!(told(&mut world, 1, link).len(), 1);
 }
 
-/// Sent all the same, it would have no number, and the other server would take it for damage.
+/// A message sent on the closed connection would have no frame number, and the peer would treat it as corrupt.
 #[test]
 fn what_waits_for_a_link_that_has_ended_goes_nowhere() {
     let mut world = World::started(3);

@@ -1,4 +1,4 @@
-//! A cluster that begins with what a backup held.
+//! Tests of clusters restored from a backup.
 
 use rollcall_shared::id::{RequestId, Revision};
 use rollcall_shared::meta::Meta;
@@ -12,7 +12,8 @@ use crate::directory::Directory;
 use crate::test_cluster::World;
 use crate::{ClientInput, Input, Output};
 
-/// What a cluster of one holds after a while: two clients, one online as ann, and 3 numbers taken.
+/// The state of a single-server cluster with two clients, one of them online as ann, and three sequence numbers
+/// issued.
 fn old_life() -> Directory {
     let mut world = World::started(1);
     let (one, two) = (world.link(1, "c1"), world.link(1, "c2"));
@@ -28,7 +29,7 @@ fn old_life() -> Directory {
     directory
 }
 
-/// Three servers, of which the one that begins has been given a state to begin with.
+/// Starts three servers, with `state` as the backup on the one that bootstraps.
 fn restored(state: &Directory) -> World {
     let mut world = World::new(3);
     world.server(3).disk.restored = Some(state.clone());
@@ -56,7 +57,7 @@ fn a_new_cluster_goes_on_from_it() {
     let link = world.link(2, "c1");
     sequence(&mut world, 2, link, 5);
     assert_eq!(told(&mut world, 2, link), ["number 4"]);
-    // What it did before is remembered.
+    // A retry of a request from before the restore gets its stored result.
     sequence(&mut world, 2, link, 4);
     assert_eq!(told(&mut world, 2, link), ["number 3"]);
     let ended = world.link(1, "c2");
@@ -74,7 +75,7 @@ fn who_does_not_come_back_expires() {
     assert_eq!(online(&world, 1), 0);
 }
 
-/// Sessions of the new life are told from those of the old one, which have the indices of its log.
+/// Session generations of a new incarnation must not collide with restored ones, which are indexes of the old log.
 #[test]
 fn sessions_of_the_old_life_are_below_those_of_the_new() {
     let old = old_life();
@@ -87,7 +88,7 @@ fn sessions_of_the_old_life_are_below_those_of_the_new() {
     };
     let (new, kept) = (generation(&world, "new").unwrap(), generation(&world, "c1").unwrap());
     assert!(new > kept && new.0 > old.applied().0, "{new:?} {kept:?}");
-    // Of c1 there is no link any more: when it comes back later, it has another life.
+    // c1 has no connection, so its session expires and it gets a new generation when it returns.
     world.pass(GRACE + UNHEARD + 1_000);
     let back = world.link(3, "c1");
     open(&mut world, 3, back, 20);
@@ -118,8 +119,8 @@ fn it_goes_on_through_snapshots_and_restarts() {
     assert_eq!(world.replica(3).directory().next_number(), 49);
 }
 
-/// The first leader is alone with the backup when it restarts, and comes back as one that nobody can
-/// elect: the others have no vote before they have all of it, which takes several messages.
+/// The first leader restarts while only it has the backup, and cannot be elected: the others have no vote until
+/// they have copied the whole backup, which takes several messages.
 #[test]
 fn a_large_backup_is_copied_from_whoever_has_it() {
     let mut before = World::started(1);
@@ -158,7 +159,7 @@ fn a_large_backup_is_copied_from_whoever_has_it() {
     assert!((1..=3).all(|id| online(&world, id) == 500));
 }
 
-/// A server that holds INIT alone would have another state than one that was given the rest.
+/// A server that received only INIT would have a different state from one that also received the backup.
 #[test]
 fn the_first_entry_goes_nowhere_without_what_it_loads() {
     let mut world = World::new(3);
@@ -174,7 +175,7 @@ fn the_first_entry_goes_nowhere_without_what_it_loads() {
     };
     assert_eq!(sent.iter().filter(init).count(), 0);
     assert_eq!(world.leader(), Some(3));
-    // Everybody has the whole of it or nothing, whatever is lost on the way.
+    // Each server has all of the backup or none of it, whichever messages are lost.
     for id in 1..=3 {
         let log = &world.core(id).stored().log;
         let Op::Init(init) = &log.entry(Index(1)).expect("it is held").op else { panic!("INIT") };
@@ -183,7 +184,7 @@ fn the_first_entry_goes_nowhere_without_what_it_loads() {
     }
 }
 
-/// Only a state that was there before a cluster begins counts.
+/// A backup is used only if it is present before the cluster bootstraps.
 #[test]
 fn a_cluster_that_has_begun_is_not_begun_again() {
     let mut world = World::started(3);

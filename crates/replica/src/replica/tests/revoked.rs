@@ -9,7 +9,7 @@ use crate::{ClientInput, Input, LinkId};
 
 const LINK: LinkId = LinkId(1000);
 
-/// Sends a session's write with a token of eve that was issued at second 1.
+/// Sends a session write to server `id`, with a token for the subject `eve` whose `iat` is 1.
 fn write(world: &mut World, id: u32) {
     let (client, principal) = ("c".parse().unwrap(), Principal::Subject("eve".parse().unwrap()));
     world.tell(id, Input::Client(ClientInput::Linked { link: LINK, client, principal }));

@@ -1,4 +1,4 @@
-//! What may be read without asking, and for how long (R19): the picture that is shown.
+//! Tests when, and for how long, the published state may answer reads locally (R19).
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::ClientInput;
 use crate::Input;
 use crate::test_cluster::World;
 
-/// How long what a server shows may be read, if at all.
+/// How long the server's published state may answer reads, if at all.
 fn shown_for(world: &World, id: u32) -> Option<Duration> {
     let until = world.replica(id).readable_until(world.now)?;
     Some(until.since(world.now))
@@ -52,7 +52,7 @@ fn a_follower_that_holds_more_than_it_applied_shows_nothing() {
     assert!(shown_for(&world, 1).is_some());
 }
 
-/// Nothing that others do takes the leadership from a leader that is a commit quorum by itself.
+/// No other server can replace a leader that is a commit quorum by itself.
 #[test]
 fn a_leader_that_is_a_quorum_alone_needs_no_lease() {
     for members in [1, 2] {
@@ -73,13 +73,13 @@ fn a_server_that_has_stopped_waits_for_nothing() {
     replica.handle(now, Input::Shutdown);
     while replica.poll_output().is_some() {}
     assert_eq!(replica.poll_timeout(), None);
-    // However late it is, it tells no client that it is cut off.
+    // A stopped server emits no `CutOff`, however much time passes.
     replica.handle_timeout(now + Duration::from_secs(60));
     assert!(replica.poll_output().is_none());
 }
 
-/// A new leader may commit nothing while leases of the old one may run, and answers reads all the
-/// same: so do its followers, although they hold more by then.
+/// A new leader cannot commit while the old leader's leases may be valid, but still answers reads. So do its
+/// followers, although they hold uncommitted entries.
 #[test]
 fn reads_do_not_wait_for_writes_that_may_not_commit_yet() {
     let mut world = World::started(3);
@@ -91,7 +91,7 @@ fn reads_do_not_wait_for_writes_that_may_not_commit_yet() {
     let leader = world.leader().unwrap();
     let link = world.link(leader, "c");
     connect(&mut world, leader, link, 1, "ann");
-    // Several heartbeats, with which a lease could be given.
+    // Wait for several heartbeats, each of which could grant a lease.
     world.pass(80);
     assert_eq!(super::online(&world, leader), 0, "nothing is committed yet");
     for id in [1, 2] {

@@ -1,4 +1,4 @@
-//! Very many entries that are committed at once: applied in steps, between which all else goes on.
+//! Tests that a large backlog of committed entries is applied in rounds, with other input handled in between.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::{ClientInput, ClientOutput, Config, consensus};
 
 const AT_ONCE: u64 = 20;
 
-/// The next start of a server alone that has this disk, and where time stands there.
+/// Restarts a single server from its disk in `world`, and returns it with its start time.
 fn restarted(world: &World) -> (Replica, Instant) {
     let consensus = ConsensusConfig {
         me: NodeId(1),
@@ -44,7 +44,7 @@ fn restarted(world: &World) -> (Replica, Instant) {
     (Replica::new(now, config, disk), now)
 }
 
-/// A server alone with so many writes and more in its log, none of which is in a snapshot.
+/// A crashed single server whose log has `count` writes and no snapshot.
 fn with_writes(count: u64) -> World {
     let mut world = World::new(1);
     world.snapshot_every = 1_000_000;
@@ -57,7 +57,7 @@ fn with_writes(count: u64) -> World {
     world
 }
 
-/// One round of outputs, the disk being done at once.
+/// Drains one round of outputs, with an instant disk.
 fn round(replica: &mut Replica, now: Instant, stored: &mut u64) -> Vec<Output> {
     let mut outputs = Vec::new();
     while let Some(output) = replica.poll_output() {
@@ -112,11 +112,12 @@ fn what_is_committed_at_once_is_applied_in_steps() {
     assert!(rounds >= 200 / AT_ONCE, "there were {rounds}");
     assert_eq!(answered, 3, "both links have their sessions, and the read is answered");
     assert_eq!(replica.directory().next_number(), 201);
-    // The newest place for a snapshot among all that was to be applied, and no other.
+    // The snapshot is taken at the last snapshot index within the backlog.
     assert_eq!(replica.consensus().stored().log.snapshot_index(), Index(192));
 }
 
-/// A follower that gets more in each round than it would apply falls behind no further than that.
+/// Applying a fraction per round bounds the backlog of a follower that receives more than `AT_ONCE` entries per
+/// round.
 #[test]
 fn of_very_many_a_part_is_applied_in_each_round() {
     let world = with_writes(2000);
@@ -136,7 +137,7 @@ fn of_very_many_a_part_is_applied_in_each_round() {
     }
 }
 
-/// R32: timers of sessions begin once it is known which are live.
+/// Session timers start only once the leader knows which sessions are live (R32).
 #[test]
 fn a_leader_is_settled_once_all_is_applied() {
     let world = with_writes(100);
@@ -145,7 +146,7 @@ fn a_leader_is_settled_once_all_is_applied() {
     replica.handle_timeout(now);
     round(&mut replica, now, &mut stored);
     assert!(replica.consensus().is_settled() && replica.live_sessions() == 1);
-    // It takes longer than a session outlives its link.
+    // Let the replay take longer than the grace period.
     for _ in 0..20 {
         now = now + Duration::from_secs(1);
         replica.handle_timeout(now);

@@ -1,4 +1,4 @@
-//! Timers against a plain reading of R31–R33, and which answers are owed.
+//! Tests the expiry timers against a simple model of R31–R33, and the queue of session requests.
 
 use proptest::prelude::*;
 use rollcall_shared::id::Subject;
@@ -29,7 +29,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Two principals behind one client id are two, as two clients are.
+/// One of three test identities. The first two share a client id but have different principals.
 fn identity(who: usize) -> Identity {
     let client = ["a", "a", "b"][who].parse().unwrap();
     let subject: Subject = ["sam", "tom", "sam"][who].parse().unwrap();
@@ -54,8 +54,8 @@ proptest! {
     ) {
         let mut attached = attached();
         let mut now = 0;
-        // Plainly: pairs that are there, when each session left alone ends, and since when all is
-        // quiet.
+        // The model: the attached (client, server) pairs, each unattached session's expiry time, and the start of
+        // the quiet period.
         let mut there = BTreeSet::new();
         let mut ends = [None; 3];
         let mut quiet = None;

@@ -1,16 +1,16 @@
-//! Files that are not what was written: whatever is broken, cut short or gone is named, and a state
-//! that lacks something is never taken for the whole.
+//! Tests for corrupt, truncated and missing files: recovery reports the affected file, and never accepts an
+//! incomplete state.
 
 use super::*;
 use crate::fault::Damage;
 use crate::frame::At;
 
-/// A folder that was closed, and what it holds.
+/// A copy of a cleanly closed data directory, and the state that it contains.
 struct Closed {
     folder: Memory,
     stored: Stored,
     snapshots: Vec<Arc<Snapshot>>,
-    /// The files that are needed; the newest segment is the last of the segments.
+    /// The files that recovery needs, and the name of the newest segment.
     needed: BTreeSet<String>,
     newest: String,
 }
@@ -27,8 +27,8 @@ impl Closed {
         Self { folder, stored, snapshots: run.server.snapshots.clone(), needed, newest }
     }
 
-    /// With three segments that are needed and a snapshot; `marked` or not. The state before the
-    /// last group is there too.
+    /// Finds a data directory that needs at least three segments and a snapshot, with a final durability marker if
+    /// `marked`. Also returns the state before the last group.
     fn find(marked: bool) -> (Self, Stored) {
         let settings = Settings { segment_bytes: 600, snapshot_after: 900, rewrite_bytes: 0 };
         for seed in 0.. {
@@ -62,7 +62,7 @@ impl Closed {
         assert_eq!(other.log.snapshot_index(), self.stored.log.snapshot_index());
     }
 
-    /// A folder where this file is another one.
+    /// A copy of the data directory with this file's content replaced.
     fn with(&self, name: &str, content: Vec<u8>) -> Memory {
         let folder = self.folder.copy();
         folder.put(name, content);
@@ -70,7 +70,7 @@ impl Closed {
     }
 }
 
-/// Where the frames of a file begin, and where nothing follows.
+/// The offsets of a file's preamble, of each frame, and of the end of the last frame.
 fn frames(content: &[u8]) -> Vec<usize> {
     let salt = u64::from_le_bytes(content[16..24].try_into().unwrap());
     let (mut starts, mut offset) = (vec![0, frame::PREAMBLE], frame::PREAMBLE);
@@ -88,7 +88,7 @@ fn damage(error: OpenError) -> Damage {
     }
 }
 
-/// Every byte of every file, with one bit of it flipped.
+/// For each byte of each file, a copy of the file with one bit of that byte flipped.
 fn flips(closed: &Closed) -> impl Iterator<Item = (String, usize, Vec<u8>)> + '_ {
     let mut random = Random::new(closed.folder.bytes());
     let files = contents(&closed.folder).into_iter();
@@ -102,7 +102,7 @@ fn flips(closed: &Closed) -> impl Iterator<Item = (String, usize, Vec<u8>)> + '_
     })
 }
 
-/// The frame at `at` is the one that the damage names.
+/// Asserts that the reported corruption lies in the frame that contains offset `at`.
 fn check_place(closed: &Closed, name: &str, at: usize, damage: &Damage) {
     let starts = frames(&closed.folder.content(name));
     let start = starts.iter().rev().find(|start| **start <= at).unwrap();
@@ -154,11 +154,11 @@ fn without_a_mark_the_last_group_may_be_taken_for_unfinished_and_nothing_else() 
             }
         }
     }
-    // All of it but what fills it up.
+    // A flip in any byte of the last frame, except its padding, causes a truncation.
     assert!((end - last - 7..=end - last).contains(&cuts), "{cuts} of {}", end - last);
 }
 
-/// A start writes its group together with a mark.
+/// Opening the journal writes its first group together with a durability marker.
 #[test]
 fn what_a_start_wrote_is_never_taken_for_unfinished() {
     let settings = Settings { segment_bytes: 600, snapshot_after: 900, rewrite_bytes: 1 << 20 };
@@ -201,7 +201,7 @@ fn a_file_that_is_cut_short_is_named_or_was_not_needed_so_far() {
             }
             let unused = content.len() - shortest;
             if closed.needed.contains(&name) {
-                // A seal is not needed while the next segment is there.
+                // The seal frame is not needed as long as the next segment exists.
                 let seal =
                     if name.starts_with("journal") && name != closed.newest { 24 } else { 0 };
                 assert_eq!(unused, seal, "{name}");
@@ -236,7 +236,7 @@ fn a_file_that_is_missing_is_noticed_or_was_not_needed() {
                 closed.check_same(&other.stored);
                 assert!(!closed.needed.contains(&name), "{name}");
             }
-            // The file before the newest one says that there is another.
+            // The seal of the previous segment shows that a newer one must exist.
             Err(error) if name == closed.newest => {
                 assert!(damage(error).to_string().contains("next journal segment is missing"));
             }

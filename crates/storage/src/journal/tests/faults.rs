@@ -1,11 +1,11 @@
-//! A disk that breaks or is full, at each operation in turn: the error comes up, nothing panics, and
-//! the next start finds all that was durable.
+//! Injects a disk failure or a full disk at each operation in turn. The error is returned, nothing panics, and the
+//! next start recovers all durable records.
 
 use std::io::ErrorKind;
 
 use super::*;
 
-/// Two lives and the beginning of a third, all in the same way for the same seed.
+/// Runs the journal through two restarts and opens it a third time, deterministically for a seed.
 fn live(run: &mut Run) -> Result<(), OpenError> {
     for _ in 0..2 {
         let mut life = run.open()?;
@@ -21,7 +21,8 @@ fn settings(seed: u64) -> Settings {
     Settings { segment_bytes: 1000, snapshot_after: 500, rewrite_bytes: seed % 3 * 1000 }
 }
 
-/// What happens between a failure and the next start.
+/// The possible events between a disk failure and the next start: no crash, or one that keeps all, none or some
+/// unsynced data.
 const AFTER: [fn(&mut Run); 4] = [
     |_| {},
     |run| run.folder.crash(|| true),
@@ -40,7 +41,7 @@ fn fails(seed: u64, prepare: impl Fn(&Run), after: fn(&mut Run)) -> Result<(), F
     run.folder.set_room(None);
     after(&mut run);
     let mut life = run.open().unwrap();
-    // It goes on from there.
+    // The journal must remain usable after recovery.
     for _ in 0..20 {
         run.step(&mut life).unwrap();
     }

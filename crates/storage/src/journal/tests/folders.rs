@@ -1,5 +1,5 @@
-//! What a folder may look like when a server starts: with an unfinished end, with files of another
-//! server, of another version; and how files look at all.
+//! Tests for opening a data directory with a torn tail or with files of another server or version, and for the
+//! exact file encoding.
 
 use rollcall_replica::consensus::ids::{Boot, Epoch};
 
@@ -12,7 +12,7 @@ use crate::record::SegmentHead;
 const SETTINGS: Settings =
     Settings { segment_bytes: 4096, snapshot_after: 1 << 20, rewrite_bytes: 0 };
 
-/// Writes these promises as one group.
+/// Writes a promise for each of these epochs, as one group.
 fn promise(journal: &mut Journal<Memory>, epochs: std::ops::Range<u64>) {
     for epoch in epochs {
         journal.append(Record::Promise(Epoch(epoch))).unwrap();
@@ -20,7 +20,7 @@ fn promise(journal: &mut Journal<Memory>, epochs: std::ops::Range<u64>) {
     journal.write().unwrap();
 }
 
-/// A folder where epochs up to 9 were promised, and its journal.
+/// A data directory and its journal after promising epochs 1 to 9.
 fn promised(settings: Settings) -> (Memory, Journal<Memory>) {
     let folder = Memory::default();
     let (mut journal, ..) = open(&folder, settings, 1).unwrap();
@@ -30,7 +30,7 @@ fn promised(settings: Settings) -> (Memory, Journal<Memory>) {
     (folder, journal)
 }
 
-/// The power fails, and of the sectors that were written last only these are there.
+/// Simulates a power failure that keeps only these unsynced sectors.
 fn crash_keeping(folder: &Memory, sectors: &[usize]) {
     let mut sector = 0;
     folder.crash(|| {
@@ -45,7 +45,7 @@ fn an_unfinished_end_is_cut_and_never_comes_back() {
         let settings = Settings { rewrite_bytes, ..SETTINGS };
         let (folder, mut journal) = promised(settings);
         let end = journal.segment.end().offset;
-        // All of its sectors but one are there.
+        // The crash keeps all sectors of this group except one.
         promise(&mut journal, 1000..1700);
         drop(journal);
         let kept: Vec<_> = (0..8).filter(|sector| *sector != kept).collect();
@@ -54,7 +54,7 @@ fn an_unfinished_end_is_cut_and_never_comes_back() {
         let cut = cut.unwrap();
         assert_eq!((cut.file.as_str(), cut.offset), ("journal-0000000001", end));
         assert_eq!(stored.promised, Epoch(9));
-        // It goes on behind it, and what was there before is not seen again.
+        // Writing continues after the truncation, and the torn data never reappears.
         for start in 0..4 {
             let epochs = 20 + 2 * start..22 + 2 * start;
             promise(&mut journal, epochs.clone());
@@ -70,12 +70,11 @@ fn an_unfinished_end_is_cut_and_never_comes_back() {
     }
 }
 
-/// A mark is not durable: what is written behind it may come to the disk before it, and the next
-/// segment too.
+/// The durability marker is not synced, so the next group or the next segment may reach the disk without it.
 #[test]
 fn a_mark_that_is_lost_is_not_missed() {
-    // The mark lies at each place of a sector in turn, and of the sectors of the mark and of the
-    // group behind it the first ones are lost.
+    // Place the marker at each offset within a sector, and lose the first sectors of the marker and of the
+    // following group.
     for (extra, lost) in (0..128).flat_map(|extra| [0, 1, 2].map(|lost| (extra, lost))) {
         let (folder, mut journal) = promised(SETTINGS);
         promise(&mut journal, 500..500 + 4 * extra);
@@ -97,7 +96,7 @@ fn a_mark_that_is_lost_is_not_missed() {
     assert_eq!(found(&folder).unwrap().stored.promised, Epoch(9));
 }
 
-/// The next segment may rest on what an earlier process has written only once that is durable.
+/// A new segment may depend on an earlier process's writes only once they are durable.
 #[test]
 fn what_a_killed_process_left_is_made_durable() {
     let mut run = Run::new(3, SETTINGS);
@@ -116,7 +115,7 @@ fn what_a_killed_process_left_is_made_durable() {
     assert_eq!(difference(&found, &before, &run.server.snapshots), None);
 }
 
-/// After each start the segment before says that there is another, whether that replaced some or not.
+/// After each start, the previous segment is sealed, whether or not the new one replaced other segments.
 #[test]
 fn a_newest_segment_that_is_missing_is_noticed_after_a_start() {
     for (rewrite_bytes, segments) in [(0, 4), (300, 2)] {
@@ -138,7 +137,7 @@ fn a_newest_segment_that_is_missing_is_noticed_after_a_start() {
     }
 }
 
-/// The log that is adopted first has nothing: only the one after it makes a voter.
+/// The server first adopts an empty log. Only the log adopted after that may make it a voter.
 #[test]
 fn a_snapshot_makes_no_voter_before_it_was_adopted() {
     let mut tried = 0;
@@ -155,8 +154,8 @@ fn a_snapshot_makes_no_voter_before_it_was_adopted() {
     assert!(tried > 5, "{tried}");
 }
 
-/// A folder with some segments and a snapshot that is needed. All are the same but for the salts and
-/// the boot.
+/// A data directory that needs several segments and a snapshot. Results for different `boot` values differ only in
+/// the salts and the boot id.
 fn folder(boot: u64) -> Run {
     let settings = Settings { segment_bytes: 600, snapshot_after: 900, rewrite_bytes: 0 };
     let mut run = Run::new(6, settings);
@@ -197,7 +196,8 @@ fn a_file_of_another_life_is_refused() {
         mixed.put(name, content);
         let error = found(&mixed).unwrap_err();
         let OpenError::Refused(Refused::Mixed { file }) = error else { panic!("{name}: {error}") };
-        // The newest one says what is before it: there it is the others that do not belong.
+        // The newest segment identifies its predecessor, so if the newest is foreign, the predecessor is reported
+        // as the mismatch.
         let newest = files.last() == Some(name);
         assert_eq!(&file, if newest { &files[files.len() - 2] } else { name });
     }
@@ -228,7 +228,7 @@ fn a_file_of_a_newer_version_or_another_kind_is_refused() {
     }
 }
 
-/// No such journal is ever written: it is refused all the same, and nothing panics.
+/// The writer never produces such a journal, but recovery must still reject it without panicking.
 #[test]
 fn records_that_do_not_fit_together_are_damage() {
     let (epoch, keep, entries) = (Epoch(7), Index(3), Vec::new());
@@ -285,8 +285,7 @@ fn reading_changes_nothing() {
     }
 }
 
-/// Folders that are in use look like this: a change here needs a new format, which older versions
-/// refuse.
+/// Existing data directories use this encoding. Changing it requires a new format, which older versions refuse.
 #[test]
 fn the_bytes_of_files_stay() {
     let settings = Settings { segment_bytes: 224, snapshot_after: 1, rewrite_bytes: 0 };

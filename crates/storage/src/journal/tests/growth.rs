@@ -1,8 +1,8 @@
-//! However long a server runs, and however often it starts: what is needed no more goes.
+//! Tests that disk usage stays bounded, however long a server runs and however often it restarts.
 
 use super::*;
 
-/// Each start leaves a segment, and writes the last ones anew while they are small.
+/// Each start creates a segment, and merges the newest segments into it while they are small.
 #[test]
 fn starts_leave_few_files() {
     let all = Settings { segment_bytes: 4096, snapshot_after: 1 << 20, rewrite_bytes: 1 << 20 };
@@ -58,14 +58,14 @@ fn snapshots_keep_a_journal_short() {
         largest = largest.max(life.journal.snapshots.base.map_or(0, |base| base.bytes));
     }
     assert!(written > 1500);
-    // A journal that makes a snapshot due, one that came while no entry was committed, and two
-    // snapshots while one takes the other's place.
+    // The bound allows for the records that make a snapshot due, as many again while nothing is committed, and two
+    // snapshots while one replaces the other.
     let bound = 2 * largest.max(settings.snapshot_after) + 2 * largest + 4 * settings.segment_bytes;
     assert!(largest > 1000 && most <= bound, "{most} of {bound}, snapshot {largest}");
 }
 
-/// What is made ahead is used, and a group that is larger than a segment gets one with more room: a
-/// full disk is noticed before the group is written.
+/// A spare segment is used, and a group larger than a segment gets a larger one. A full disk is therefore detected
+/// before the group is written.
 #[test]
 fn a_segment_has_its_room_ahead() {
     let settings = Settings { segment_bytes: 1000, snapshot_after: 1 << 20, rewrite_bytes: 0 };

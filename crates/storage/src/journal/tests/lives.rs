@@ -1,20 +1,19 @@
-//! Lives that end in a crash, in a kill or with a broken disk, one after the other: nothing that was
-//! durable is missing in the next one.
+//! Randomized sequences of restarts after a crash, a kill or a disk failure. No durable record may be lost.
 
 use super::*;
 
-/// How a life ends.
+/// How a process ends.
 #[derive(Clone, Copy, Debug)]
 enum End {
-    /// The power fails at any point.
+    /// The power fails at an arbitrary point.
     Crash,
-    /// The process ends, and the system goes on.
+    /// The process is killed, but the operating system keeps running.
     Kill,
-    /// All is written before.
+    /// The process syncs all records before it exits.
     Finish,
 }
 
-/// `SEEDS` in the environment of the build says how many to try, `SEED` which one only.
+/// At build time, the variable `SEEDS` sets the number of seeds, and `SEED` selects a single one.
 #[test]
 fn nothing_durable_is_ever_missing() {
     let only = option_env!("SEED").and_then(|seed| seed.parse().ok());
@@ -55,7 +54,7 @@ fn live(seed: u64) {
     assert!(life.is_ok(), "{:?}", life.err());
 }
 
-/// Starts, and is interrupted at times.
+/// Opens the journal, sometimes with an injected disk failure.
 fn start(run: &mut Run) -> Option<Life> {
     if run.random.one_in(3) {
         let found = found(&run.folder).unwrap();

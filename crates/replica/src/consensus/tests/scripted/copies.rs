@@ -1,4 +1,4 @@
-//! Snapshots that are copied, and copies that are broken off (R10, R11).
+//! Tests for snapshot transfers and their resumption after an interruption (R10, R11).
 
 use super::*;
 use crate::command::Principal;
@@ -6,7 +6,7 @@ use crate::consensus::message::Position;
 use crate::directory::Directory;
 use crate::directory::snapshot::Cursor;
 
-/// A snapshot of that many clients, none of which has done anything.
+/// A directory with `count` open sessions and nothing else.
 fn clients(count: u64) -> Directory {
     let mut directory = Directory::new(Revision(1), Bounds::default());
     for index in 1..=count {
@@ -18,7 +18,7 @@ fn clients(count: u64) -> Directory {
     directory
 }
 
-/// The leader of epoch 0, which has taken a snapshot of so many clients and holds one entry more.
+/// The leader of epoch 0, with a snapshot of `count` clients and one entry after it.
 fn leader_with(count: u64) -> Scripted {
     let mut leader = Scripted::leader();
     grow(&mut leader, count);
@@ -27,7 +27,7 @@ fn leader_with(count: u64) -> Scripted {
     leader
 }
 
-/// Entries up to that one, committed without server 1.
+/// Appends entries up to index `last` and commits them without server 1.
 fn grow(leader: &mut Scripted, last: u64) {
     while leader.core.last() < Index(last) {
         leader.write();
@@ -45,12 +45,12 @@ fn take_snapshot(leader: &mut Scripted, index: u64) {
     leader.drain();
 }
 
-/// Server 1, which lost its disk.
+/// Server 1 after losing its disk.
 fn empty() -> Scripted {
     Scripted::new(1, 3, Boot(99))
 }
 
-/// A new link between both.
+/// Opens a new connection between the leader and the follower.
 fn relink(leader: &mut Scripted, follower: &mut Scripted) {
     follower.take_closed();
     follower.said();
@@ -59,7 +59,8 @@ fn relink(leader: &mut Scripted, follower: &mut Scripted) {
     leader.link(1);
 }
 
-/// Carries what is copied until `most` pieces of a snapshot have come; how many did.
+/// Relays transfer messages until `most` snapshot chunks have arrived or none are left. Returns the number of
+/// chunks.
 fn carry(leader: &mut Scripted, follower: &mut Scripted, most: usize) -> usize {
     let mut pieces = 0;
     while pieces < most {
@@ -89,7 +90,7 @@ fn carry(leader: &mut Scripted, follower: &mut Scripted, most: usize) -> usize {
     pieces
 }
 
-/// How many pieces a copy from this leader has that nothing disturbs.
+/// The number of chunks in an uninterrupted transfer from this leader.
 fn pieces_of(mut leader: Scripted) -> usize {
     let mut follower = empty();
     relink(&mut leader, &mut follower);
@@ -99,7 +100,7 @@ fn pieces_of(mut leader: Scripted) -> usize {
     pieces
 }
 
-/// A follower of which the link broke when it had so many pieces.
+/// A leader and a follower whose transfer was interrupted after this many chunks.
 fn broken_after(pieces: usize) -> (Scripted, Scripted) {
     let (mut leader, mut follower) = (leader_with(50), empty());
     relink(&mut leader, &mut follower);
@@ -111,7 +112,7 @@ fn broken_after(pieces: usize) -> (Scripted, Scripted) {
 fn a_copy_goes_on_where_the_link_broke() {
     let all = pieces_of(leader_with(50));
     assert!(all > 10, "there are {all} pieces");
-    // With the last piece the snapshot is whole, but for the entries after it.
+    // After the last chunk the snapshot is complete, but the entries after it are still missing.
     for before in [1, all / 2, all - 1, all] {
         let (mut leader, mut follower) = broken_after(before);
         relink(&mut leader, &mut follower);
@@ -138,7 +139,7 @@ fn a_copy_goes_on_from_link_to_link() {
     assert!(pieces <= all + all / 2 + 1, "of three pieces one is the first again, not {pieces}");
 }
 
-/// The snapshots of two servers are the same one where they are of one index.
+/// Snapshots with the same index are identical on all servers.
 #[test]
 fn a_copy_goes_on_from_another_server() {
     let all = pieces_of(leader_with(50));
@@ -160,7 +161,7 @@ fn a_copy_of_another_snapshot_begins_anew() {
     assert_eq!(follower.core.stored().log.snapshot().unwrap().directory, clients(51));
 }
 
-/// Whose admissions differ is another snapshot, even if all else is the same.
+/// Snapshots with different admissions are different, even if everything else matches.
 #[test]
 fn the_whole_name_of_a_snapshot_counts() {
     let (_, mut follower) = broken_after(5);
@@ -239,7 +240,7 @@ fn a_copy_is_broken_off_by_a_new_epoch_and_goes_on_in_it() {
     assert_eq!(follower.core.last(), Index(51));
 }
 
-/// R11: what was being copied is offered again, and not for ever.
+/// R11: the snapshot of an interrupted transfer is offered again, but not indefinitely.
 #[test]
 fn a_broken_copy_is_waited_for_but_not_for_ever() {
     let (mut leader, mut follower) = broken_after(5);
@@ -254,7 +255,7 @@ fn a_broken_copy_is_waited_for_but_not_for_ever() {
     let pieces = carry(&mut leader, &mut follower, 3);
     assert_eq!((pieces, follower.core.copies_gone_on_with()), (3, 1));
     leader.lose(1);
-    // What had come till then, what comes for its sake, and one more.
+    // The entries up to the disconnect, plus the retention limit, plus one.
     let last = 2_000 + 65_536 + 1;
     grow(&mut leader, last);
     take_snapshot(&mut leader, last);
@@ -265,7 +266,8 @@ fn a_broken_copy_is_waited_for_but_not_for_ever() {
     assert_eq!(follower.core.copies_gone_on_with(), 1, "that is another snapshot");
 }
 
-/// R11: nothing is kept for a copy of an epoch that is over, though it is offered while it can be.
+/// R11: no entries are retained for a transfer from an earlier epoch, although its snapshot is offered while it is
+/// usable.
 #[test]
 fn a_snapshot_is_held_for_copies_of_this_epoch_only() {
     let (mut leader, _) = broken_after(5);

@@ -1,9 +1,9 @@
-//! Followers and servers without a vote (R1, R3, R11, R19, R26–R28).
+//! Tests for followers and non-voters (R1, R3, R11, R19, R26–R28).
 
 use super::*;
 use crate::consensus::message::Opinion;
 
-/// A server of three that lost its disk and holds the log up to entry 8, of which 5 are committed.
+/// One of three servers after losing its disk. It has copied 8 entries, of which 5 are committed.
 fn blank_of_three() -> Scripted {
     let mut blank = Scripted::new(1, 3, Boot(99));
     blank.link(3);
@@ -38,7 +38,7 @@ fn who_was_replaced_by_a_committed_admission_stops() {
     old.hear(3, heartbeat(0, 5));
 }
 
-/// A blank server promises nothing, but once it heard of a leader it obeys no earlier one.
+/// A blank server makes no promises, but rejects older leaders once it has followed a newer one.
 #[test]
 fn a_blank_server_obeys_the_newest_leader_only() {
     let mut blank = Scripted::new(1, 5, Boot(99));
@@ -55,7 +55,7 @@ fn a_blank_server_obeys_the_newest_leader_only() {
     blank.hear(4, new_epoch(1, 4, &[(0, 1), (1, 3)]));
     blank.hear(4, part(1, 3, vec![write(1, 2)], 4));
     blank.said();
-    // The old leader was not heard to be replaced yet; what it commits now is not for this server.
+    // The old leader does not know that it was replaced. This server must reject its entries and commit index.
     blank.hear(5, append(0, 3, vec![write(0, 3), write(0, 4)], 4));
     assert_eq!(blank.said_to(5, |m| matches!(m, Message::Nack { .. })), 1);
     blank.hear(5, new_epoch(0, 2, &[(0, 1)]));
@@ -65,8 +65,8 @@ fn a_blank_server_obeys_the_newest_leader_only() {
     assert_eq!(blank.take_closed(), []);
 }
 
-/// The leader says only once on a link what its log is, and answers each question once: a copy goes
-/// on while the leader is suspected for a moment, whether it is of a new epoch or of this one.
+/// The leader sends NEWEPOCH once per connection and answers each FETCH once. A transfer must therefore survive a
+/// brief suspicion of the leader, in a new epoch or in the current one.
 #[test]
 fn a_copy_goes_on_though_the_leader_is_suspected() {
     for epoch in [0, 1] {

@@ -1,4 +1,4 @@
-//! Leaders and candidates (R2, R11, R18, R28).
+//! Tests for leaders and candidates (R2, R11, R18, R28).
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,7 @@ use super::*;
 use crate::consensus::message::Promise;
 use crate::directory::Directory;
 
-/// A follower that lacks what the leader has forgotten is told so once, not with every
-/// acknowledgement that was on its way.
+/// A follower that needs compacted entries gets NEWEPOCH once, not once for each acknowledgement in flight.
 #[test]
 fn a_follower_far_behind_is_greeted_once() {
     let mut leader = Scripted::leader();
@@ -37,7 +36,7 @@ fn beats(leader: &mut Scripted, peers: &[u32]) {
     }
 }
 
-/// R18: who held no write up is given a lease again as soon as it is there again.
+/// R18: a follower that delayed no write gets a new lease as soon as it reconnects.
 #[test]
 fn only_who_made_a_write_wait_to_the_end_is_penalised() {
     for waited in [false, true] {
@@ -52,7 +51,7 @@ fn only_who_made_a_write_wait_to_the_end_is_penalised() {
             leader.hear(1, ack(3));
             assert_eq!(leader.core.commit(), Index(3));
         }
-        // The lease of the link that ends now runs on.
+        // The lease granted on the replaced connection stays valid.
         leader.link(1);
         leader.hear(1, ack(3));
         for _ in 0..6 {
@@ -70,7 +69,7 @@ fn only_who_made_a_write_wait_to_the_end_is_penalised() {
     }
 }
 
-/// R28: a server that was replaced does not lead, even if it is the only one that could be best.
+/// R28: a superseded server does not lead, even if it has the best log.
 #[test]
 fn who_was_replaced_does_not_lead() {
     let mut old = Scripted::voter(1, 3, 3);

@@ -1,4 +1,4 @@
-//! Whose silence counts, and how long (R3, R21, R34).
+//! Tests for the failure detector's timeouts (R3, R21, R34).
 
 use super::*;
 use crate::consensus::silence::Doubt;
@@ -6,14 +6,15 @@ use crate::consensus::silence::Doubt;
 const SUSPECT: u64 = 400;
 
 impl Scripted {
-    /// This server does not run for a while; then it looks at its timers before anything else.
+    /// Pauses the server, which then handles its timers before any other input.
     fn sleep(&mut self, millis: u64) {
         self.now = self.now + Duration::from_millis(millis);
         self.core.handle_timeout(self.now);
         self.drain();
     }
 
-    /// Heartbeats come for so long, or acknowledgements of those that this server sent so long ago.
+    /// Keeps the server in contact for `millis`. A follower receives heartbeats, and a leader receives
+    /// acknowledgements that are `late` ms old.
     fn is_in_touch(&mut self, millis: u64, late: u64) {
         for _ in 0..millis / 25 {
             self.pass(25);
@@ -37,7 +38,7 @@ impl Scripted {
     }
 }
 
-/// What was said to a server that did not run waits in its sockets.
+/// Messages sent to a paused server wait in its sockets, so the pause is not the peers' silence.
 #[test]
 fn who_did_not_run_holds_that_against_nobody() {
     for mut server in [Scripted::voter(1, 3, 1), Scripted::leader()] {
@@ -56,8 +57,8 @@ fn who_did_not_run_holds_that_against_nobody() {
     }
 }
 
-/// Where all are slow nobody else would lead better; but who may have been replaced meanwhile tells no
-/// follower that it is in contact with a leader.
+/// If all servers are slow, another leader would be no better. But a leader that may have been replaced must not
+/// confirm contact to its followers.
 #[test]
 fn late_acknowledgements_keep_a_leader_and_old_ones_prove_no_contact() {
     for (late, echoes) in [(SUSPECT * 3 / 2, true), (SUSPECT * 3, false)] {
@@ -83,7 +84,7 @@ fn who_was_wrong_again_and_again_waits_longer_but_not_where_a_link_ends() {
         server.said();
         let mut waited = 0;
         while !server.has_doubts() {
-            // The other follower is heard all the time.
+            // The other follower keeps sending keepalives.
             server.pass(25);
             server.hear(2, Message::Alive);
             waited += 25;
@@ -99,7 +100,7 @@ fn who_was_wrong_again_and_again_waits_longer_but_not_where_a_link_ends() {
     server.lose(3);
     assert!(server.has_doubts(), "a link that ends leaves no doubt");
     assert_eq!(server.core.doubt(), Some(Doubt::Unlinked(NodeId(3))));
-    // A calm time later it is as quick as at first.
+    // After a period without false alarms, the timeout returns to its initial value.
     server.link(3);
     server.is_in_touch(11_000, 0);
     server.said();
