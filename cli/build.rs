@@ -1,17 +1,19 @@
-//! Says which commit `rollcall` is built from, where that is known. Only this package, on which none depends, is
-//! built again when there is another one.
+//! Embeds the git commit in `rollcall`, if it is known. This script belongs to the CLI package, on which nothing
+//! depends, so a new commit rebuilds only that package.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
-    // Of the repository that this package is a folder of: what holds a source package may be in another one.
+    // Use the commit only if this package is `cli/` in the repository. A source package may have been unpacked
+    // inside an unrelated one.
     let asked = ["rev-parse", "--show-prefix", "--git-path", "logs/HEAD", "--short=12", "HEAD"];
     let said = Command::new("git").args(asked).output().ok().filter(|said| said.status.success());
     let said = said.and_then(|said| String::from_utf8(said.stdout).ok()).unwrap_or_default();
     let commit = match said.lines().collect::<Vec<_>>()[..] {
         ["cli/", log, commit] => {
-            // It has a line for whatever moves the head. Cargo would take a missing file for a changed one.
+            // The reflog changes whenever HEAD moves. If it is missing, Cargo would treat it as changed on every
+            // build.
             let watched = if Path::new(log).exists() { log } else { "build.rs" };
             println!("cargo:rerun-if-changed={watched}");
             commit

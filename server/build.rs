@@ -1,8 +1,9 @@
-//! Embeds the web console (`web/`), the browser client (`target/web/client/`) and the examples into the binary:
-//! writes `assets.rs` with one `Asset` per file, its MIME type and ETag, to `OUT_DIR`; gzipped where that is smaller.
+//! Embeds the web console (`web/`), the browser client (`target/web/client/`) and the examples into the binary.
+//! Writes `assets.rs` to `OUT_DIR`, with one `Asset` per file: its MIME type, ETag and content, gzipped if that is
+//! smaller.
 //!
-//! The browser client is built by `cargo xtask web`. Where that has not run, a release build has it run, so that
-//! `cargo install` gives the whole product; otherwise the server builds without one, warns, and says so at run time.
+//! `cargo xtask web` builds the browser client. If the client is missing, a release build runs that command so that
+//! `cargo install` yields a complete binary. Other builds omit the client and warn at build time and at run time.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -13,7 +14,7 @@ use std::process::Command;
 
 use libdeflater::{CompressionLvl, Compressor};
 
-/// The file without which there is no browser client.
+/// The browser client's entry point. If this file is missing, the client has not been built.
 const CLIENT_ENTRY: &str = "client/rollcall.js";
 
 /// The single-file pages in `examples/`. They are listed because cargo watches directories
@@ -24,8 +25,8 @@ fn main() -> io::Result<()> {
     let root = PathBuf::from(variable("CARGO_MANIFEST_DIR")).join("..");
     let console = root.join("web");
     let client = root.join("target/web/client");
-    // Cargo watches only what exists; an empty folder is enough to notice the client's arrival. On
-    // a read-only checkout this fails, and all that is lost is that.
+    // Cargo watches only paths that exist, so create the directory to detect a later build of the client. On a
+    // read-only checkout this fails, which only disables that detection.
     let _ = fs::create_dir_all(&client);
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-changed={}", console.display());
@@ -57,9 +58,9 @@ fn main() -> io::Result<()> {
     fs::write(out.join("assets.rs"), code)
 }
 
-/// Has the browser client built: what is installed has all of it.
+/// Builds the browser client, so that an installed binary includes it.
 fn build_client(root: &Path) -> io::Result<()> {
-    // What this build is told is for the machine it is for, and not for browsers.
+    // Cargo's variables for this build describe the native target and must not affect the WebAssembly build.
     let own = |(name, _): &(OsString, OsString)| {
         let name = name.to_string_lossy();
         ["CARGO_ENCODED_RUSTFLAGS", "TARGET", "RUSTC", "RUSTFLAGS"].contains(&&*name)
@@ -80,7 +81,7 @@ fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("cargo sets {name} for build scripts"))
 }
 
-/// Adds every file below `folder`, keyed by its URL path; hidden files are left out.
+/// Adds every file below `folder`, keyed by its URL path. Skips hidden files.
 fn collect(folder: &Path, prefix: &str, files: &mut BTreeMap<String, PathBuf>) -> io::Result<()> {
     if !folder.is_dir() {
         return Ok(());
@@ -103,9 +104,10 @@ fn collect(folder: &Path, prefix: &str, files: &mut BTreeMap<String, PathBuf>) -
     Ok(())
 }
 
-/// Writes one file's bytes to `out`, gzipped where that is smaller, and returns the `Asset` literal that includes them.
+/// Writes one file's bytes to `out`, gzipped if that is smaller, and returns the `Asset` literal that includes
+/// them.
 ///
-/// The copy is what is included, so that the ETag fits even when the source changes meanwhile.
+/// Including a copy keeps the ETag correct even if the source file changes during the build.
 fn embed(out: &Path, index: usize, path: &str, body: &[u8]) -> io::Result<String> {
     let file = out.join(format!("{index}.asset"));
     let compressed = gzip(body)?;
@@ -127,7 +129,7 @@ fn gzip(body: &[u8]) -> io::Result<Vec<u8>> {
     Ok(compressed)
 }
 
-/// FNV-1a, 64 bits: tells versions of our own files apart, guards against nobody.
+/// 64-bit FNV-1a. Distinguishes versions of the embedded files; not a cryptographic hash.
 fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -146,7 +148,7 @@ fn mime(path: &str) -> &'static str {
         "png" => "image/png",
         "ico" => "image/x-icon",
         "woff2" => "font/woff2",
-        // `.d.ts` among them: browsers show it, editors do not look at the type.
+        // Includes `.d.ts`: browsers display plain text, and editors ignore the MIME type.
         "ts" | "txt" | "md" => "text/plain; charset=utf-8",
         _ => "application/octet-stream",
     }

@@ -1,7 +1,7 @@
-//! The program `rollcall`: which commands there are, and what runs for each.
+//! The `rollcall` binary: defines the subcommands and dispatches to them.
 //!
-//! [`commands`] has one module per subcommand. [`settings`] resolves flags, environment variables and the configuration
-//! file. [`output`] owns standard output, logs and exit statuses.
+//! [`commands`] has one module per subcommand. [`settings`] resolves flags, environment variables and the
+//! configuration file. [`output`] owns standard output, logs and exit statuses.
 
 mod commands;
 mod output;
@@ -84,12 +84,12 @@ enum Command {
 }
 
 impl Command {
-    /// Whether the command runs servers; the others only talk to them.
+    /// Whether the command runs servers, as opposed to acting as a client.
     const fn runs_servers(&self) -> bool {
         matches!(self, Self::Serve(_) | Self::Gateway(_) | Self::Dev(_))
     }
 
-    /// Which server it runs within this process.
+    /// The id of the server that `serve` runs in this process.
     const fn server(&self) -> Option<NodeId> {
         match self {
             Self::Serve(serve) => Some(serve.id),
@@ -97,7 +97,8 @@ impl Command {
         }
     }
 
-    /// What is wrong with settings that are right one by one; `file` says them, if there is one.
+    /// Validates the settings in combination, after each has been parsed. `file` is the configuration file, if
+    /// there is one.
     fn faults(&self, file: Option<&str>) -> Vec<StartError> {
         match self {
             Self::Serve(serve) => Server::faults(&serve.config()),
@@ -110,11 +111,11 @@ impl Command {
 }
 
 impl Cli {
-    /// What is to be logged.
+    /// The log filter from the settings, or the command's default.
     fn log_filter(&self) -> &str {
         let default = if self.command.runs_servers() { "info" } else { "warn" };
         let given = match &self.command {
-            // There `--log` is where the log of the directory is.
+            // For these commands, `--log` may name the log store instead of a filter.
             Command::Gateway(gateway) => gateway.log_level(),
             Command::Resume(resume) => resume.log.log_level.as_deref(),
             _ => self.global.log.as_deref(),
@@ -123,7 +124,7 @@ impl Cli {
     }
 }
 
-/// Resolves a command line. All that is wrong with its settings is told, with these words between.
+/// Resolves a command line's settings. On failure, reports all errors, joined by `between`.
 fn resolve(arguments: &[OsString], between: &str) -> Result<Invocation, Failure> {
     let invocation = settings::parse(arguments, &settings::environment())?;
     let found =
@@ -141,7 +142,7 @@ fn resolve(arguments: &[OsString], between: &str) -> Result<Invocation, Failure>
     if faults.is_empty() { Ok(invocation) } else { Err(Failure::Usage(faults.join(between))) }
 }
 
-/// The settings of a server as they are now, and what it is to log.
+/// Reloads a server's configuration and log filter.
 fn read_again(arguments: &[OsString]) -> Result<(Config, String), Failure> {
     let Invocation { cli, .. } = resolve(arguments, "; ")?;
     let config = match &cli.command {
@@ -152,7 +153,7 @@ fn read_again(arguments: &[OsString]) -> Result<(Config, String), Failure> {
     Ok((config, cli.log_filter().to_owned()))
 }
 
-/// Does what the command line says.
+/// Runs the command that the arguments specify.
 fn run(arguments: &[OsString]) -> Result<(), Failure> {
     let Invocation { cli, matches, doubts, .. } = resolve(arguments, "\nerror: ")?;
     logging::start(cli.log_filter(), cli.global.log_format, cli.command.server());
@@ -160,7 +161,7 @@ fn run(arguments: &[OsString]) -> Result<(), Failure> {
         tracing::warn!("{doubt}");
     }
     panics::end_the_process();
-    // Servers have a socket for each client, and whoever makes load one for each link.
+    // Servers and the load generator need one file descriptor per connection.
     rollcall_server::raise_file_limit();
     match cli.command {
         Command::Serve(serve) => {
@@ -201,12 +202,12 @@ fn run(arguments: &[OsString]) -> Result<(), Failure> {
     }
 }
 
-/// For what waits more than it works, and for a server, which starts threads of its own.
+/// A single-threaded runtime, for I/O-bound commands and for servers, which start their own threads.
 fn current_thread() -> Result<Runtime, Failure> {
     build(&mut tokio::runtime::Builder::new_current_thread())
 }
 
-/// For what makes load: the others are for servers on the same machine.
+/// A runtime for the load generator that leaves half of the cores to servers on the same machine.
 fn half_of_the_cores() -> Result<Runtime, Failure> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     build(tokio::runtime::Builder::new_multi_thread().worker_threads(cores.div_ceil(2)))
@@ -219,7 +220,7 @@ fn build(builder: &mut tokio::runtime::Builder) -> Result<Runtime, Failure> {
         .map_err(|error| Failure::Refused(format!("cannot start the async runtime: {error}")))
 }
 
-/// The version, and the commit it was built from where that is known.
+/// The version, followed by the git commit if it is known.
 const VERSION: &str = env!("ROLLCALL_VERSION");
 
 const HELP: &str = "\

@@ -1,8 +1,8 @@
-//! Standard output: what a command answers, as text for people or one JSON object a line; and what it
-//! says beside that.
+//! Writes a command's results to standard output, as text or one JSON object per line, and its diagnostics to
+//! standard error.
 //!
-//! Every line is flushed, so that the next program in the pipe sees it at once. A reader that went
-//! away is [`Failure::OutputClosed`].
+//! Every line is flushed, so that the next program in a pipeline sees it immediately. A closed pipe is
+//! [`Failure::OutputClosed`].
 
 pub(crate) mod escape;
 pub(crate) mod failure;
@@ -18,7 +18,7 @@ use serde::Serialize;
 use self::escape::{Escaped, deceives};
 use self::failure::Failure;
 
-/// Writes a line and flushes it.
+/// Writes a line to standard output and flushes it.
 pub(crate) fn line(text: impl fmt::Display) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     writeln!(stdout, "{text}")?;
@@ -26,13 +26,14 @@ pub(crate) fn line(text: impl fmt::Display) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes a line to standard error, in one piece: children write theirs there too.
+/// Writes a line to standard error in a single write, so that it does not interleave with the output of child
+/// processes.
 pub(crate) fn aside(text: impl fmt::Display) {
-    // Nobody may be there to read it, which is no reason to stop.
+    // A closed standard error is no reason to stop the command.
     let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
 }
 
-/// Says on standard error why a command did not do its work; the exit status of the contract for it.
+/// Prints a failure to standard error and returns its exit status, as listed in `docs/reference/cli.md`.
 pub(crate) fn failure(failure: &Failure) -> ExitCode {
     let (status, text) = match failure {
         Failure::Refused(text) => (1, text.clone()),
@@ -48,7 +49,8 @@ pub(crate) fn failure(failure: &Failure) -> ExitCode {
     ExitCode::from(status)
 }
 
-/// Help goes to standard output, faults to standard error; nobody is left to tell if that is closed.
+/// Prints clap's help to standard output, or its error to standard error. Write errors are ignored because they
+/// cannot be reported.
 fn tell_clap(error: &clap::Error) {
     let plain = error.render().to_string();
     if plain.chars().any(|c| c != '\n' && deceives(c)) {
@@ -65,9 +67,9 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
     line(text)
 }
 
-/// Rows as lines with aligned columns, two spaces apart, nothing at their end.
+/// Formats rows as lines with aligned columns, two spaces apart and without trailing spaces.
 ///
-/// The cells are what is shown: others' texts come [escaped](self::escape).
+/// Cells are printed as they are, so untrusted text must already be [escaped](self::escape).
 pub(crate) fn columns(rows: &[Vec<String>]) -> Vec<String> {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
@@ -82,7 +84,7 @@ pub(crate) fn columns(rows: &[Vec<String>]) -> Vec<String> {
     rows.iter().map(padded).collect()
 }
 
-/// A number with its noun, `1 device` or `2 devices`.
+/// Formats a count with its noun, such as `1 device` or `2 devices`.
 pub(crate) fn counted<N: fmt::Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
     let ending = if number == N::from(1) { "" } else { "s" };
     format!("{number} {noun}{ending}")

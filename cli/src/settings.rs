@@ -1,13 +1,12 @@
-//! Where a setting's value comes from: flags over the environment over the file over defaults.
+//! Resolves settings in order of precedence: flags, environment variables, the configuration file, defaults.
 //!
-//! clap's definitions of the flags are the only list of settings: a flag `--data-dir` has the
-//! variable `ROLLCALL_DATA_DIR` and, by the name of its field, a key in the file. A value from
-//! there is checked by the flag's own parser and then takes the place of the flag's default; so
-//! what the command line says always wins, and a command sees values, not sources.
+//! clap's flag definitions are the only list of settings. The flag `--data-dir` has the variable
+//! `ROLLCALL_DATA_DIR` and a key in the file, named after its field. A value from either source is validated by the
+//! flag's parser and then replaces the flag's default. The command line therefore always wins, and commands need
+//! not know where a value came from.
 //!
-//! Whatever is wrong is collected, so that one start tells all of it; what is wrong is left out and
-//! the rest resolved all the same. Reads no file format: that is [`mod@file`]'s. What a value means is
-//! the commands' business.
+//! Errors are collected, so that one start reports all of them. Invalid values are skipped and the rest are still
+//! resolved. [`mod@file`] parses the configuration file.
 
 mod file;
 pub(crate) mod flags;
@@ -41,21 +40,22 @@ use crate::output::failure::{Failure, redact};
 #[derive(Debug)]
 pub(crate) struct Invocation {
     pub(crate) cli: Cli,
-    /// The matches of the command itself, for [`flags`].
+    /// The subcommand's matches, for [`flags`].
     pub(crate) matches: ArgMatches,
-    /// All that is wrong with the environment and the file. Where there is something, `cli` lacks it
-    /// and is not to be run.
+    /// All errors in the environment and the configuration file. If there are any, `cli` lacks those values and
+    /// must not be run.
     pub(crate) faults: Vec<String>,
-    /// What may be a slip, or somebody else's.
+    /// Warnings about deprecated settings and about variables that may be misspelled.
     pub(crate) doubts: Vec<String>,
-    /// Where those settings are said that are not on the command line.
+    /// The variable or file line that set each setting, unless it came from the command line.
     places: BTreeMap<String, String>,
     /// The configuration file, if there is one.
     pub(crate) file: Option<String>,
 }
 
 impl Invocation {
-    /// Where a setting is said, or would be, to begin a line with that is about it.
+    /// A prefix for an error about `key` that names where it is set, or else the configuration file. Empty for a
+    /// flag.
     pub(crate) fn place(&self, key: &str) -> String {
         let is_known = self.matches.ids().any(|id| id.as_str() == key);
         let is_flag = is_known && self.matches.value_source(key) == Some(ValueSource::CommandLine);
@@ -64,22 +64,22 @@ impl Invocation {
     }
 }
 
-/// The variables whose names begin as those of settings do.
+/// The environment variables whose names start with `ROLLCALL_`.
 pub(crate) type Environment = BTreeMap<String, OsString>;
 
-/// Reads the environment of this process.
+/// Reads this process's `ROLLCALL_` environment variables.
 pub(crate) fn environment() -> Environment {
     let named = |(name, value): (OsString, _)| Some((name.into_string().ok()?, value));
     std::env::vars_os().filter_map(named).filter(|(name, _)| name.starts_with(PREFIX)).collect()
 }
 
-/// Resolves a command line.
+/// Parses a command line and merges it with the environment and the configuration file.
 pub(crate) fn parse(
     arguments: &[OsString],
     environment: &Environment,
 ) -> Result<Invocation, Failure> {
     let command = command();
-    // What a flag lacks may stand elsewhere.
+    // Parse without required flags first, because the environment or the file may supply them.
     let lenient = command.clone().mut_subcommands(|sub| sub.mut_args(not_required));
     let given = lenient.clone().try_get_matches_from(arguments)?;
     let Some((name, matches)) = given.subcommand() else {
@@ -136,13 +136,13 @@ pub(crate) fn parse(
     Ok(Invocation { cli, matches: matches.clone(), faults, doubts, places, file })
 }
 
-/// Variables that are no setting but look much like one.
+/// Returns a warning for each unknown variable whose name resembles that of a setting.
 fn misspelt(environment: &Environment, settings: &[Setting]) -> Vec<String> {
     let bare = |name: &str| name[PREFIX.len()..].to_ascii_lowercase();
     let known: Vec<String> =
         settings.iter().flat_map(Setting::variables).map(|it| bare(&it)).collect();
     let unknown = |name: &&String| !known.contains(&bare(name)) && *name != CONFIG;
-    // Kubernetes tells so where a service is that is called `rollcall`, or begins so.
+    // Kubernetes sets such variables for every service whose name starts with `rollcall`.
     let is_of_kubernetes = |name: &str| name.contains("_SERVICE_") || name.contains("_PORT");
     let slip = |name: &String| {
         let near = nearest(&bare(name), known.iter().map(String::as_str))?.to_ascii_uppercase();
@@ -152,7 +152,7 @@ fn misspelt(environment: &Environment, settings: &[Setting]) -> Vec<String> {
     names.filter_map(slip).collect()
 }
 
-/// The flags that make another `rollcall` use the values these matches hold for `keys`.
+/// Converts the values of `keys` back into flags, to pass them to another `rollcall` process.
 pub(crate) fn flags(matches: &ArgMatches, keys: &[String]) -> Vec<OsString> {
     let command = command();
     let mut flags = Vec::new();
@@ -176,20 +176,20 @@ pub(crate) fn flags(matches: &ArgMatches, keys: &[String]) -> Vec<OsString> {
     flags
 }
 
-/// Whether a flag is among those that another command with the same one has led to.
+/// Whether `flags` already contains `--long`. Several commands can define the same flag.
 fn flags_has(flags: &[OsString], long: &str) -> bool {
     let same =
         |flag: &str| flag.split('=').next().and_then(|name| name.strip_prefix("--")) == Some(long);
     flags.iter().any(|flag| same(&flag.to_string_lossy()))
 }
 
-/// The keys of the flags a struct defines.
+/// The keys of the flags that an argument struct defines.
 pub(crate) fn keys_of<A: Args>() -> Vec<String> {
     let command = A::augment_args(Command::new("keys"));
     command.get_arguments().map(|arg| arg.get_id().to_string()).collect()
 }
 
-/// The command line, with each flag's help naming its variable and key.
+/// Builds the clap command, adding each flag's environment variable and configuration key to its help.
 pub(crate) fn command() -> Command {
     let mut command = Cli::command();
     let names: Vec<String> =
@@ -204,7 +204,7 @@ pub(crate) fn command() -> Command {
             (key, table) => format!("; key: {table}.{key}"),
         };
         let mut help = arg.get_help().cloned().unwrap_or_else(StyledStr::new);
-        // clap says other defaults itself.
+        // Add only the defaults that clap does not print itself.
         let default = match (arg.get_action(), arg.get_default_values()) {
             (ArgAction::SetTrue, _) => " [default: off]",
             (_, []) if !help.to_string().contains("[default: ") => " [default: none]",
@@ -220,32 +220,32 @@ pub(crate) fn command() -> Command {
     command
 }
 
-/// One flag of one command, as a setting.
+/// One flag of one command, with its configuration key and environment variable.
 #[derive(Clone, Debug)]
 struct Setting {
     command: String,
-    /// The table of the file its key is in; empty for the top level.
+    /// The TOML table that contains the key, or empty for the top level.
     table: String,
     key: String,
     variable: String,
     arg: Arg,
 }
 
-/// How the file writes a setting.
+/// A setting's type in the configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Boolean,
     Whole,
-    /// A whole number in the file, a time with a unit elsewhere.
+    /// An integer in the file, and a duration with a unit in flags and variables.
     Milliseconds,
     Text,
     Texts,
-    /// Texts, or a table from number to text.
+    /// An array of strings, or a table from node id to URL.
     Members,
 }
 
 impl Setting {
-    /// Arguments by position are none, nor are hidden flags.
+    /// Returns `None` for positional arguments and hidden flags, which are not settings.
     fn new(command: &str, arg: &Arg) -> Option<Self> {
         let long = arg.get_long().filter(|long| !matches!(*long, "help" | "version"))?;
         let id = arg.get_id().as_str();
@@ -275,7 +275,7 @@ impl Setting {
         std::iter::once(self.variable.clone()).chain(deprecated)
     }
 
-    /// What clap calls it.
+    /// The flag's argument id in clap.
     fn id(&self) -> &str {
         self.arg.get_id().as_str()
     }
@@ -289,7 +289,7 @@ impl Setting {
             TypeId::of::<u32>(),
             TypeId::of::<u16>(),
             TypeId::of::<NodeId>(),
-            // In milliseconds.
+            // Durations are given in milliseconds.
             TypeId::of::<Duration>(),
         ];
         match self.arg.get_action() {
@@ -302,7 +302,7 @@ impl Setting {
         }
     }
 
-    /// What the environment says, checked; an empty variable says nothing.
+    /// Reads and validates the setting's environment variable. An empty variable counts as unset.
     fn environment_values(
         &self,
         environment: &Environment,
@@ -338,7 +338,7 @@ impl Setting {
         (faults.len() == before).then_some(values)
     }
 
-    /// Asks the flag's own parser, without the rest of the command line.
+    /// Validates a value with the flag's own parser, independently of the rest of the command line.
     fn check(&self, value: &str) -> Result<(), String> {
         if self.kind() == Kind::Boolean {
             return boolean(value).map(drop).ok_or_else(|| "must be true or false".to_owned());
@@ -365,7 +365,7 @@ impl Setting {
     }
 }
 
-/// Every flag of every command, those for all commands once for each.
+/// Lists the settings of every command, repeating the global ones for each.
 fn settings(command: &Command) -> Vec<Setting> {
     let global: Vec<&Arg> = command.get_arguments().filter(|arg| arg.is_global_set()).collect();
     let of = |sub: &Command, arg: &Arg| {
@@ -375,7 +375,7 @@ fn settings(command: &Command) -> Vec<Setting> {
     subcommands
         .flat_map(|sub| {
             let own = sub.get_arguments().filter_map(move |arg| of(sub, arg));
-            // A command may have a flag of its own by the name of one that all others have.
+            // A command's own flag overrides a global flag with the same name.
             let is_own = |arg: &&Arg| sub.get_arguments().any(|own| own.get_id() == arg.get_id());
             let common = global.clone().into_iter().filter(move |arg| !is_own(arg));
             own.chain(common.filter_map(move |arg| of(sub, arg)))
@@ -383,7 +383,7 @@ fn settings(command: &Command) -> Vec<Setting> {
         .collect()
 }
 
-/// The table of the file that holds a command's key.
+/// The TOML table that holds a command's key.
 fn table(command: &str, key: &str) -> String {
     // Listing a group's keys builds its flags, which is too slow to repeat for every flag.
     static GROUPS: LazyLock<[Vec<String>; 4]> = LazyLock::new(|| {
@@ -396,7 +396,7 @@ fn table(command: &str, key: &str) -> String {
     });
     let [store, global, common, client] = &*GROUPS;
     let has = |keys: &[String]| keys.iter().any(|known| known == key);
-    // What is done to the folder of a server finds it where the server does.
+    // Commands that operate on a server's data directory use the same top-level keys as the server.
     let of_server = match command {
         "serve" | "check-config" => true,
         "readmit" | "restore" | "rescue" => matches!(key, "id" | "data_dir" | "members"),
@@ -440,7 +440,7 @@ fn config_path(
     }
 }
 
-/// The groups of a command of which only one member may be set, such as where the state lives.
+/// A command's groups of mutually exclusive flags, such as `--in-memory` and `--data-dir`.
 fn exclusive_groups(command: &Command, name: &str) -> Vec<Vec<String>> {
     let sub = command.get_subcommands().find(|sub| sub.get_name() == name);
     let groups = sub.into_iter().flat_map(Command::get_groups);
@@ -450,7 +450,7 @@ fn exclusive_groups(command: &Command, name: &str) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// What the environment or the file says about a setting, as the flag would take it.
+/// A setting's values from the environment or the configuration file, in flag syntax, and their origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Said {
     key: String,
@@ -458,7 +458,7 @@ struct Said {
     place: String,
 }
 
-/// What the command line says, and what lower sources say about the rest.
+/// The keys given on the command line, and the values that lower-precedence sources supply for other keys.
 struct Decided {
     groups: Vec<Vec<String>>,
     given: Vec<String>,
@@ -473,7 +473,7 @@ impl Decided {
         Self { groups, given, defaults: Vec::new() }
     }
 
-    /// Takes from the next lower source what no higher one has decided.
+    /// Adds the values of the next lower source for keys that no higher source has set.
     fn admit(&mut self, layer: Vec<Said>, source: &str, faults: &mut Vec<String>) {
         let layer: Vec<_> = layer.into_iter().filter(|said| self.is_open(&said.key)).collect();
         for (index, Said { key, place, .. }) in layer.iter().enumerate() {
@@ -498,7 +498,7 @@ impl Decided {
         self.defaults.extend(layer);
     }
 
-    /// Whether neither the key nor one that excludes it has a value.
+    /// Whether neither the key nor a mutually exclusive one has a value yet.
     fn is_open(&self, key: &str) -> bool {
         let decided = |key: &str| self.defaults.iter().find(|said| said.key == key);
         let rival = |rival: &String| {
@@ -510,7 +510,7 @@ impl Decided {
     }
 }
 
-/// A flag said to be off excludes nothing.
+/// A flag that is explicitly `false` does not conflict with others.
 fn is_set(values: &[String]) -> bool {
     values != ["false"]
 }
@@ -530,13 +530,13 @@ fn with_defaults(command: Command, name: &str, defaults: Vec<Said>) -> Command {
     })
 }
 
-/// A flag that may be left out, as its value stands elsewhere.
+/// Makes a flag optional, because its value may come from another source. Positional arguments stay required.
 fn not_required(arg: Arg) -> Arg {
     let is_required = arg.is_required_set() && arg.is_positional();
     arg.required(is_required)
 }
 
-/// The known name nearest to a misspelt one, if any is near.
+/// The known name most similar to a misspelled one, if any is similar enough.
 fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let name = name.replace('-', "_").to_ascii_lowercase();
     known
@@ -548,9 +548,9 @@ fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a s
 
 const TOKENS_DEPRECATED: &str = "--tokens (ROLLCALL_TOKENS, key `tokens`) is deprecated; \
     move the tokens to [auth.tokens] in the configuration file";
-/// How the variables of all settings begin.
+/// The prefix of all environment variables for settings.
 const PREFIX: &str = "ROLLCALL_";
-/// The one that names the file.
+/// The environment variable that names the configuration file.
 const CONFIG: &str = "ROLLCALL_CONFIG";
-/// Below this, of 1, two names have nothing to do with each other.
+/// The Jaro-Winkler similarity, from 0 to 1, that a name must exceed to be suggested.
 const LIKENESS_MIN: f64 = 0.8;

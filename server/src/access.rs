@@ -1,5 +1,4 @@
-//! What is read from files and may change while a server runs: whose tokens count, the certificate, and whose
-//! pages may connect.
+//! Access settings that can be reloaded at run time: authentication, the TLS certificate and allowed origins.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,26 +11,26 @@ use crate::error::StartError;
 use crate::net::tls::{self, TlsError};
 use crate::protocol::pusher::apps::Apps;
 
-/// All of it, as it was read at one moment.
+/// The access settings from one load of the configuration.
 pub(crate) struct Access {
-    /// Who may do what; none where everybody may everything but what is an operator's.
+    /// `None` if authentication is off, which grants every client all permissions except the operator's.
     pub(crate) auth: Option<Auth>,
-    /// What clients are shown who speak TLS; none where they do not.
+    /// The TLS configuration for clients, or `None` if TLS is off.
     pub(crate) tls: Option<Arc<ServerConfig>>,
-    /// Why clients refuse that today, if its time is over or has not come.
+    /// Set if the certificate has expired or is not valid yet.
     pub(crate) is_outdated: Option<TlsError>,
-    /// When that ends, in Unix seconds.
+    /// The certificate's expiry, in Unix seconds.
     pub(crate) tls_ends: Option<u64>,
-    /// Whose pages may connect, besides those of this cluster.
+    /// Browser origins that may connect, in addition to the cluster's own.
     pub(crate) allow_origins: Vec<String>,
     pub(crate) pusher: Apps,
-    /// Where it came from.
+    /// The settings needed to reload the files.
     source: Source,
-    /// The files that are read again by themselves, and how they were.
+    /// The files that are reloaded automatically, each with its modification time and size at the last load.
     files: Vec<(PathBuf, Option<Mark>)>,
 }
 
-/// The settings that say where to look.
+/// The configuration values from which the access settings are loaded.
 #[derive(Clone)]
 struct Source {
     requires_token: bool,
@@ -42,10 +41,10 @@ struct Source {
 }
 
 impl Access {
-    /// Reads what this configuration names.
+    /// Reads the authentication and TLS files that `config` names.
     ///
     /// # Errors
-    /// All that is wrong with it.
+    /// Returns all errors found, not only the first.
     pub(crate) fn load(config: &Config) -> Result<Self, Vec<StartError>> {
         let tls = config.tls_cert.clone().zip(config.tls_key.clone());
         let (auth, allow_origins) = (config.auth.clone(), config.allow_origins.clone());
@@ -66,7 +65,7 @@ impl Access {
     }
 
     fn read(source: Source, pusher: Apps) -> Result<Self, Vec<StartError>> {
-        // Before the files are read: what changes meanwhile is read once more.
+        // Record the file stamps before reading, so that a concurrent change triggers another reload.
         let certificate = source.tls.iter().flat_map(|(cert, key)| [cert, key]);
         let mut files: Vec<_> = certificate.map(|file| (file.clone(), mark(file))).collect();
         let auth = Auth::from_files(source.auth.as_deref(), source.tokens.as_deref());
@@ -89,14 +88,13 @@ impl Access {
         Ok(Self { auth, tls, is_outdated, tls_ends, allow_origins, pusher, source, files })
     }
 
-    /// The same from its files as they are now, if keys or certificate are others.
+    /// Reloads the settings if a key or certificate file has changed. Returns `None` otherwise.
     pub(crate) fn follow(&self) -> Option<Result<Self, Vec<StartError>>> {
         let changed = self.files.iter().any(|(file, before)| mark(file) != *before);
         changed.then(|| Self::read(self.source.clone(), self.pusher.clone()))
     }
 
-    /// Whether it answers the same questions: a server cannot begin or cease to ask for tokens or to speak TLS
-    /// while it runs.
+    /// Whether these settings can replace `before`. Authentication and TLS cannot be turned on or off at run time.
     pub(crate) fn can_follow(&self, before: &Self) -> bool {
         self.auth.is_some() == before.auth.is_some() && self.tls.is_some() == before.tls.is_some()
     }

@@ -35,7 +35,7 @@ pub(crate) struct Auth {
     verifier: Verifier,
     rules: Rules,
     defaults: Defaults,
-    /// Patterns over room names.
+    /// Patterns for the rooms that clients may read without a token.
     public_rooms: Vec<String>,
     /// The key files, each with its state before it was read.
     pub(crate) files: Vec<(PathBuf, Option<Mark>)>,
@@ -73,39 +73,39 @@ impl From<String> for Rejection {
     }
 }
 
-/// What tells one state of a file from another.
+/// A file's modification time and size, used to detect changes.
 pub(crate) type Mark = (SystemTime, u64);
 
 type Digest = [u8; digest::SHA256_OUTPUT_LEN];
 
-/// What a token grants to who shows it.
+/// The subject, permissions and expiry that a token grants.
 #[derive(Clone, Debug)]
 pub(crate) struct Grant {
-    /// The operator key and anonymous clients have none.
+    /// `None` for the operator key and for anonymous clients.
     pub(crate) subject: Option<Subject>,
     pub(crate) rights: Arc<Permissions>,
-    /// When it ends, in Unix milliseconds.
+    /// The token's expiry, in Unix milliseconds.
     pub(crate) ends_at_ms: Option<u64>,
     proof: Proof,
 }
 
-/// Why a token was good.
+/// How a client was authenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Proof {
-    /// There is no token, which public rooms allow.
+    /// No token. Allowed if there are public rooms.
     Anonymous,
-    /// It is the key of this server.
+    /// This server's operator key.
     Key,
-    /// It has this SHA-256.
+    /// A static token with this SHA-256.
     Known(Digest),
     /// The `--tokens` file lists a token with this SHA-256.
     Legacy(Digest),
-    /// The key with this fingerprint signed it.
+    /// A JWT signed by the key with this fingerprint.
     Signed { key: Digest, issued_at_s: Option<u64> },
 }
 
 impl Grant {
-    /// What the key of this server grants.
+    /// The grant for this server's operator key.
     pub(crate) fn of_operator() -> Self {
         let rights = Arc::new(Permissions::unrestricted(true));
         Self { subject: None, rights, ends_at_ms: None, proof: Proof::Key }
@@ -116,12 +116,12 @@ impl Grant {
         self.rights.admin || matches!(self.proof, Proof::Legacy(_))
     }
 
-    /// A likely mistake of the token's issuer.
+    /// A warning if the token's expiry looks like a mistake by its issuer.
     pub(crate) fn warning(&self) -> Option<String> {
         claims::expiry_warning(self.ends_at_ms?)
     }
 
-    /// Whose it is, in a word.
+    /// The subject, or a label for the operator or an anonymous client.
     pub(crate) fn name(&self) -> &str {
         let unnamed = if self.is_anonymous() { "an anonymous client" } else { "operator" };
         self.subject.as_ref().map_or(unnamed, Subject::as_str)
@@ -156,13 +156,13 @@ impl Grant {
         Ok(())
     }
 
-    /// How long it is good still, if it ends.
+    /// The time until the token expires, or `None` if it never does.
     pub(crate) fn time_left(&self, now_ms: u64) -> Option<Duration> {
         Some(Duration::from_millis(self.ends_at_ms?.saturating_sub(now_ms)))
     }
 }
 
-/// Why the table `[auth]` cannot be used.
+/// An error in the `[auth]` table.
 #[derive(Debug)]
 pub struct AuthError {
     file: PathBuf,
@@ -194,10 +194,10 @@ impl Auth {
         }
     }
 
-    /// Reads the table of this file, and the keys that it names.
+    /// Reads the `[auth]` table of `file` and the key files that it names.
     ///
     /// # Errors
-    /// All that is wrong with them.
+    /// Returns all errors found, not only the first.
     pub(crate) fn load(file: &Path) -> Result<Self, Vec<AuthError>> {
         let text = rollcall_config_files::read_text(file).map_err(|error| vec![error.to_string()]);
         text.and_then(|text| Self::parse(&text)).map_err(|faults| {
@@ -208,7 +208,7 @@ impl Auth {
         })
     }
 
-    /// Keeps the keys that `previous` has cached for the same URL, and has them fetched again.
+    /// Keeps the keys that `previous` has cached for the same JWKS URL, and requests a new fetch.
     pub(crate) fn inherit_keys(&mut self, previous: &Self) {
         if let (Some(remote), Some(cached)) = (&mut self.verifier.remote, &previous.verifier.remote)
             && remote.url == cached.url
@@ -223,12 +223,12 @@ impl Auth {
         self.verifier.remote.clone()
     }
 
-    /// Requests a fetch of the JWKS URL, within its rate limit. Returns whether one is in flight.
+    /// Requests a fetch of the JWKS URL, subject to the rate limit. Returns whether a fetch is in flight.
     pub(crate) fn demand_keys(&self) -> bool {
         self.verifier.remote.as_ref().is_some_and(|remote| remote.demand())
     }
 
-    /// Waits for the end of a fetch. Returns false if none is in flight.
+    /// Waits for the JWKS fetch to finish. Returns false if none is in flight.
     pub(crate) async fn wait_for_keys(&self) -> bool {
         let Some(remote) = &self.verifier.remote else { return false };
         remote.wait_for_fetch().await
@@ -248,7 +248,7 @@ impl Auth {
         Some(Grant { subject: None, rights: Arc::default(), ends_at_ms: None, proof })
     }
 
-    /// What a token grants at `now_ms`, apart from revocations.
+    /// Validates a token at `now_ms` and returns its grant. Does not check revocations.
     pub(crate) fn check(&self, token: &str, now_ms: u64) -> Result<Grant, Rejection> {
         if let Some(grant) = self.known(token) {
             return Ok(grant);
@@ -269,7 +269,7 @@ impl Auth {
         })
     }
 
-    /// What a static token grants, if it is one: to see that costs little.
+    /// The grant of a static token, or `None` for any other token. Cheap, because no signature is verified.
     pub(crate) fn known(&self, token: &str) -> Option<Grant> {
         self.static_grant(sha256(token))
     }
@@ -287,7 +287,7 @@ impl Auth {
         Some(Grant { subject: Some(subject.clone()), rights, ends_at_ms: None, proof })
     }
 
-    /// What is left of a grant under these keys and tokens; none where its token was taken back.
+    /// Re-evaluates a grant against the current keys and tokens. Returns `None` if its token is no longer accepted.
     pub(crate) fn renew(&self, grant: &Grant) -> Option<Grant> {
         match &grant.proof {
             Proof::Anonymous => self.anonymous(),
@@ -303,7 +303,7 @@ impl Auth {
     }
 }
 
-/// How a file is now, if it is there.
+/// The file's modification time and size, or `None` if the file is missing.
 pub(crate) fn mark(file: &Path) -> Option<Mark> {
     let found = std::fs::metadata(file).ok()?;
     Some((found.modified().ok()?, found.len()))
@@ -314,7 +314,7 @@ fn sha256(bytes: impl AsRef<[u8]>) -> Digest {
     digest.as_ref().try_into().expect("a digest has its length")
 }
 
-/// A value as one short line of JSON, fit for a log.
+/// Formats a value as one short line of JSON for a log message.
 fn quoted(value: Option<&serde_json::Value>) -> String {
     let Some(value) = value else { return "missing".to_owned() };
     let text = value.to_string().replace(char::is_control, "\u{fffd}");

@@ -1,8 +1,8 @@
-//! The seam between the service, which speaks with clients, and what it serves them from.
+//! The interface between the service layer, which serves clients, and the replicated state.
 //!
-//! What clients want goes in, one batch for each wake-up of a shard; answers and the steps of the state come
-//! out, a [`Delivery`] at a time. What the service may look at by itself is [`Backend`]. A server of the
-//! built-in cluster is one ([`crate::backend::cluster`]); the service's own tests have a smaller one (`in_memory.rs`).
+//! Each shard sends its client inputs as one batch per wake-up, and receives responses and state changes as a
+//! [`Delivery`]. The [`Backend`] trait is what the service can use directly. It is implemented by the built-in
+//! cluster ([`crate::backend::cluster`]), by gateways, and by `in_memory.rs` for the service's unit tests.
 
 mod announcement;
 mod calls;
@@ -40,10 +40,10 @@ use crate::config::Config;
 use crate::error::RunError;
 use crate::net::PeerEndpoint;
 
-/// What a shard sends: all inputs of one wake-up.
+/// The client inputs that a shard collected in one wake-up.
 pub(crate) type Batch = Vec<ClientInput>;
 
-/// The state, and what led to it lately; a copy costs a few pointers.
+/// The replicated state and its recent history. Cloning copies only a few pointers.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
     pub(crate) users: Users,
@@ -51,7 +51,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// A state of which it is not known how it came about.
+    /// A state with an empty history.
     pub(crate) fn new(users: Users, config: &Config) -> Self {
         let history = History::new(
             users.revision(),
@@ -61,12 +61,12 @@ impl State {
         Self { users, history }
     }
 
-    /// A state without anybody.
+    /// A state with no users.
     pub(crate) fn empty(config: &Config) -> Self {
         Self::new(Directory::new(Revision(0), Bounds::default()).users().clone(), config)
     }
 
-    /// Goes on to the state that these steps led to.
+    /// Appends `steps` to the history and replaces the users with the result of those steps.
     pub(crate) fn advance(&mut self, steps: &[Step], users: Users) {
         for step in steps {
             match step {
@@ -78,13 +78,13 @@ impl State {
     }
 }
 
-/// Whether a shard must be told of changes as they come: without subscribers it is not woken for them.
+/// Whether a shard needs every change as it happens. A shard without subscribers is not woken for changes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Follows(Arc<AtomicBool>);
 
 impl Follows {
-    /// The shard must be told of all that is not in the state which the backend shows after this; whether that is
-    /// new.
+    /// Requests delivery of every change that is not in the state published after this call. Returns true if
+    /// delivery was off.
     pub(crate) fn begin(&self) -> bool {
         let is_new = !self.0.swap(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
@@ -95,44 +95,44 @@ impl Follows {
         self.0.store(false, Ordering::SeqCst);
     }
 
-    /// Whether it must be told of what the backend has just shown.
+    /// Whether the shard must be sent the changes that the backend has just published.
     pub(crate) fn is_on(&self) -> bool {
         fence(Ordering::SeqCst);
         self.0.load(Ordering::SeqCst)
     }
 }
 
-/// The way to a shard.
+/// The backend's channel to one shard.
 pub(crate) struct ToShard {
     pub(crate) deliveries: mpsc::Sender<Delivery>,
     pub(crate) follows: Follows,
 }
 
-/// What a shard receives: the state after a round, or several, and what that means for its links.
+/// What a shard receives after one or more rounds of the node: the new state, its changes and the responses.
 #[derive(Debug)]
 pub(crate) struct Delivery {
-    /// The state after the rounds.
+    /// The replicated state after these rounds.
     pub(crate) state: Arc<State>,
-    /// The steps that led to it, for every shard alike; one part for each round. None where the shard follows
-    /// nothing.
+    /// The changes that led to `state`, one slice per round, shared by all shards. Empty if the shard has no
+    /// subscribers.
     pub(crate) steps: Vec<Arc<[Step]>>,
-    /// Answers to the shard's links and reads, in order.
+    /// Responses for the shard's connections and reads, in order.
     pub(crate) outputs: Vec<ClientOutput>,
-    /// Whether nothing is answered any more.
+    /// Whether the backend has stopped and will send no more responses.
     pub(crate) over: bool,
 }
 
-/// A step from one state to the next.
+/// A transition from one state to the next.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// One change.
+    /// A single presence event or message.
     Changed(Announcement),
-    /// The state is another one, at this revision, without the changes that led to it.
+    /// The state was replaced by a snapshot at this revision; the changes in between are not available.
     Installed(Revision),
 }
 
 impl Step {
-    /// Of the state after it.
+    /// The revision of the state after this step.
     pub(crate) fn revision(&self) -> Revision {
         match self {
             Self::Changed(announcement) => announcement.change().revision,
@@ -140,7 +140,7 @@ impl Step {
         }
     }
 
-    /// About how much work and memory it is, in changes of who is there.
+    /// The approximate cost of this step in work and memory, where a presence event counts as 1.
     pub(crate) fn weight(&self) -> usize {
         match self {
             Self::Changed(announcement) => 1 + announcement.memory_bytes() / LIGHT_BYTES,
@@ -149,119 +149,121 @@ impl Step {
     }
 }
 
-/// A change of who is there has less.
+/// Bytes per unit of step weight. A presence event is smaller than this.
 const LIGHT_BYTES: usize = 4096;
 
-/// What answers the shards, and does not run yet.
+/// A backend that has been opened but not started.
 pub(crate) trait Source: Send {
-    /// What the service may look at.
+    /// The handle through which the service reads from this backend.
     fn backend(&self) -> Arc<dyn Backend>;
 
     /// The handler for connections from other servers.
     fn peer_endpoint(&self) -> Arc<dyn PeerEndpoint>;
 
-    /// Starts what has threads of its own. The rest runs as the future that is made by what is returned, on the
-    /// thread that makes it.
+    /// Starts the backend's own threads. Returns a function that creates the backend's main future, which must run
+    /// on the thread that calls it.
     fn start(self: Box<Self>, ends: Ends) -> io::Result<Run>;
 }
 
-/// Makes a future, which stays on this thread.
+/// Creates the backend's main future, which cannot move to another thread.
 pub(crate) type Run = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 
-/// How it ended: well, if it was asked to.
+/// Why the backend stopped: `Ok` after a requested shutdown.
 pub(crate) type Over = Result<(), RunError>;
 
-/// The other ends of what a running one needs.
+/// The channels that connect a running backend to the rest of the server.
 pub(crate) struct Ends {
-    /// What the shards want. When all of them have ended, so does the server.
+    /// Client inputs from the shards. The backend exits once all shards have dropped their senders.
     pub(crate) requests: mpsc::Receiver<Batch>,
-    /// What is due to each shard.
+    /// The delivery channel to each shard.
     pub(crate) shards: Vec<ToShard>,
-    /// Ends when the clients of a server that shuts down have been told and answered.
+    /// Closes during shutdown, once all clients have been notified and their requests answered.
     pub(crate) clients: mpsc::Receiver<Infallible>,
-    /// Told when nothing is answered any more.
+    /// Receives the result when the backend stops serving requests.
     pub(crate) over: oneshot::Sender<Over>,
 }
 
-/// What the service may look at without asking.
+/// The service's view of the replicated state and the cluster.
 pub(crate) trait Backend: Send + Sync {
-    /// The newest state. Nobody was told of anything that is not in it.
+    /// The latest published state. It includes everything that any client has been sent.
     fn state(&self) -> Arc<State>;
 
     /// The channel for writes outside a session.
     fn calls(&self) -> &Calls;
 
-    /// Whether that state answers a lookup that has just arrived.
+    /// Whether a lookup that arrives now can be answered from the published state without a read point.
     fn is_readable(&self) -> bool;
 
-    /// Where the cluster stands.
+    /// The cluster's status as seen by this server.
     fn cluster(&self) -> Cluster;
 
-    /// Lets another server lead, if this one does. Ready when one does, or nobody took over.
+    /// Transfers leadership if this server is the leader. Completes when another server leads or the transfer
+    /// fails.
     fn hand_over(&self) -> BoxFuture<'_, ()>;
 
-    /// Changes the servers of the cluster. Whether all is so already; none where they are not a cluster.
+    /// Changes the cluster's membership. `Ok(true)` means that the change is already in effect. Returns `None` if
+    /// this backend is not the built-in cluster.
     fn change_members(&self, _: MemberChange) -> BoxFuture<'_, Option<Result<bool, Unchanged>>> {
         std::future::ready(None).boxed()
     }
 
-    /// Tells when clients are to hear of other servers; none where these never change while it runs.
+    /// Signals when clients must be sent a new server list. `None` if this backend never sends such updates.
     fn member_changes(&self) -> Option<watch::Receiver<()>> {
         None
     }
 
-    /// A backup of all that was acknowledged before a read that has just been answered; none while that
-    /// is not known.
+    /// A backup that includes every write acknowledged before the last completed read. `None` if the state is not
+    /// available yet.
     fn backup(&self) -> BoxFuture<'_, Option<Backup>>;
 }
 
 /// The parts of a backup, in order.
 pub(crate) type Backup = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
-/// Where the cluster stands, as this server sees it.
+/// The cluster's status as seen by this server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cluster {
-    /// This life of the cluster, as clients see it; empty while it is not known.
+    /// The id of the cluster incarnation as sent to clients; empty until known.
     pub(crate) id: String,
-    /// What this server is within it.
+    /// This server's role.
     pub(crate) role: Role,
-    /// The leader, while known.
+    /// The current leader, if known.
     pub(crate) leader: Option<NodeId>,
     pub(crate) epoch: u64,
-    /// The last entry of the log that is known to be committed.
+    /// The index of the last log entry known to be committed.
     pub(crate) commit: u64,
     pub(crate) session_grace_ms: u64,
-    /// How much clients may add to the directory.
+    /// The limits on registrations and sessions.
     pub(crate) bounds: Bounds,
-    /// Whether this server answers lookups now.
+    /// Whether this server can currently answer lookups.
     pub(crate) readable: bool,
-    /// How long ago it knew that it had read all of a log that others keep; nothing where the servers keep it.
+    /// On a gateway, the time since it last knew that it had read the whole log. Zero in the built-in cluster.
     pub(crate) behind: Duration,
-    /// To how many of its servers a client keeps links; all, but where there are very many.
+    /// How many servers a client should connect to: all of the built-in cluster, or a few of the gateways.
     pub(crate) linked: usize,
-    /// Its servers, in the order of their ids.
+    /// The cluster's servers, ordered by id.
     pub(crate) members: Vec<Member>,
-    /// Where servers reach each other, as operators have said: empty where they do not.
+    /// The peer URLs that operators configured for the servers; empty if there are none.
     pub(crate) peer_urls: Vec<String>,
 }
 
 /// A server of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
-    /// Where clients reach it; none of this server where they see it under the address they came to.
+    /// The server's client URLs. Empty for this server if clients use the address that they connected to.
     pub(crate) urls: Vec<String>,
-    /// All else, without a URL.
+    /// The server's status, with an empty `url`.
     pub(crate) status: MemberStatus,
 }
 
-/// How long the node may take to hand over what it leads: more than the replica allows itself.
+/// Timeout for a leadership transfer. Longer than the replica's own timeout.
 pub(crate) const HAND_OVER: Duration = Duration::from_secs(2);
-/// The most batches on their way to the backend; a shard waits when there are more.
+/// Capacity of the channel from the shards to the backend, in batches. A shard waits when it is full.
 pub(crate) const BATCHES: usize = 64;
-/// The most deliveries on their way to a shard; further ones are made one.
+/// Capacity of the channel to a shard. Further deliveries are merged into one.
 pub(crate) const DELIVERIES: usize = 256;
 
-/// The shard of a link or a read: the number above these bits of its id.
+/// Connection ids and read ids hold their shard's number above this many low bits.
 pub(crate) const SHARD_SHIFT: u32 = 40;
 
 /// The shard that `link` belongs to.

@@ -1,16 +1,17 @@
-//! The released types of this crate that contain released wire types. The server itself does not use them.
+//! The released types of this crate that contain released wire types, kept for API compatibility. The server itself
+//! does not use them.
 
 use rollcall_shared::json::{Fault, Field, Json, Members, Object};
 use rollcall_shared::message::{Health, Status};
 
-/// What `GET /v1/status` answers.
+/// The response to `GET /v1/status`.
 #[derive(Clone, Debug)]
 pub struct Checkup {
-    /// How the cluster is.
+    /// The health of the cluster.
     pub health: Health,
-    /// The same in words, with what is missing.
+    /// A one-line summary of the cluster's health, including any missing servers.
     pub why: String,
-    /// What the server says of itself and the others; its fields stand beside those above.
+    /// The server's status. In JSON its fields are at the top level, next to `health` and `why`.
     pub status: Status,
 }
 

@@ -1,7 +1,6 @@
-//! The configuration of one server: valid values, their defaults and bounds.
+//! A server's configuration, with its defaults and validation.
 //!
-//! Does not own where values come from: the command line, the environment and the configuration
-//! file are read by the binary (`cli/settings.rs`), which ends up here.
+//! The binary reads the command line, the environment and the configuration file (`cli/settings.rs`).
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,55 +19,52 @@ mod tuning;
 
 pub use tuning::{Tuning, whole};
 
-/// What one server is told at its start. [`Config::faults`] says whether it holds together.
+/// The configuration of one server. [`Config::faults`] validates it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The server's number within its cluster, 1 or more. No other member has it.
+    /// The server's node id: 1 or more, and unique in its cluster.
     pub id: NodeId,
-    /// Where the server listens: clients, other servers, the console and operators on one port.
-    /// Port 0 takes a free one.
+    /// The address to listen on, for clients, peers, the console and operators. Port 0 picks a free port.
     pub listen: SocketAddr,
     /// The *other* servers of the cluster: id and `ws://host:port/peer`. Default none.
     pub members: Vec<(NodeId, String)>,
-    /// The log of a gateway's directory, where others have it too; [`Config::id`] is given by it then. Default
-    /// none: this is a server of a cluster that keeps its own.
+    /// The log store, which makes this server a gateway and assigns [`Config::id`]. Default none: the server
+    /// belongs to a built-in cluster.
     pub log: Option<Log>,
-    /// A file with the secret by which the servers of the cluster know each other. Default none, which is
-    /// allowed on loopback only, where no proxy leads there.
+    /// A file with the secret by which servers authenticate each other. Default none, which is allowed only on
+    /// loopback without a proxy.
     pub cluster_secret: Option<PathBuf>,
-    /// The WebSocket URLs by which clients reach this server, where it is not what `listen` says (all
-    /// interfaces, a proxy in front). A client is told the one whose host it came by, else the first; and
-    /// of the other servers those at the same place. Default none: made from `listen`.
+    /// The WebSocket URLs at which clients reach this server, if they differ from `listen` (all interfaces, or a
+    /// proxy). A client is given the URL whose host it connected to, or else the first, and the other servers' URLs
+    /// at the same index. Default none: derived from `listen`.
     pub advertise: Vec<String>,
-    /// The folder in which the state is kept. Default none: it is kept in memory, and gone with the
-    /// process.
+    /// The data directory. Default none: the state is kept in memory and lost when the process exits.
     pub data_dir: Option<PathBuf>,
-    /// A TOML file whose table `[auth]` says who may do what. Default none: clients need no token, and each
-    /// client id is its own principal.
+    /// A TOML file whose `[auth]` table configures authentication and permissions. Default none: clients need no
+    /// token, and each client id is its own principal.
     pub auth: Option<PathBuf>,
     /// Whether a server without `auth` may be reached from other machines. Default no.
     pub open_to_all: bool,
-    /// A PEM file with the certificate that clients are shown, and one with its key. Default none: clients
-    /// speak no TLS to this server, but perhaps to a proxy in front.
+    /// A PEM file with the TLS certificate for client connections. Default none: no TLS, although a proxy may
+    /// terminate it.
     pub tls_cert: Option<PathBuf>,
-    /// See `tls_cert`.
+    /// A PEM file with the private key for `tls_cert`.
     pub tls_key: Option<PathBuf>,
-    /// Another address to listen on, for other servers and operators, who are not served on `listen` then.
-    /// Default none.
+    /// A separate address for peers and operators, who are then not served on `listen`. Default none.
     pub listen_inside: Option<SocketAddr>,
-    /// Proxies that are believed when they say whom they speak for (`X-Forwarded-For`). Default none.
+    /// Proxies whose `X-Forwarded-For` header is trusted. Default none.
     pub trust_proxies: Vec<IpNet>,
-    /// Origins (`https://app.example`) whose pages may connect, besides those of this server and of the
-    /// members. Default none; without `auth` on loopback, any loopback origin may.
+    /// Browser origins (`https://app.example`) that may connect, in addition to the cluster's own. Default none. A
+    /// loopback server without `auth` allows any loopback origin.
     pub allow_origins: Vec<String>,
-    /// Times, sizes and limits.
+    /// Timeouts, sizes and limits.
     pub tuning: Tuning,
-    /// The commit that the program was built from, for operators. Default empty: it is not known.
+    /// The commit that the program was built from, shown to operators. Default empty: unknown.
     pub commit: &'static str,
 }
 
 impl Config {
-    /// A server with this id and address and the default of everything else.
+    /// A configuration with this id and address, and defaults for everything else.
     #[must_use]
     pub fn new(id: NodeId, listen: SocketAddr) -> Self {
         Self {
@@ -100,7 +96,7 @@ impl Config {
         self.auth.is_some() || self.tuning.tokens.is_some() || is_for_pusher
     }
 
-    /// All that is wrong and no single value can tell.
+    /// Validates the settings and their combinations. Returns all errors.
     #[must_use]
     pub fn faults(&self) -> Vec<InvalidConfig> {
         let mut faults = Vec::new();
@@ -166,20 +162,20 @@ impl Config {
     }
 }
 
-/// Where the log of a gateway's directory is, and who asks for it.
+/// The address of a gateway's log store, and the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
-    /// Its members and its name.
+    /// The store's endpoints and the directory's name.
     pub address: Address,
-    /// The user, where it asks for one.
+    /// The user name, if the store requires one.
     pub user: Option<String>,
     /// A file with the user's password.
     pub password_file: Option<PathBuf>,
-    /// A PEM file with the certificates that vouch for it, instead of those that this machine trusts.
+    /// A PEM file with the CA certificates for the store, used instead of the system's.
     pub ca: Option<PathBuf>,
-    /// A PEM file with the certificate that this gateway shows, where it asks for one.
+    /// A PEM file with this gateway's client certificate, if the store requires one.
     pub cert: Option<PathBuf>,
-    /// A PEM file with the key of that.
+    /// A PEM file with the private key for `cert`.
     pub key: Option<PathBuf>,
 }
 
@@ -194,8 +190,8 @@ impl Log {
 }
 
 impl Config {
-    /// Whether a program of this machine may be another server without a proof: no other machine reaches this one, and
-    /// either everybody here may everything, or it was told of servers here.
+    /// Whether a local process may connect as a peer without the cluster secret. This requires that the server is
+    /// reachable only through loopback, and either has no authentication or has configured peers.
     pub(crate) fn trusts_this_machine(&self) -> bool {
         let expects = !self.requires_token() || !self.members.is_empty();
         let is_private = self.listens_here_only() && !self.is_behind_proxy();
@@ -207,13 +203,13 @@ impl Config {
         !self.requires_token() && self.listens_here_only() && !self.is_behind_proxy()
     }
 
-    /// Whether its settings tell of a proxy, which may be on this machine and pass on whatever strangers ask.
+    /// Whether the settings imply a proxy, which may run on this machine and forward requests from anywhere.
     fn is_behind_proxy(&self) -> bool {
         let is_local = |url: &String| url.parse().is_ok_and(|url| leads_here(&url));
         !self.trust_proxies.is_empty() || !self.advertise.iter().all(is_local)
     }
 
-    /// Whether only this machine reaches it.
+    /// Whether the server listens only on loopback addresses.
     const fn listens_here_only(&self) -> bool {
         self.listen.ip().is_loopback()
             && !matches!(self.listen_inside, Some(inside) if !inside.ip().is_loopback())
@@ -235,12 +231,12 @@ impl Default for Config {
     }
 }
 
-/// A configuration that does not hold together.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidConfig {
-    /// The key at fault, as the configuration file spells it.
+    /// The invalid key, as spelled in the configuration file.
     pub key: &'static str,
-    /// What is wrong: "must …".
+    /// The error as the rest of a sentence after the key: "must …".
     pub reason: String,
 }
 
@@ -252,10 +248,10 @@ impl fmt::Display for InvalidConfig {
 
 impl std::error::Error for InvalidConfig {}
 
-/// Checks a URL that a WebSocket client can connect to. One without a path means `/ws`.
+/// Validates a client WebSocket URL. A missing path defaults to `/ws`.
 ///
 /// # Errors
-/// What it must be.
+/// A message that describes the expected form.
 pub fn websocket_url(text: &str) -> Result<String, String> {
     let expected = || "must be a WebSocket URL such as ws://127.0.0.1:7101/ws".to_owned();
     let uri: Uri = text.parse().map_err(|_| expected())?;
@@ -272,10 +268,10 @@ pub fn websocket_url(text: &str) -> Result<String, String> {
     Ok(if rest.starts_with('/') { text.to_owned() } else { format!("{server}/ws{rest}") })
 }
 
-/// Checks the URL of another server.
+/// Validates a peer URL.
 ///
 /// # Errors
-/// What it must be.
+/// A message that describes the expected form.
 pub fn peer_url(text: &str) -> Result<String, String> {
     let expected = || "must be a URL with a port, such as ws://127.0.0.1:7102/peer".to_owned();
     let uri: Uri = text.parse().map_err(|_| expected())?;
@@ -287,7 +283,7 @@ pub fn peer_url(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Whether the URL of another server leads to this machine, without TLS.
+/// Whether a peer URL points to loopback and does not use TLS.
 pub(crate) fn is_here(url: &str) -> bool {
     let Ok(uri) = url.parse::<Uri>() else { return true };
     uri.scheme_str() == Some("ws") && leads_here(&uri)
@@ -300,10 +296,10 @@ pub fn leads_here(uri: &Uri) -> bool {
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Checks the origin of a web page, in the form browsers send it.
+/// Validates a web origin in the form that browsers send.
 ///
 /// # Errors
-/// What it must be.
+/// A message that describes the expected form.
 pub fn origin(text: &str) -> Result<String, String> {
     let expected = || {
         "must be an origin such as https://app.example or http://localhost:3000, or one with any \
@@ -327,7 +323,7 @@ pub fn origin(text: &str) -> Result<String, String> {
     Ok(written.to_ascii_lowercase())
 }
 
-/// Whether an origin is the allowed one, or the same with a port where any will do.
+/// Whether `origin` matches `allowed`, which may have a wildcard port.
 pub(crate) fn origin_matches(origin: &str, allowed: &str) -> bool {
     let Some(portless) = allowed.strip_suffix(ANY_PORT) else {
         return origin.eq_ignore_ascii_case(allowed);
@@ -338,10 +334,10 @@ pub(crate) fn origin_matches(origin: &str, allowed: &str) -> bool {
         && (port.is_empty() || port.strip_prefix(':').is_some_and(is_port))
 }
 
-/// What an allowed [`origin`] ends in that stands for all of its ports.
+/// The suffix of an allowed [`origin`] that matches any port.
 pub(crate) const ANY_PORT: &str = ":*";
 
-/// A host, perhaps a port, no user name.
+/// Whether the URL's authority is a host with an optional port and no user name.
 fn has_plain_authority(uri: &Uri) -> bool {
     let plain =
         |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':' | '[' | ']');
@@ -360,21 +356,21 @@ fn must(holds: bool, reason: impl Into<String>) -> Result<(), String> {
     if holds { Ok(()) } else { Err(reason.into()) }
 }
 
-/// The most URLs by which clients reach one server: all are told to the other servers and to browsers.
+/// Maximum number of client URLs per server. All of them are sent to peers and browsers.
 pub const MAX_URLS: usize = 8;
-/// The most bytes of a URL by which clients reach a server: it is told to each of them.
+/// Maximum length of a server's client URL, which is sent to every client.
 pub const URL_BYTES: usize = 1024;
-/// Where a server listens unless told otherwise.
+/// The default listen address.
 pub const LISTEN: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), BASE_PORT);
-/// The port of the first server of a local cluster; the others follow it.
+/// The port of the first server of a local cluster. The others use the following ports.
 pub const BASE_PORT: u16 = 7101;
-/// How long a server serves on by default that a signal asks to end, milliseconds: enough for who looks
-/// at `/readyz` several times a second, and little for who waits.
+/// How long a server keeps serving after a shutdown signal by default, in milliseconds. Long enough for a load
+/// balancer that polls `/readyz` several times a second, without slowing shutdown much.
 pub const SHUTDOWN_NOTICE_MS: u64 = 500;
-/// Bounds of that time, milliseconds.
+/// The allowed range of the shutdown notice, in milliseconds.
 pub const SHUTDOWN_NOTICE_MS_RANGE: RangeInclusive<u64> = 0..=600_000;
-/// Over how long a server may be emptied, milliseconds.
+/// The allowed range of a drain's duration, in milliseconds.
 pub const DRAIN_MS_RANGE: RangeInclusive<u64> = 0..=3_600_000;
 
 #[cfg(test)]
@@ -482,7 +478,7 @@ mod tests {
         assert!(!lacks(others, here, &[]));
         assert!(lacks(others, here, &["127.0.0.1/32"]));
         assert!(lacks(others, "wss://rollcall.example/ws", &[]));
-        // One that is alone takes nobody for a server then.
+        // A single server behind a proxy accepts no peers, so it needs no secret.
         assert!(!lacks(&[], "wss://rollcall.example/ws", &["127.0.0.1/32"]));
     }
 

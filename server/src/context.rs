@@ -1,4 +1,4 @@
-//! What all parts of a server share: its configuration, who it is, and what operators are told.
+//! State shared by all parts of a server: configuration, identity, metrics and shutdown flags.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,25 +18,25 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::throttled_log::ThrottledLog;
 use crate::webhooks::{self, Webhooks};
 
-/// Shared by all threads.
+/// The server-wide state, shared by all threads.
 pub(crate) struct Context {
     pub(crate) config: Config,
-    /// What other servers have to prove, if anything.
+    /// The secret that peers must prove, if one is configured.
     pub(crate) cluster_secret: Option<ClusterSecret>,
     access: watch::Sender<Arc<Access>>,
-    /// `server/<node id>`.
+    /// This server's name as the origin of messages: `server/<node id>`.
     pub(crate) origin: String,
-    /// Where clients reach this server; none where they see it under the address they came to.
+    /// This server's client URLs. Empty if clients use the address that they connected to.
     pub(crate) urls: Vec<String>,
     pub(crate) metrics: Metrics,
     pub(crate) webhooks: Arc<Webhooks>,
     pub(crate) throttled_log: ThrottledLog,
-    /// Whether this server was asked to end: it is not ready any more, but serves on for a moment.
+    /// Whether shutdown was requested. The server reports that it is not ready, but keeps serving briefly.
     pub(crate) leaving: AtomicBool,
-    /// Whether it ends now.
+    /// Whether the server is closing its connections and accepts no new ones.
     pub(crate) draining: AtomicBool,
     pub(crate) started: Instant,
-    /// How it is emptied before, once that was asked for.
+    /// The drain schedule, once a drain has been requested.
     drain: watch::Sender<Option<Drain>>,
 }
 
@@ -65,8 +65,8 @@ impl Context {
         })
     }
 
-    /// Begins to empty this server, over this time: it is not ready any more, and takes no more links. Whether that
-    /// is new: it goes on as it has begun.
+    /// Starts draining connections over the given time. The server stops being ready and accepts no new
+    /// connections. Returns false if a drain is already running, which then continues unchanged.
     pub(crate) fn begin_drain(&self, over: Duration) -> bool {
         self.drain.send_if_modified(|drain| {
             let is_new = drain.is_none();
@@ -79,12 +79,12 @@ impl Context {
         })
     }
 
-    /// How it is emptied, if it is.
+    /// The drain schedule, if the server is draining.
     pub(crate) fn drain(&self) -> Option<Drain> {
         *self.drain.borrow()
     }
 
-    /// Waits until it is to be emptied.
+    /// Waits until a drain starts.
     pub(crate) async fn drain_begins(&self) -> Drain {
         let mut drain = self.drain.subscribe();
         let begun = drain.wait_for(Option::is_some).await;
@@ -95,27 +95,27 @@ impl Context {
         self.config.id
     }
 
-    /// Whether clients have to show a token.
+    /// Whether clients must send a token.
     pub(crate) const fn wants_token(&self) -> bool {
         self.config.requires_token()
     }
 
-    /// Whether only this machine reaches it, and anybody there may everything: pages of any port too.
+    /// Whether the server listens on loopback without authentication. It then allows local pages on any port.
     pub(crate) const fn is_for_this_machine(&self) -> bool {
         self.config.listen.ip().is_loopback() && !self.wants_token()
     }
 
-    /// Who may do what now.
+    /// The current access settings.
     pub(crate) fn access(&self) -> Arc<Access> {
         Arc::clone(&self.access.borrow())
     }
 
-    /// Told whenever that is something else.
+    /// Watches the access settings for changes.
     pub(crate) fn access_changes(&self) -> watch::Receiver<Arc<Access>> {
         self.access.subscribe()
     }
 
-    /// From now on this holds.
+    /// Replaces the access settings.
     pub(crate) fn set_access(&self, mut access: Access) {
         if let (Some(auth), Some(previous)) = (&mut access.auth, &self.access().auth) {
             auth.inherit_keys(previous);

@@ -1,4 +1,4 @@
-//! Why a server cannot start, or ended by itself; each says what helps.
+//! Errors that prevent a server from starting or make it stop. Each message suggests a fix.
 
 use std::fmt;
 use std::io;
@@ -18,41 +18,41 @@ use crate::net::tls::TlsError;
 /// Why a server cannot start.
 #[derive(Debug)]
 pub enum StartError {
-    /// The configuration does not hold together.
+    /// The configuration is invalid.
     Config(InvalidConfig),
-    /// The table that says who may do what cannot be used.
+    /// The authentication settings are invalid.
     Auth(AuthError),
-    /// The certificate for clients, or its key, cannot be used.
+    /// The TLS certificate or its key is invalid.
     Tls(TlsError),
-    /// A running server cannot go over to this.
+    /// A reload tried to enable or disable authentication or TLS, which requires a restart.
     OnlyAtStart,
-    /// The file with the cluster's secret cannot be used.
+    /// The cluster secret file is unreadable or invalid.
     Secret(SecretError),
-    /// The port cannot be opened.
+    /// The server cannot listen on this address.
     Listen(SocketAddr, io::Error),
-    /// The log of a gateway cannot be used.
+    /// A gateway cannot use its log store.
     Log(LogError),
     /// A thread could not be started.
     Thread(io::Error),
-    /// So few files may be open that no client would have room.
+    /// The open file limit is too low to accept any client.
     OpenFiles(u64),
-    /// The system gives no randomness for the cluster's id.
+    /// The system's random number generator failed.
     Randomness(getrandom::Error),
-    /// The folder of the data cannot be used.
+    /// The data directory cannot be opened or locked.
     Folder(FolderError),
-    /// What is in that folder cannot be used.
+    /// The contents of the data directory cannot be used.
     Storage(PathBuf, OpenError),
-    /// A backup was restored to another server than the one that begins the cluster.
+    /// A backup was restored to a server other than the one that initializes the cluster.
     RestoredElsewhere(PathBuf, NodeId),
-    /// The server lost its data, and there is no other to copy them from.
+    /// The server lost its data and has no peer to copy the state from.
     NobodyToCopyFrom(PathBuf),
-    /// What is in that folder belongs to a cluster of these servers: this one is none of them, or nobody has said where
-    /// some are.
+    /// The data directory belongs to a cluster of the listed servers. Either this server is not among them, or some
+    /// of them are missing from the configuration.
     OtherMembers(PathBuf, NodeId, Vec<NodeId>),
 }
 
 impl StartError {
-    /// Whether a setting cannot be used, rather than that the machine does not play along.
+    /// Whether the error is caused by the settings, as opposed to the environment.
     #[must_use]
     pub const fn is_of_settings(&self) -> bool {
         match self {
@@ -150,18 +150,18 @@ impl fmt::Display for StartError {
 
 impl std::error::Error for StartError {}
 
-/// Why a gateway cannot use its log.
+/// Why a gateway cannot use its log store.
 #[derive(Debug)]
 pub enum LogError {
-    /// It cannot be opened.
+    /// The log cannot be opened.
     Open(OpenLogError),
-    /// The file with the password cannot be read.
+    /// The password file cannot be read.
     Password(PathBuf, io::Error),
-    /// A backup was restored for a directory that is there already.
+    /// A backup was restored for a directory that already exists in the store.
     ThereBefore,
-    /// It is of a newer version.
+    /// The log was written by a newer version.
     Unreadable,
-    /// What speaks with it has ended by itself.
+    /// The log store client stopped unexpectedly.
     Ended,
 }
 
@@ -194,12 +194,12 @@ impl From<LogError> for StartError {
     }
 }
 
-/// The first of all that is wrong, for who wants to know one reason.
+/// The first of several errors, for callers that report only one.
 pub(crate) fn first<E>(faults: Vec<E>) -> E {
     faults.into_iter().next().expect("what failed has a reason")
 }
 
-/// Why a server ended before it was told to.
+/// Why a server stopped without being asked to.
 #[derive(Debug)]
 pub enum RunError {
     /// A thread could not be started.
@@ -207,11 +207,11 @@ pub enum RunError {
     /// Another server was admitted to the cluster in place of this one (R28 of
     /// docs/internals/replication.md).
     Superseded,
-    /// An operator removed it from the cluster (R43 of docs/internals/replication.md).
+    /// An operator removed this server from the cluster (R43 of docs/internals/replication.md).
     Removed,
-    /// What must be kept could not be stored.
+    /// The state could not be persisted.
     Storage,
-    /// A gateway cannot go on with its log.
+    /// A gateway can no longer use its log store.
     Log(String),
 }
 

@@ -1,14 +1,13 @@
-//! The answer to "is it healthy?": a verdict and one line in words about a status, as the web console
-//! says it.
+//! Derives a health verdict and a one-line summary from a server's status, as the web console shows them.
 //!
-//! It is the view of the server that answers; another one may see more.
+//! This is the view of the responding server; another server may see more of the cluster.
 
 use rollcall_shared::id::NodeId;
 use rollcall_shared::wire::{self, Health, MemberState, MemberStatus, Role, Status};
 
 pub use crate::compat::Checkup;
 
-/// `answered` says whether a lookup was just answered by the server whose status it is.
+/// `answered` says whether the server has just answered a lookup successfully.
 pub(crate) fn check(status: Status, answered: bool) -> wire::Checkup {
     let (health, why) = judge(&status, answered);
     wire::Checkup::new(health, why, status)
@@ -20,7 +19,7 @@ fn judge(status: &Status, answered: bool) -> (Health, String) {
     let majority = total / 2 + 1;
     let down = are(&missing, "down");
     let count = format!("{} of {total}", present.len());
-    // A leader that has just lost the others does not know for a moment that it leads no more.
+    // A leader that has just lost its quorum briefly still reports itself as the leader.
     let left_alone = status.leader == Some(status.node) && 2 * present.len() < total;
     if let Some(leader) = status.leader.filter(|_| !left_alone) {
         let (health, state) = match (answered, present.len() == total) {
@@ -43,7 +42,7 @@ fn judge(status: &Status, answered: bool) -> (Health, String) {
     } else {
         let lost = are(&blank, "missing data and cannot vote");
         let way_out = if total - blank.len() < majority {
-            // Nobody can take them in, even if none were down.
+            // No quorum can readmit the blank servers, even if all servers were up.
             let those = named(&present);
             format!(
                 "Keep the data directory of {those}: it may be the only complete copy. If the \
@@ -58,13 +57,13 @@ fn judge(status: &Status, answered: bool) -> (Health, String) {
     (Health::Unavailable, sentences(&why))
 }
 
-/// Who counts, as the server sees it.
+/// The cluster's members grouped by state, as this server sees them.
 struct Census {
-    /// Not heard from.
+    /// Servers that are down.
     missing: Vec<NodeId>,
-    /// Heard from, holding nothing yet and without a vote.
+    /// Servers that are up but have no data and no vote yet.
     blank: Vec<NodeId>,
-    /// All others.
+    /// Servers that are up and can vote.
     present: Vec<NodeId>,
 }
 
@@ -85,7 +84,7 @@ impl Census {
     }
 }
 
-/// "servers 1 and 3".
+/// Formats a list such as "servers 1 and 3".
 fn named(nodes: &[NodeId]) -> String {
     let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     match ids.split_last() {
@@ -95,7 +94,7 @@ fn named(nodes: &[NodeId]) -> String {
     }
 }
 
-/// "Servers 1 and 3 are down"; nothing where there are none.
+/// Formats a sentence such as "Servers 1 and 3 are down", or an empty string if there are no servers.
 fn are(nodes: &[NodeId], what: &str) -> String {
     match nodes {
         [] => String::new(),
@@ -104,7 +103,7 @@ fn are(nodes: &[NodeId], what: &str) -> String {
     }
 }
 
-/// Those parts that say something, as sentences.
+/// Joins the non-empty parts as sentences.
 fn sentences(parts: &[String]) -> String {
     let said: Vec<&str> =
         parts.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
@@ -117,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    /// One letter for each member: Leader, Follower, Candidate, Blank, or down.
+    /// Builds a status from one letter per member: Leader, Follower, Candidate, Blank, or `-` for down.
     fn status(members: &str) -> Status {
         let member = |(node, letter): (u32, char)| {
             MemberStatus::new(
@@ -176,7 +175,7 @@ mod tests {
         check("FL-", "Degraded: 2 of 3, server 2 leads. Server 3 is down");
         check("FLB", "Degraded: 2 of 3, server 2 leads. Server 3 is catching up");
         check("FL--F", "Degraded: 3 of 5, server 2 leads. Servers 3 and 4 are down");
-        // The half with the leader goes on.
+        // Exactly half of the servers is a quorum if it includes the leader.
         check("FL--", "Degraded: 2 of 4, server 2 leads. Servers 3 and 4 are down");
     }
 
@@ -214,7 +213,7 @@ mod tests {
             blank("B-B"),
             "Starting: 2 of 3 servers. Server 2 is down. A new cluster starts once all its servers are connected"
         );
-        // Somebody else knows one.
+        // Another server already belongs to a cluster, so this is not a first start.
         assert!(
             blank("BC-").starts_with("No quorum: 1 of 3. Server 3 is down. Server 1 is missing")
         );

@@ -1,10 +1,9 @@
-//! The server of Rollcall: sockets, threads, HTTP and metrics around the pure `replica`.
+//! The Rollcall server: sockets, threads, HTTP and metrics around the pure state machines of `rollcall-replica`,
+//! which make all replication decisions.
 //!
-//! A request passes four layers, and imports follow the same order: `transport` (sockets and HTTP),
-//! `protocol` (encoding), `service` (authorization, limits, reads, writes, subscriptions) and `backend`
-//! (replicated state). See `docs/internals/architecture.md`.
-//!
-//! Owns no decision of the protocol: those are `rollcall-replica`'s.
+//! A request passes four layers, and imports follow the same order: `transport` (sockets and HTTP), `protocol`
+//! (encoding), `service` (authorization, limits, reads, writes, subscriptions) and `backend` (replicated state).
+//! See `docs/internals/architecture.md`.
 
 mod access;
 pub mod auth;

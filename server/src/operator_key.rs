@@ -1,9 +1,11 @@
-//! The key of whoever runs a server: a file that only that user can read. Who shows what it says is an operator.
+//! The operator key: a secret in a file that only the server's user can read. A caller that presents it is an
+//! operator.
 //!
-//! A request from this machine need not come from that user: a proxy may have passed it on, or another user made it.
-//! And any user can listen at a port of this machine and pose as the server. So a client sends a random question first.
-//! The server answers with a code made of the key, the question and the address at which it was reached, and only then
-//! the client shows the key. Whoever passes the question on to the true server gets a code for another address.
+//! A loopback address proves nothing, because the request may come from a proxy or another local user. Any local
+//! user can also listen on a port and impersonate the server. So the client first sends a random challenge. The
+//! server responds with an HMAC, under the key, of the challenge and the address at which it was reached, and only
+//! then does the client send the key. An impostor that relays the challenge to the real server gets an HMAC for a
+//! different address.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -19,7 +21,7 @@ use ring::hmac;
 
 use crate::platform::{self, PrivateFile};
 
-/// The key of a running server.
+/// The operator key of a running server.
 #[derive(Debug)]
 pub(crate) struct OperatorKey {
     file: PathBuf,
@@ -29,7 +31,7 @@ pub(crate) struct OperatorKey {
 }
 
 impl OperatorKey {
-    /// Makes one, in the folder of the data if there is one that takes it.
+    /// Generates a key and stores it in the data directory, or in a private temporary file if that is not possible.
     pub(crate) fn new(folder: Option<&Path>) -> Self {
         let secret = random().expect("the system has random numbers");
         if let Some(folder) = folder {
@@ -49,26 +51,26 @@ impl OperatorKey {
         Self { file: file.path(), secret, in_memory: Some(file) }
     }
 
-    /// Where it is.
+    /// The path of the key file.
     #[cfg(test)]
     pub(crate) fn file(&self) -> &Path {
         &self.file
     }
 
-    /// Whether this is what the file says.
+    /// Whether a presented key is the operator key.
     pub(crate) fn opens(&self, shown: &str) -> bool {
-        // As long for a wrong one as for one that is nearly right.
+        // Compare all bytes, so that timing does not reveal how many are correct.
         let differences = self.secret.bytes().zip(shown.bytes()).filter(|(a, b)| a != b).count();
         shown.len() == self.secret.len() && differences == 0
     }
 
-    /// Whether somebody asks a [`Question`].
+    /// Whether the request headers contain a [`Question`].
     pub(crate) fn is_asked_for(asked: &HeaderMap) -> bool {
         asked.contains_key(QUESTION)
     }
 
-    /// Says in an answer where the key is, and proves to who has asked a [`Question`] that this server, reached at this
-    /// address, knows it.
+    /// Adds the key file's path to a response. If the request has a [`Question`], also adds a proof that this
+    /// server, reached at `at`, knows the key.
     pub(crate) fn tell(&self, asked: &HeaderMap, at: SocketAddr, answer: &mut HeaderMap) {
         let file = HeaderValue::from_bytes(self.file.as_os_str().as_bytes()).ok();
         let proof = asked.get(QUESTION).map(|question| code(&self.secret, question.as_bytes(), at));
@@ -81,36 +83,37 @@ impl OperatorKey {
 impl Drop for OperatorKey {
     fn drop(&mut self) {
         if self.in_memory.is_none() {
-            // Nobody can use it any more.
+            // The key is useless once the server stops.
             let _ = fs::remove_file(&self.file);
             let _ = fs::remove_file(self.file.with_file_name(DEPRECATED_NAME));
         }
     }
 }
 
-/// Goes with a request, for the server to prove that it knows the key that it names.
+/// A random challenge that a client sends to make the server prove that it knows the operator key.
 #[derive(Debug)]
 pub struct Question(String);
 
 impl Question {
-    /// One that nobody can foresee.
+    /// Generates a random challenge.
     ///
     /// # Errors
-    /// The system has no random numbers.
+    /// The system's random number generator fails.
     pub fn new() -> io::Result<Self> {
         random().map(Self)
     }
 
-    /// A request that asks it, for `/healthz`.
+    /// A `HEAD` request with this challenge, to be sent to `/healthz`.
     #[must_use]
     pub fn request(&self) -> Builder {
         Request::builder().method(Method::HEAD).header(QUESTION, &self.0)
     }
 
-    /// The key that this answer names, if it came from the server whose key that is, which was reached at this address.
+    /// Reads the key file that the response names. Returns the key only if the response proves that the server at
+    /// `at` knows it.
     ///
     /// # Errors
-    /// The file cannot be read, which is the right of its owner alone.
+    /// The file cannot be read, for example because it belongs to another user.
     pub fn key(&self, answer: &HeaderMap, at: SocketAddr) -> io::Result<Option<String>> {
         let (Some(file), Some(proof)) = (answer.get(FILE), answer.get(PROOF)) else {
             return Ok(None);
@@ -127,7 +130,7 @@ fn write(folder: &Path, name: &str, secret: &str) -> io::Result<PathBuf> {
     let file = std::path::absolute(folder)?.join(name);
     match fs::remove_file(&file) {
         Err(why) if why.kind() != io::ErrorKind::NotFound => return Err(why),
-        // It was that of an earlier process, which was killed.
+        // An existing file was left by an earlier process that was killed.
         _ => {}
     }
     let mut options = fs::OpenOptions::new();
@@ -135,7 +138,7 @@ fn write(folder: &Path, name: &str, secret: &str) -> io::Result<PathBuf> {
     Ok(file)
 }
 
-/// Reads a key. Whoever has named the file may have named anything.
+/// Reads a key file. The path is untrusted, because it comes from a server that is not authenticated yet.
 fn read(file: &Path) -> io::Result<String> {
     // Only a file shaped like a key is read, or a fake server could guess the content of any short file.
     let length = 2 * BYTES;
@@ -150,7 +153,7 @@ fn read(file: &Path) -> io::Result<String> {
     Err(io::Error::other("the file does not contain an operator key"))
 }
 
-/// What only who knows the secret can say to a question that was asked at this address.
+/// The HMAC that proves knowledge of the key for this challenge and server address.
 fn code(secret: &str, question: &[u8], at: SocketAddr) -> String {
     let at = SocketAddr::new(at.ip().to_canonical(), at.port()).to_string();
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
@@ -167,17 +170,17 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The name of the file.
+/// The name of the key file.
 const NAME: &str = "operator-key";
 /// A second file with the same key, for backup scripts written against the first release.
 const DEPRECATED_NAME: &str = "backup-key";
-/// How many random bytes a key has, each of which is two letters.
+/// The number of random bytes in a key, which is stored as hex.
 const BYTES: usize = 16;
-/// Asks a server to prove that it knows its key.
+/// The request header with the client's challenge.
 const QUESTION: HeaderName = HeaderName::from_static("rollcall-key-question");
-/// Says where the key is.
+/// The response header with the path of the key file.
 const FILE: HeaderName = HeaderName::from_static("rollcall-key-file");
-/// Proves that the server knows it.
+/// The response header with the proof that the server knows the key.
 const PROOF: HeaderName = HeaderName::from_static("rollcall-key-proof");
 
 #[cfg(test)]
@@ -216,16 +219,16 @@ mod tests {
         };
         let honest = answer(&key, here);
         assert_eq!(question.key(&honest, here).unwrap().as_ref(), Some(&key.secret));
-        // A server that listens on all interfaces sees such an address.
+        // A server that listens on all interfaces sees IPv4-mapped addresses.
         let mapped = "[::ffff:127.0.0.1]:7101".parse().unwrap();
         assert_eq!(question.key(&answer(&key, mapped), here).unwrap().as_ref(), Some(&key.secret));
-        // Somebody else passed the question on, or names a file whose text he does not know.
+        // An impostor relays the challenge, replays a proof, or names a key file that it cannot read.
         assert_eq!(question.key(&honest, other).unwrap(), None);
         assert_eq!(Question::new().unwrap().key(&honest, here).unwrap(), None);
         let mut guessed = answer(&OperatorKey::new(None), here);
         guessed.insert(FILE, honest[FILE].clone());
         assert_eq!(question.key(&guessed, here).unwrap(), None);
-        // Nor is anything read that has no end, or does not begin.
+        // Devices, directories and missing files are rejected.
         for odd in ["/dev/zero", "/proc/self/fd", "/nowhere"] {
             guessed.insert(FILE, odd.parse().unwrap());
             question.key(&guessed, here).unwrap_err();

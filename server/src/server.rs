@@ -1,6 +1,6 @@
-//! A server from start to end: its port, what comes there, and its shutdown.
+//! A server's lifecycle: binding its ports, accepting connections, reloading and shutting down.
 //!
-//! The caller's thread accepts connections; all else has threads of its own ([`crate::runtime::threads`]).
+//! The caller's thread accepts connections. Everything else runs on other threads ([`crate::runtime::threads`]).
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -31,7 +31,7 @@ use crate::service::url_at;
 use crate::transport::placement::{Connection, Newcomer};
 use crate::webhooks;
 
-/// A server whose port is open.
+/// A server that is bound to its port and ready to run.
 pub struct Server {
     listeners: Listeners,
     local: SocketAddr,
@@ -41,16 +41,16 @@ pub struct Server {
     source: Box<dyn Source>,
 }
 
-/// Makes a running server read its files again.
+/// A handle for reloading a running server's configuration.
 #[derive(Clone)]
 pub struct Reloader(Arc<Context>);
 
 impl Reloader {
-    /// From now on those tokens, keys, certificates and origins count that this configuration names. Only links
-    /// end whose token was taken back.
+    /// Applies the tokens, keys, certificate, origins and webhooks of this configuration. Only connections whose
+    /// token is no longer accepted are closed.
     ///
     /// # Errors
-    /// All is as it was before, for this reason.
+    /// The configuration is invalid or needs a restart. The previous settings stay in effect.
     pub fn reload(&self, config: &Config) -> Result<(), StartError> {
         let access = Access::load(config).map_err(first)?;
         if !access.can_follow(&self.0.access()) {
@@ -62,15 +62,15 @@ impl Reloader {
     }
 }
 
-/// Where connections come in.
+/// The server's listening sockets.
 struct Listeners {
     listener: TcpListener,
-    /// For other servers and operators, where they have an address of their own.
+    /// The separate listener for peers and operators, if one is configured.
     inside: Option<TcpListener>,
 }
 
 impl Listeners {
-    /// The next connection, and whether it came inside.
+    /// Accepts the next connection. The flag says whether it arrived at the listener for peers and operators.
     async fn accept(&self) -> io::Result<(TcpStream, SocketAddr, bool)> {
         let inside = async {
             match &self.inside {
@@ -86,8 +86,7 @@ impl Listeners {
 }
 
 impl Server {
-    /// All that is wrong with a configuration and the files it names, as far as it shows before a
-    /// server starts.
+    /// All errors in a configuration and the files it names that can be found without starting a server.
     #[must_use]
     pub fn faults(config: &Config) -> Vec<StartError> {
         let access = Access::load(config);
@@ -101,8 +100,8 @@ impl Server {
         faults.chain(access).chain(webhooks).chain(secret).chain(log).collect()
     }
 
-    /// What else whoever checks a configuration has to know: what shows only when a server starts with it, and
-    /// what it starts in spite of. Nothing is changed by the look.
+    /// Further problems for a configuration check: a certificate outside its validity period, which does not
+    /// prevent a start, and an unusable data directory. Modifies nothing.
     #[must_use]
     pub fn doubts(config: &Config) -> Vec<StartError> {
         let outdated = Access::load(config).ok().and_then(|access| access.is_outdated);
@@ -111,7 +110,7 @@ impl Server {
         outdated.map(StartError::Tls).into_iter().chain(folder.err()).collect()
     }
 
-    /// What a server with this configuration would say of its members, where its folder knows others than it is told.
+    /// A hint if the member list stored in the data directory differs from the configured one.
     #[must_use]
     pub fn hint(config: &Config) -> Option<String> {
         cluster::hint_of_folder(config)
@@ -143,7 +142,7 @@ impl Server {
         let listener = open_port(config.listen)?;
         let inside = config.listen_inside.map(open_port).transpose()?;
         let local = listener.local_addr().map_err(|why| StartError::Listen(config.listen, why))?;
-        // Whoever listens on all interfaces is reached under the address the client came to.
+        // A server that listens on all interfaces advertises the address that each client connected to.
         let mut urls = config.advertise.clone();
         if urls.is_empty() && !local.ip().is_unspecified() {
             urls.push(url_at(local, config.tls_cert.is_some()));
@@ -166,32 +165,32 @@ impl Server {
         })
     }
 
-    /// Its number within its cluster, or among the gateways of its directory.
+    /// The server's node id in its cluster or among its directory's gateways.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.context.node()
     }
 
-    /// How many servers its cluster has; gateways are none.
+    /// The number of servers in the cluster. Always 1 for a gateway.
     #[must_use]
     pub fn members(&self) -> usize {
         let is_gateway = self.context.config.log.is_some();
         if is_gateway { 1 } else { self.service.backend.cluster().members.len() }
     }
 
-    /// The address that is listened on.
+    /// The address that the server listens on.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// Where other servers and operators have an address of their own.
+    /// The separate address for peers and operators, if one is configured.
     #[must_use]
     pub fn inside_addr(&self) -> Option<SocketAddr> {
         self.listeners.inside.as_ref()?.local_addr().ok()
     }
 
-    /// The most links of clients: as many as configured, or as the limit of open files has room for.
+    /// Maximum number of client connections: the configured value, reduced if the open file limit is too low.
     #[must_use]
     pub fn max_connections(&self) -> usize {
         self.context.config.tuning.max_connections
@@ -211,21 +210,21 @@ impl Server {
         self.context.urls.first().cloned().unwrap_or_else(here)
     }
 
-    /// What makes it read its files again while it runs.
+    /// A handle for reloading the configuration while the server runs.
     #[must_use]
     pub fn reloader(&self) -> Reloader {
         Reloader(Arc::clone(&self.context))
     }
 
-    /// Serves until `shutdown` is ready, and on for as long as that says, not ready any more in the eyes
-    /// of load balancers; or until an operator has had it emptied. Then it hands over what it leads, tells clients to
-    /// move, and ends.
+    /// Serves until `shutdown` completes or an operator's drain ends. After `shutdown`, it keeps serving for the
+    /// returned duration while reporting that it is not ready. It then transfers leadership, tells clients to move
+    /// to other servers, and returns.
     ///
     /// # Errors
-    /// [`RunError`] when a thread cannot be started, or when the server must end.
+    /// [`RunError`] if a thread cannot be started or the server has to stop.
     ///
     /// # Panics
-    /// If a part of the server ends that must not, which is a bug.
+    /// If one of the server's threads exits unexpectedly, which is a bug.
     pub async fn run(self, shutdown: impl Future<Output = Duration>) -> Result<(), RunError> {
         let Self { listeners, slots, context, service, source, .. } = self;
         let (stop, stopped) = watch::channel(false);
@@ -241,12 +240,12 @@ impl Server {
             let drain = context.drain_begins().await;
             let nobody = context.metrics.connections() == 0;
             let over = if nobody { Duration::ZERO } else { drain.left(clock::now()) };
-            // Whoever asked for it hears that it has begun.
+            // Leave time to respond to the operator who requested the drain.
             tokio::time::sleep(over.max(MOMENT)).await;
         };
         let early = tokio::select! {
             biased;
-            // Before the threads, some of which end because of it.
+            // Check the node's result before the threads, because some of them exit when it stops.
             over = &mut over => Some(over.expect("the node says why it stops")),
             never = accept(&listeners, &slots, &newcomers, &context) => match never {},
             never = crate::key_refresh::run(&context) => match never {},
@@ -260,7 +259,7 @@ impl Server {
         context.leaving.store(true, Ordering::Relaxed);
         context.draining.store(true, Ordering::Relaxed);
         let _ = stop.send(true);
-        // Each thread ends by itself now; the bound of the slowest is its own.
+        // No timeout is needed, because each thread bounds its own shutdown.
         let ended = async { while threads.next().await.is_some() {} };
         tokio::select! {
             () = ended => {}
@@ -270,12 +269,12 @@ impl Server {
     }
 }
 
-/// Opens a port for as many at once as the system has a queue for: it cuts that number to its own limit
-/// (`net.core.somaxconn`). Who finds the queue full is not heard for a second.
+/// Listens with the largest backlog, which the system caps at `net.core.somaxconn`. A client that finds the backlog
+/// full has to retry after a second.
 fn open_port(address: SocketAddr) -> Result<TcpListener, StartError> {
     let open = || {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        // A server that is started again must not wait for the end of its former connections.
+        // A restarted server must not have to wait for its old connections to leave `TIME_WAIT`.
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
         socket.listen(u16::MAX.into())
@@ -283,7 +282,7 @@ fn open_port(address: SocketAddr) -> Result<TcpListener, StartError> {
     open().map_err(|fault| StartError::Listen(address, fault))
 }
 
-/// Reads keys and certificate again whenever their files are others.
+/// Reloads the keys and the certificate whenever their files change.
 async fn follow_files(context: &Context) -> Infallible {
     loop {
         tokio::time::sleep(FOLLOW).await;
@@ -294,7 +293,7 @@ async fn follow_files(context: &Context) -> Infallible {
                 context.set_access(access);
             }
             Some(Err(why)) => {
-                // It may be half written.
+                // The file may be only partly written, so keep the old settings and try again.
                 let why = first(why);
                 let text =
                     format!("cannot reload keys or certificate; keeping previous ones: {why}");
@@ -304,7 +303,7 @@ async fn follow_files(context: &Context) -> Infallible {
     }
 }
 
-/// Hands connections to the shards in turn.
+/// Accepts connections and distributes them to the shards round robin.
 async fn accept(
     listeners: &Listeners,
     slots: &Arc<ConnectionSlots>,
@@ -318,7 +317,7 @@ async fn accept(
             match listeners.accept().await {
                 Ok(accepted) => break accepted,
                 Err(error) => {
-                    // The whole system is out of files, most likely: some must be closed first.
+                    // The system is most likely out of file descriptors, so pause until some are closed.
                     context
                         .throttled_log
                         .warn("accept", &format!("cannot accept a connection: {error}"));
@@ -328,13 +327,14 @@ async fn accept(
         };
         if let (Ok(stream), Some(shard)) = (stream.into_std(), shards.next()) {
             let connection = Connection { stream, peer, is_inside, slot };
-            // A shard that is gone is noticed by who watches over the threads.
+            // Sending fails only if the shard has exited, which `Server::run` detects.
             let _ = shard.send(Newcomer::Connection(connection)).await;
         }
     }
 }
 
-/// Closes what still comes. The port is this server's as long as it answers anybody: whoever had it could pose as it.
+/// Closes new connections during shutdown. The port stays bound while any client is served, so that no other
+/// process can take it and impersonate this server.
 async fn turn_away(listeners: &Listeners) -> Infallible {
     loop {
         if listeners.accept().await.is_err() {
@@ -343,9 +343,9 @@ async fn turn_away(listeners: &Listeners) -> Infallible {
     }
 }
 
-/// How long a server goes on at least that is emptied.
+/// The minimum duration of a drain.
 const MOMENT: Duration = Duration::from_millis(500);
-/// How often it is looked whether keys or certificate are others.
+/// How often the key and certificate files are checked for changes.
 const FOLLOW: Duration = Duration::from_secs(1);
-/// How long to wait when no connection can be accepted.
+/// The pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -39,16 +39,16 @@ use crate::operator_key::OperatorKey;
 use link::{Link, Ticket};
 use output::Response;
 
-/// What all shards share.
+/// The service state shared by all shards.
 pub(crate) struct Service {
     pub(crate) context: Arc<Context>,
     pub(crate) backend: Arc<dyn Backend>,
-    /// Room for links: each holds a permit.
+    /// Enforces the connection limit: each client connection holds a permit.
     pub(crate) links: Arc<Semaphore>,
     pub(crate) quotas: Arc<Quotas>,
-    /// Turns in making the text of metrics.
+    /// Allows one rendering of the metrics at a time.
     pub(crate) scrapes: Semaphore,
-    /// Shown by whoever runs this server.
+    /// The key that authenticates the user who runs this server.
     pub(crate) operator_key: OperatorKey,
 }
 

@@ -56,12 +56,14 @@ impl Webhooks {
         self.ready.get_or_init(|| self.registered(backend)).await;
     }
 
-    /// Likewise holds the first clients, whose writes would otherwise cause no events.
+    /// Delays the first clients until the endpoints are registered, because their writes would otherwise cause no
+    /// webhook events.
     pub(crate) async fn before_write(&self, backend: &dyn Backend) {
         self.writable.get_or_init(|| self.registered(backend)).await;
     }
 
-    /// Waits only briefly: during a rolling change the leader has other endpoints.
+    /// Waits until the configured endpoints are in the replicated state, but only briefly: during a rolling change
+    /// the leader has other endpoints.
     async fn registered(&self, backend: &dyn Backend) {
         let has_all = |view: &WebhookView| {
             self.configured.borrow().iter().all(|it| view.webhooks.get(&it.endpoint.name).is_some())
@@ -71,7 +73,7 @@ impl Webhooks {
     }
 }
 
-/// Runs until dropped, on a thread of its own, so that signing and TLS never delay clients.
+/// Runs webhook delivery until dropped. It has its own thread, so that signing and TLS never delay clients.
 pub(crate) async fn run(webhooks: Arc<Webhooks>, backend: Arc<dyn Backend>) -> Infallible {
     let (mut view, mut configured) = (backend.calls().webhooks(), webhooks.configured.subscribe());
     let mut senders = BTreeMap::new();
@@ -91,7 +93,7 @@ pub(crate) async fn run(webhooks: Arc<Webhooks>, backend: Arc<dyn Backend>) -> I
         }
         let must_register = current.is_sender && !current.webhooks.is_configured(&endpoints);
         let is_busy = current.webhooks.iter().any(|backlog| !backlog.is_empty());
-        // A view that is held keeps delivered events in memory.
+        // Holding the view would keep delivered events in memory.
         drop(current);
         if must_register && let Err(error) = register(&*backend, endpoints).await {
             // A new cluster refuses briefly, until its log has reached the current format.
@@ -138,7 +140,8 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Backlogs can change with every commit, which is too often to wake this thread on every server.
+/// Minimum time between observations of a busy backlog. Backlogs can change with every commit, which is too often
+/// to wake this thread on every server.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(100);
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 const REGISTER_RETRY_MIN: Duration = Duration::from_millis(1);

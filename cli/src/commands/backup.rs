@@ -1,4 +1,4 @@
-//! `rollcall backup`: the state of a running cluster as a file.
+//! `rollcall backup`: saves the state of a running cluster to a file.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ struct Taken {
 
 impl Backup {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        // What is not finished is removed then, too.
+        // Handle signals, so that an interrupt also removes the partial file.
         let mut signals = Signals::listen()?;
         let taken = client::unless_ended(self.take(), &mut signals).await?;
         taken.ok_or_else(|| Failure::Refused("interrupted; no backup was written".to_owned()))
@@ -78,7 +78,7 @@ impl Backup {
                     why = Some(Failure::Refused(fault));
                 }
                 StatusCode::UNAUTHORIZED => return Err(client::refusal(server, answer).await),
-                // It may be another program.
+                // The response may come from an unrelated program, so try the next server.
                 _ => why = Some(client::refusal(server, answer).await),
             }
         }
@@ -86,7 +86,7 @@ impl Backup {
     }
 }
 
-/// Writes what comes beside the file, looks whether it is whole, and only then gives it its name.
+/// Downloads the backup to a temporary file next to `file`, verifies it, and only then renames it.
 async fn save(answer: Response<Incoming>, file: &Path, client: &ClientArgs) -> Result<(), Failure> {
     let failed = |what: &dyn std::fmt::Display| {
         Failure::Refused(format!("{}: {what}; no backup was written", file.display()))
@@ -94,7 +94,7 @@ async fn save(answer: Response<Incoming>, file: &Path, client: &ClientArgs) -> R
     let mut unfinished = data::Unfinished::create(file).map_err(|why| failed(&why))?;
     let mut body = answer.into_body();
     loop {
-        // The whole may take its time, a part may not.
+        // The timeout applies to each chunk, not to the whole download.
         let frame = timeout(client.timeout_ms.0, body.frame()).await;
         let frame = frame.map_err(|_| failed(&"the server stopped sending data"))?;
         let Some(frame) = frame else { break };
@@ -117,7 +117,7 @@ async fn save(answer: Response<Incoming>, file: &Path, client: &ClientArgs) -> R
     tell(file, &taken)
 }
 
-/// Says what a file holds that was written.
+/// Prints a summary of a written backup file.
 pub(super) fn tell(file: &Path, taken: &data::Taken) -> Result<(), Failure> {
     output::line(format_args!(
         "{}: {} at revision {}, next number {}, {} bytes",
@@ -129,7 +129,7 @@ pub(super) fn tell(file: &Path, taken: &data::Taken) -> Result<(), Failure> {
     ))
 }
 
-/// Where a server gives it.
+/// The HTTP path that serves backups.
 const PATH: &str = "/backup";
 
 const EXAMPLES: &str = "\

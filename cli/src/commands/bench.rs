@@ -1,8 +1,7 @@
-//! `rollcall bench`: closed-loop load against running servers, and how they bear it.
+//! `rollcall bench`: applies closed-loop load to running servers and reports throughput and latency.
 //!
-//! Owns the command's flags and the order of a run: find servers, open links, preload, measure,
-//! report. The load itself is made by `rollcall-loadgen`, over bare WebSockets: the client library is not what is
-//! measured.
+//! A run finds the servers, opens connections, preloads users, measures and reports. `rollcall-loadgen` generates
+//! the load over plain WebSockets, so that the client library does not affect the results.
 
 mod link;
 mod report;
@@ -65,7 +64,7 @@ pub(crate) struct Bench {
     client: ClientArgs,
 }
 
-/// What every part of a run needs to know.
+/// The parameters of a benchmark run.
 #[derive(Debug)]
 struct Plan {
     workload: Workload,
@@ -74,16 +73,16 @@ struct Plan {
     duration: Duration,
     users: u64,
     names: u64,
-    /// Begins the name of every user of this run, so that runs do not meet.
+    /// A prefix for all usernames of this run, so that concurrent runs do not collide.
     prefix: String,
     entry: Entry,
 }
 
-/// A link and what is said on it.
+/// A connection and its request generator.
 type Speaking = (Socket, WebSocket<Source>);
 
 impl Plan {
-    /// What links subscribe to before anything is measured.
+    /// The subscription that each connection makes before the measurement, if the workload needs one.
     fn subscription(&self) -> Option<Value> {
         match self.workload {
             Workload::Fanout => Some(json!({ "prefix": self.prefix })),
@@ -143,7 +142,8 @@ impl Bench {
     }
 }
 
-/// The servers that answer; where none does, why not, the first refusal before all else.
+/// Returns the servers that accept a connection. If none does, returns the first refusal, or else the connection
+/// errors.
 async fn reachable(named: &[String], entry: &Entry) -> Result<Vec<String>, Failure> {
     let mut servers = Vec::new();
     let (mut unreachable, mut refusal) = (Vec::new(), None);
@@ -161,7 +161,7 @@ async fn reachable(named: &[String], entry: &Entry) -> Result<Vec<String>, Failu
     }
 }
 
-/// Opens all links, to the servers in turn; who listens to a publisher has subscribed.
+/// Opens all connections, round robin over the servers, and subscribes them if the workload has a publisher.
 async fn open(plan: &Arc<Plan>, servers: &[String]) -> Result<Vec<Socket>, Failure> {
     let mut links = Vec::with_capacity(plan.connections);
     let mut opening = JoinSet::new();
@@ -184,12 +184,13 @@ async fn open(plan: &Arc<Plan>, servers: &[String]) -> Result<Vec<Socket>, Failu
     Ok(links)
 }
 
-/// The outcome of a task of a set that nobody cancels.
+/// Unwraps the result of a `JoinSet` task. The tasks are never cancelled.
 fn joined<T>(ended: Option<Result<Result<T, Failure>, JoinError>>) -> Result<Option<T>, Failure> {
     ended.map(|ended| ended.expect("a panic ends the process")).transpose()
 }
 
-/// The link of who has something to say to all others, who must be there before they listen.
+/// For fan-out workloads, connects and registers the publisher. This must happen before the other connections
+/// subscribe.
 async fn publisher(plan: &Plan, server: &str) -> Result<Option<Socket>, Failure> {
     if !plan.workload.fans_out() {
         return Ok(None);
@@ -200,7 +201,7 @@ async fn publisher(plan: &Plan, server: &str) -> Result<Option<Socket>, Failure>
     Ok(Some(link))
 }
 
-/// Registers the users that are looked up, each link its share.
+/// Registers the users for the lookup workloads, split across the connections.
 async fn preload(plan: &Plan, links: Vec<Socket>) -> Result<Vec<Socket>, Failure> {
     output::aside(format_args!("registering {} users", plan.users));
     let links = speaking(links, |link| Source::preload(plan, link));
@@ -208,7 +209,7 @@ async fn preload(plan: &Plan, links: Vec<Socket>) -> Result<Vec<Socket>, Failure
     verdict(&outcome.errors).map(|()| links)
 }
 
-/// Makes load on all links.
+/// Runs the workload on all connections. `servers` are the process ids whose CPU time is measured.
 async fn measure(
     plan: &Plan,
     publisher: Option<Socket>,
@@ -236,19 +237,20 @@ fn speaking(links: Vec<Socket>, source: impl Fn(usize) -> Source) -> Vec<Speakin
     links.map(|(number, link)| (link, WebSocket::new(source(number)))).collect()
 }
 
-/// When a message of this number may be said: 200 at once, then 50 a second, with something to spare.
+/// The earliest time at which message `number` may be sent, to stay just under the rate limit of 50/s with a burst
+/// of 200.
 fn may_say(number: u64) -> Duration {
     Duration::from_millis(21 * number.saturating_sub(190))
 }
 
-/// The processes of the servers, if all of them are on this machine.
+/// The servers' process ids, or an empty list unless all servers run on this machine.
 fn pids(servers: &[String]) -> Vec<u32> {
     let port = |url: &String| url.parse().ok().filter(leads_here).map(|url| port_of(&url));
     let ports = servers.iter().map(port).collect::<Option<Vec<_>>>();
     ports.and_then(|ports| listening(&ports)).unwrap_or_default()
 }
 
-/// Links opened at the same time: as many clients as may come at once when a server has been away.
+/// The number of connections opened concurrently, comparable to the reconnects after a server outage.
 const OPENING_MAX: usize = 1000;
 
 const EXAMPLES: &str = "\

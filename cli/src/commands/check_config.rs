@@ -1,6 +1,7 @@
-//! `rollcall check-config`: whether a server would start with these settings.
+//! `rollcall check-config`: checks whether a server would start with these settings.
 //!
-//! Owns no rule: what is wrong is found by the code that reads the settings of `serve`, before any command runs.
+//! This module defines no validation rules. The code that reads the settings for `serve` finds the errors before
+//! any command runs.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -34,7 +35,7 @@ pub(crate) struct CheckConfig {
 }
 
 impl CheckConfig {
-    /// All that is wrong with the settings, which `file` says if there is one.
+    /// Returns all errors in the settings. `file` is the configuration file, if there is one.
     pub(crate) fn faults(&self, file: Option<&str>) -> Vec<StartError> {
         let config = match configured_store(file) {
             Some(log) => Gateway { log, server: self.serve.server.clone() }.config(),
@@ -44,7 +45,7 @@ impl CheckConfig {
         let owner = config.data_dir.as_deref().filter(|folder| become_owner(folder));
         let mut faults = Server::faults(&config);
         faults.extend(Server::doubts(&config));
-        // It was read with the rights of before.
+        // The file was first read before privileges were dropped, so check that it is still readable.
         if let Some((file, fault)) = file.and_then(|file| Some((file, File::open(file).err()?))) {
             let reason = format!("must be readable: {file}: {fault}");
             faults.push(StartError::Config(InvalidConfig { key: "config", reason }));
@@ -56,7 +57,7 @@ impl CheckConfig {
         faults
     }
 
-    /// Runs where nothing is wrong.
+    /// Prints hints, warnings and `ok`. Called only if validation found no errors.
     pub(crate) fn run(&self) -> Result<(), Failure> {
         if let Some(hint) = Server::hint(&self.serve.config()) {
             output::aside(format_args!("hint: {hint}"));

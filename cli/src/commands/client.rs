@@ -1,4 +1,5 @@
-//! What the commands that talk to a cluster share: the ways there and the way out.
+//! Helpers for commands that contact a cluster: connecting, operator authentication, HTTP requests and closing the
+//! session.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use super::signals::Signals;
 use crate::output::failure::Failure;
 use crate::settings::flags::ClientArgs;
 
-/// Connects to the first server that welcomes a client.
+/// Connects to the first server that accepts the client.
 pub(super) async fn connect(args: &ClientArgs) -> Result<Client, Failure> {
     match &args.token {
         Some(token) => begin(args, Client::builder().token(token)).await,
@@ -26,8 +27,8 @@ pub(super) async fn connect(args: &ClientArgs) -> Result<Client, Failure> {
     }
 }
 
-/// Connects with the token of an operator; without one, to the first server whose key is here to be read, which no other
-/// server is shown.
+/// Connects with `--token`, or else to the first server whose operator key is readable on this machine. That key is
+/// sent to no other server.
 pub(super) async fn connect_as_operator(mut args: ClientArgs) -> Result<Client, Failure> {
     if args.token.is_some() {
         return connect(&args).await;
@@ -43,7 +44,7 @@ pub(super) async fn connect_as_operator(mut args: ClientArgs) -> Result<Client, 
             Ok(_) | Err(OperatorFault::Unreachable(_)) => {}
         }
     }
-    // The server that answers refuses, and says which right is missing.
+    // No key was found. Connect anyway, so that the server's error names the missing permission.
     connect(&args).await
 }
 
@@ -55,7 +56,7 @@ async fn begin(args: &ClientArgs, builder: Builder) -> Result<Client, Failure> {
     })
 }
 
-/// What to do where none of the servers is there, and what happened last.
+/// The failure for when no server is reachable, with advice and the last error.
 pub(super) fn nobody_answers(servers: &[String], why: &str) -> Failure {
     let why = why.trim_start_matches("no server could be reached").trim_start_matches(": ");
     let why = if why.is_empty() { String::new() } else { format!(" ({why})") };
@@ -66,13 +67,13 @@ pub(super) fn nobody_answers(servers: &[String], why: &str) -> Failure {
     ))
 }
 
-/// Why a request came to nothing.
+/// The cause of a failed HTTP request.
 pub(super) type Fault = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why an operator's request came to nothing.
+/// The cause of a failed operator request.
 pub(super) enum OperatorFault {
     Unreachable(Fault),
-    /// The key of the server cannot be read here.
+    /// The server's operator key is not readable by this user on this machine.
     Key(Failure),
 }
 
@@ -82,13 +83,14 @@ impl From<Fault> for OperatorFault {
     }
 }
 
-/// A server, and what makes this user an operator there, if anything does.
+/// A server URL and the operator credential for it, if there is one.
 pub(super) struct Operator {
     pub(super) server: String,
     pub(super) token: Option<String>,
 }
 
-/// Finds what makes this user an operator of a server: this token, or without one its key, if that is here to be read.
+/// Finds the operator credential for a server: `token` if given, or else the server's operator key if it is
+/// readable on this machine.
 pub(super) async fn operator(
     roots: &Roots,
     server: &str,
@@ -113,15 +115,15 @@ pub(super) async fn operator(
     })
 }
 
-/// The URL of a server by the address that it was reached at, as its name may lead to another program the next time.
-/// Within TLS the name stays: the certificate is for it, and vouches for who is there.
+/// Replaces the URL's host with the address that was reached, because the name could resolve to another program
+/// next time. A `wss://` URL keeps its name, since the certificate authenticates the server.
 fn by_address(server: &str, at: SocketAddr) -> String {
     let Some(rest) = server.strip_prefix("ws://") else { return server.to_owned() };
     format!("ws://{at}{}", rest.find('/').map_or("", |slash| &rest[slash..]))
 }
 
 impl Operator {
-    /// Asks the server for a path beside its WebSocket URL.
+    /// Sends an authenticated HTTP request to `path`, relative to the server's WebSocket URL.
     pub(super) async fn ask(
         &self,
         roots: &Roots,
@@ -132,7 +134,7 @@ impl Operator {
         Ok(ask(roots, &self.server, request, path, Bytes::new()).await?.1)
     }
 
-    /// Posts JSON to such a path.
+    /// Sends an authenticated POST request with a JSON body to `path`, relative to the server's WebSocket URL.
     pub(super) async fn post(
         &self,
         roots: &Roots,
@@ -145,7 +147,7 @@ impl Operator {
     }
 }
 
-/// Asks a server as an operator does.
+/// Finds the operator credential for a server and sends an HTTP request with it.
 pub(super) async fn ask_as_operator(
     args: &ClientArgs,
     server: &str,
@@ -157,7 +159,8 @@ pub(super) async fn ask_as_operator(
     Ok(operator.ask(&roots, method, path).await?)
 }
 
-/// Asks the server with this WebSocket URL for a path beside it; its answer begins to come.
+/// Sends an unauthenticated GET request to `path`, relative to the server's WebSocket URL. Returns once the headers
+/// arrive.
 pub(super) async fn get(
     roots: &Roots,
     server: &str,
@@ -173,7 +176,7 @@ fn with_token(request: request::Builder, token: Option<&str>) -> request::Builde
     }
 }
 
-/// Where the answer comes from, and its beginning.
+/// Sends an HTTP request. Returns the server's socket address and the response, whose body is not read yet.
 async fn ask(
     roots: &Roots,
     server: &str,
@@ -201,10 +204,10 @@ async fn ask(
     Ok((at, answer))
 }
 
-/// How long a server may take to say that it is there.
+/// The timeout for the `/healthz` request that locates the operator key.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a server says that refuses something.
+/// Converts an HTTP error response into a failure that quotes its status and body.
 pub(super) async fn refusal(server: &str, answer: Response<Incoming>) -> Failure {
     let status = answer.status();
     let said = answer.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
@@ -214,7 +217,7 @@ pub(super) async fn refusal(server: &str, answer: Response<Incoming>) -> Failure
     ))
 }
 
-/// The answer of a call, or nothing if the user asked to end before it came.
+/// Awaits `call`, or returns `None` if a termination signal arrives first.
 pub(super) async fn unless_ended<T, E: Into<Failure>>(
     call: impl Future<Output = Result<T, E>>,
     signals: &mut Signals,
@@ -225,7 +228,7 @@ pub(super) async fn unless_ended<T, E: Into<Failure>>(
     }
 }
 
-/// Says goodbye, which ends what the client holds; a further signal leaves without.
+/// Closes the session, which removes its registrations. Another signal aborts the wait.
 pub(super) async fn leave(cluster: &Client, signals: &mut Signals) {
     tokio::select! {
         () = cluster.close() => {}
@@ -233,7 +236,7 @@ pub(super) async fn leave(cluster: &Client, signals: &mut Signals) {
     }
 }
 
-/// Why a session has ended by itself.
+/// The failure that explains why the session closed unexpectedly.
 pub(super) async fn ending(cluster: &Client) -> Failure {
     match cluster.ping().await {
         Err(error) => error.into(),
@@ -241,13 +244,13 @@ pub(super) async fn ending(cluster: &Client) -> Failure {
     }
 }
 
-/// The server that serves the client, in a message's words.
+/// The client's current server in the format of a message's `origin` field, such as `server/1`.
 pub(super) fn origin(cluster: &Client) -> Option<String> {
     cluster.welcome().map(|welcome| format!("server/{}", welcome.node))
 }
 
 impl From<Error> for Failure {
-    /// What reached no server, or got no answer, is told from what a server refused.
+    /// Distinguishes unreachable servers and timeouts from requests that a server refused.
     fn from(error: Error) -> Self {
         let code = error.code.as_str();
         let text = match (&error.field, error.message.is_empty()) {

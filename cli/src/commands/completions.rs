@@ -1,4 +1,4 @@
-//! `rollcall completions`: what shells complete, and the manual, both made from the definitions of the flags.
+//! `rollcall completions`: generates shell completions and man pages from the flag definitions.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ impl Completions {
         clap_complete::generate(self.shell, &mut command, "rollcall", &mut script);
         std::io::Write::write_all(&mut std::io::stdout(), &script)?;
         if let Some(folder) = &self.manual {
-            // Pages about `rollcall help COMMAND` would say nothing.
+            // Skip the `help` subcommands, whose man pages would be useless.
             let command = command.disable_help_subcommand(true);
             let written = clap_mangen::generate_to(command, folder);
             written.map_err(|error| Failure::Refused(format!("{}: {error}", folder.display())))?;

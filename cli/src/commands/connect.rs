@@ -1,4 +1,4 @@
-//! `rollcall connect`: be online until told to leave.
+//! `rollcall connect`: registers a user and stays online until interrupted.
 
 use clap::Args;
 use futures::StreamExt as _;
@@ -56,7 +56,7 @@ impl Connect {
         let registering = cluster.connect_user(self.username.as_str(), self.wanted());
         let held = match client::unless_ended(registering, &mut signals).await {
             Ok(Some(held)) => held,
-            // It may have been registered all the same.
+            // The registration may have succeeded despite the error or interrupt, so close the session.
             other => {
                 client::leave(&cluster, &mut signals).await;
                 return other.map(drop);
@@ -97,13 +97,13 @@ impl Connect {
         }
     }
 
-    /// Shows what happened; an error where nothing is held any more.
+    /// Prints a client event. Returns an error if the registration was lost or taken over.
     fn follow(&self, cluster: &Client, event: &Event) -> Result<(), Failure> {
         let is_ours = |username: &Username, device: &Device| {
             *username == self.username && *device == self.device
         };
         match event {
-            // Every further attempt that fails would say so again.
+            // Report only the initial disconnect, not every failed reconnect attempt.
             Event::State { previous: State::Connected, state, .. } if *state != State::Closed => {
                 self.say("disconnected; reconnecting")
             }
@@ -136,7 +136,7 @@ impl Connect {
         format!("{} ({})", Escaped::new(self.username.as_str()), Escaped::new(self.device.as_str()))
     }
 
-    /// Tells a person what happened; with `--json` beside the answer.
+    /// Prints a timestamped status line. With `--json`, it goes to standard error.
     fn say(&self, what: &str) -> Result<(), Failure> {
         let line = format!("{}  {}", clock(), Escaped::new(what));
         if self.client.json {
@@ -147,7 +147,7 @@ impl Connect {
     }
 }
 
-/// The server that holds the session's link, as far as known.
+/// The name of the client's current server, or `?` if it is unknown.
 fn server(cluster: &Client) -> String {
     cluster.welcome().map_or_else(|| "?".to_owned(), |welcome| format!("server {}", welcome.node))
 }

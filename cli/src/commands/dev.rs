@@ -1,7 +1,6 @@
-//! `rollcall dev`: a local cluster, one child process per server.
+//! `rollcall dev`: runs a local cluster with one `rollcall serve` child process per server.
 //!
-//! Owns starting, naming and ending the children; each is an ordinary `rollcall serve`. A child
-//! ends when its standard input does, so that none outlives this process, however that ends.
+//! A child exits when its standard input closes, so it cannot outlive this process, however this process ends.
 
 mod addresses;
 mod pusher;
@@ -70,7 +69,7 @@ pub(crate) struct Dev {
     common: CommonArgs,
 }
 
-/// What `dev` was told that its servers are to be told as well.
+/// The flags of `dev` that are passed on to its servers.
 pub(crate) fn passed_flags(matches: &ArgMatches) -> Vec<OsString> {
     let mut keys = settings::keys_of::<CommonArgs>();
     keys.extend(settings::keys_of::<GlobalArgs>().into_iter().filter(|key| key != "config"));
@@ -112,13 +111,13 @@ impl Dev {
         if let (Some(app), Some(server)) = (&app, cluster.first()) {
             output::line(app.credentials(server.address, self.tls))?;
         }
-        // They have read it.
+        // All servers have read the secret, so its file can be deleted.
         drop(secret);
         let roots = certificate.as_ref().map(|it| Roots::of_file(&it.cert())).unwrap_or_default();
         watch_over(cluster, &addresses, &roots, &mut signals).await
     }
 
-    /// What all of its servers have in common.
+    /// The configuration that all servers of the development cluster share.
     pub(crate) fn config(&self) -> config::Config {
         let mut config = config::Config::default();
         self.common.clone().apply(&mut config);
@@ -126,7 +125,7 @@ impl Dev {
     }
 }
 
-/// Prints what each server says when it listens, in order; false if a signal came first.
+/// Prints each server's startup line, in order. Returns `false` if startup was interrupted.
 async fn introduce(cluster: &mut [Server], signals: &mut Signals) -> Result<bool, Failure> {
     for server in cluster {
         let line = tokio::select! {
@@ -134,7 +133,7 @@ async fn introduce(cluster: &mut [Server], signals: &mut Signals) -> Result<bool
             () = signals.next() => return Ok(false),
         };
         let Ok(Some(line)) = line else {
-            // It has ended, or is about to.
+            // The server has exited or is about to.
             let status = server.end(FIRST_LINE_GRACE).await;
             return match status {
                 Some(status) if status.success() => Ok(false),
@@ -146,8 +145,7 @@ async fn introduce(cluster: &mut [Server], signals: &mut Signals) -> Result<bool
     Ok(true)
 }
 
-/// The secret by which the servers know each other: a file that only this user can read, for as
-/// long as they start.
+/// Generates the cluster secret in a temporary file that only this user can read. It is needed only during startup.
 fn new_secret() -> std::io::Result<NamedTempFile> {
     let mut random = [0_u8; 32];
     getrandom::fill(&mut random)?;
@@ -156,8 +154,7 @@ fn new_secret() -> std::io::Result<NamedTempFile> {
     Ok(file)
 }
 
-/// The certificate that the servers show, and its key: in a folder that only this user can read, for as long as they
-/// run.
+/// A self-signed certificate and its key, in a private temporary directory that exists while the servers run.
 struct Certificate(TempDir);
 
 impl Certificate {
@@ -189,21 +186,21 @@ impl Certificate {
     }
 }
 
-/// A new folder among the temporary files that nobody else may look into.
+/// Creates a temporary directory that only this user can access.
 fn new_folder() -> std::io::Result<TempDir> {
     let private = std::fs::Permissions::from_mode(0o700);
     tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir()
 }
 
-/// How the names of all begin that is removed at the end.
+/// The name prefix of all temporary files and directories.
 const PREFIX: &str = "rollcall-dev-";
 
-/// Where the servers keep their state.
+/// Where the servers store their state.
 enum Place {
     Memory,
-    /// In a folder for each below this one.
+    /// In one subdirectory per server under this directory.
     Folder(PathBuf),
-    /// The same, and all of it is removed at the end.
+    /// In one subdirectory per server under a temporary directory that is removed on exit.
     Temporary(TempDir),
 }
 
@@ -236,7 +233,7 @@ struct Server {
     address: SocketAddr,
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
-    /// Its end is the server's.
+    /// Closing this pipe makes the server exit.
     stdin: Option<ChildStdin>,
 }
 
@@ -255,14 +252,14 @@ impl Server {
         Ok(Self { id, address, child, lines, stdin })
     }
 
-    /// Asks the server to end, and ends it after `patience`.
+    /// Closes the server's standard input to stop it, and kills it if it has not exited after `patience`.
     async fn end(&mut self, patience: Duration) -> Option<ExitStatus> {
         self.stdin = None;
         if let Ok(status) = tokio::time::timeout(patience, self.child.wait()).await {
             return status.ok();
         }
         output::aside(format_args!("server {} did not stop in time and was killed", self.id));
-        // An error here means that it has ended by now.
+        // An error means that the process has already exited.
         let _ = self.child.start_kill();
         self.child.wait().await.ok()
     }
@@ -281,7 +278,7 @@ impl Server {
     }
 }
 
-/// Starts the process of a server.
+/// Starts one `rollcall serve` process.
 fn spawn(
     id: u64,
     addresses: &Addresses,
@@ -296,19 +293,20 @@ fn spawn(
     };
     command.args(addresses.flags(id));
     command.args(passed).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    // The flags say it all; a variable meant for another server must not add to them.
+    // The flags are complete, and variables meant for another server must not add settings.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("ROLLCALL_") {
             command.env_remove(name);
         }
     }
-    // The terminal sends Ctrl-C to its whole group; this process passes it on in good order.
+    // Use a separate process group, so that Ctrl-C reaches only this process, which then stops the servers in an
+    // orderly way.
     command.process_group(0);
     command.spawn()
 }
 
-/// Says when all servers answer, and when one has ended, until a signal ends all of them or none is
-/// left.
+/// Reports when the cluster is ready and when a server exits. Returns after a signal has stopped the cluster, or
+/// when no server is left.
 async fn watch_over(
     mut cluster: Vec<Server>,
     addresses: &Addresses,
@@ -354,7 +352,7 @@ async fn watch_over(
                 output::aside(hint);
             }
             let (scheme, console) = (if addresses.tls { "https" } else { "http" }, server.address);
-            // With it the console shows, and does, what is an operator's.
+            // The operator key in the URL enables the console's administrative views and actions.
             let operator = client::operator(roots, &addresses.url(console), None).await.ok();
             let key = operator
                 .and_then(|it| it.token)
@@ -367,10 +365,10 @@ async fn watch_over(
     Err(Failure::Refused("all servers have exited".to_owned()))
 }
 
-/// Waits until the servers with these URLs answer lookups.
+/// Waits until all these servers are ready to answer lookups.
 async fn all_answer(roots: &Roots, servers: &[String]) {
     for server in servers {
-        // `/readyz` takes its time where no leader is heard.
+        // `/readyz` responds slowly while the server has no leader.
         while !client::get(roots, server, "/readyz")
             .await
             .is_ok_and(|answer| answer.status().is_success())
@@ -380,26 +378,26 @@ async fn all_answer(roots: &Roots, servers: &[String]) {
     }
 }
 
-/// Ends all servers, those that do not hear by force; a further signal is force at once.
+/// Stops all servers, killing those that do not exit in time. Another signal kills them immediately.
 async fn end(mut cluster: Vec<Server>, signals: &mut Signals) -> Result<(), Failure> {
     let mut ends: FuturesUnordered<_> =
         cluster.iter_mut().map(|server| server.end(END_GRACE)).collect();
     let all = async { while ends.next().await.is_some() {} };
     tokio::select! {
         () = all => {}
-        // The rest are killed when they are dropped.
+        // Dropping the remaining servers kills them.
         () = signals.next() => {}
     }
     Ok(())
 }
 
-/// How long a server may take to say goodbye to its clients.
+/// How long a server may take to shut down gracefully.
 const END_GRACE: Duration = Duration::from_secs(10);
-/// How long the servers may take to find each other before that is said.
+/// How long to wait for a leader before printing a warning.
 const READY: Duration = Duration::from_secs(10);
-/// How long to wait before a server is asked again whether it is ready.
+/// The interval for polling `/readyz`.
 const ASK_AGAIN: Duration = Duration::from_millis(10);
-/// How long one may take that has not begun.
+/// How long to wait for a server to exit after it failed to print its startup line.
 const FIRST_LINE_GRACE: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\

@@ -1,4 +1,4 @@
-//! `rollcall drain`: empties a server and ends it, so that nobody misses it.
+//! `rollcall drain`: gradually disconnects a server's clients and shuts it down without interrupting service.
 
 use std::slice;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Drain {
                 }
             }
             let is_empty = now.as_ref().is_some_and(|now| now.status.connections == Some(0));
-            // It may end at once then.
+            // A server without connections may exit at once, so poll at the shortest interval.
             let left = left.filter(|_| !is_empty);
             let pause = Duration::from_millis(left.unwrap_or(0)) / 10;
             tokio::select! {
@@ -80,7 +80,7 @@ impl Drain {
             let asked = status::check(&roots, &operator.server, operator.token.as_deref());
             now = timeout(patience, asked).await.ok().and_then(Result::ok);
             match &now {
-                // It was started again.
+                // The server is no longer draining, so it has already restarted.
                 Some(now) if now.status.ends_in_ms.is_none() => break,
                 Some(_) => silent = 0,
                 None => silent += 1,
@@ -93,7 +93,8 @@ impl Drain {
         }
     }
 
-    /// Has the server begin with it; as whom, whether that is new, and how it stands.
+    /// Starts the drain. Returns the operator credential, whether this request started the drain, and the server's
+    /// status.
     async fn begin(&self, server: &str) -> Result<(Operator, bool, Checkup), Failure> {
         let path = format!("/drain?over_ms={}", self.over_ms.0.as_millis());
         let roots = self.client.roots();
@@ -120,7 +121,7 @@ fn progress(status: &message::Status, left_ms: u64) -> String {
     format!("server {}: {links}{} s to go", status.node, left_ms.div_ceil(1000))
 }
 
-/// What clients lose by the end of this server, where the others cannot go on without it.
+/// A warning if the cluster will be unavailable once this server stops.
 fn loss(status: &message::Status) -> Option<String> {
     let serves = |member: &&message::MemberStatus| {
         member.node != status.node
@@ -132,7 +133,7 @@ fn loss(status: &message::Status) -> Option<String> {
         (1, _) => {
             Some("this is the only server: the service is unavailable until it restarts".to_owned())
         }
-        // Of two halves that goes on which has the leader.
+        // Exactly half of the servers is enough, because that half has the leader.
         _ if 2 * others < all => Some(format!(
             "only {others} of {all} servers remain, which is not a quorum: the cluster is \
              unavailable until another server returns"
@@ -141,9 +142,9 @@ fn loss(status: &message::Status) -> Option<String> {
     }
 }
 
-/// So often a server is silent that has ended.
+/// The number of consecutive failed polls after which the server counts as stopped.
 const SURELY: u32 = 2;
-/// How soon it is asked again at least, and at most.
+/// The shortest interval between status polls. The next constant is the longest.
 const SOON: Duration = Duration::from_millis(50);
 const LATER: Duration = Duration::from_secs(5);
 

@@ -1,4 +1,4 @@
-//! `rollcall end-session`: ends the session of somebody who is online, as an operator.
+//! `rollcall end-session`: lets an operator terminate the sessions of an online user.
 
 use clap::Args;
 use rollcall_shared::id::{Device, Username};

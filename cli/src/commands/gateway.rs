@@ -87,7 +87,8 @@ fn filter_or_url(text: &str) -> Result<String, String> {
 
 impl Gateway {
     pub(crate) fn config(&self) -> Config {
-        // Its number is given by the log.
+        // The node id is a placeholder, because a gateway acquires its id from the log store. The port names the
+        // data directory instead.
         let port = self.server.listen.port();
         let folder = || PathBuf::from("rollcall-data").join(format!("gateway-{port}"));
         let mut config = self.server.config(NodeId(1), folder);

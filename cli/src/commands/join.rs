@@ -1,7 +1,7 @@
-//! `rollcall join`: a room in the terminal.
+//! `rollcall join`: a terminal chat client for one room.
 //!
-//! Owns how a room looks there, and who types: a person at a terminal has a line to edit that stays below what happens
-//! meanwhile; otherwise each line of standard input is said.
+//! On a terminal, events are printed above an editable input line. Otherwise each line of standard input is sent as
+//! a message.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -65,7 +65,7 @@ impl Join {
         let has_commands = screen.terminal.is_some();
         screen.greet(&room)?;
         let mut lines = screen.lines(format!("{}: ", Escaped::new(&self.name)))?;
-        // Nobody waits for what this one says but its next line.
+        // Send concurrently with displaying events, so that a slow send delays only the next input line.
         let (who, mut asked) = mpsc::channel(1);
         let speaking = speak(room.speaker(), &mut lines, has_commands, who);
         tokio::pin!(speaking);
@@ -93,13 +93,13 @@ impl Join {
     }
 }
 
-/// What the one who types is told beside what happens in the room.
+/// Output for the user that is not a room event: the member list or an error.
 enum Aside {
     Who,
     Fault(String),
 }
 
-/// Says each line, one after the other, until there are no more.
+/// Sends each input line in order, or runs it as a slash command, until the input ends.
 async fn speak(
     speaker: Speaker,
     lines: &mut mpsc::Receiver<String>,
@@ -123,7 +123,7 @@ async fn speak(
                             .to_owned(),
                     ),
                 };
-                // An error says that the room is being left.
+                // Sending fails only if the client is leaving the room.
                 let _ = aside.send(answer).await;
                 continue;
             }
@@ -135,12 +135,13 @@ async fn speak(
     }
 }
 
-/// Where a room is shown.
+/// Displays a room's events and reads the user's input.
 struct Screen {
     json: bool,
-    /// What this client says stands there as it was typed.
+    /// This client's device. On a terminal its messages are not printed, because the typed line is already visible.
     own: Device,
-    /// Where a person edits a line: what keeps that line below everything, and how the terminal was before.
+    /// On a terminal: the printer that keeps the input line below other output, and the settings to restore on
+    /// exit.
     terminal: Option<(Box<dyn ExternalPrinter + Send>, Termios)>,
     editor: Option<DefaultEditor>,
 }
@@ -159,12 +160,12 @@ impl Screen {
         Ok(Self { json, own, terminal: Some((Box::new(printer), before)), editor: Some(editor) })
     }
 
-    /// What is typed, line by line.
+    /// Returns a channel with the input lines, using the line editor on a terminal.
     fn lines(&mut self, prompt: String) -> Result<mpsc::Receiver<String>, Failure> {
         let Some(mut editor) = self.editor.take() else { return input::lines() };
         let next = move || {
             let line = editor.readline(&prompt).ok()?;
-            // Only a history on disk could fail.
+            // Only a file-backed history could fail here.
             let _ = editor.add_history_entry(&line);
             Some(line)
         };
@@ -223,9 +224,10 @@ impl Screen {
 impl Drop for Screen {
     fn drop(&mut self) {
         if let Some((_, before)) = &self.terminal {
-            // Whoever reads a line still has the terminal as it is good for that. Nothing can be done where it is gone.
+            // The input thread may still have the terminal in raw mode, so restore it. Errors are ignored because
+            // the terminal may be gone.
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, before);
-            // The editor asks the terminal to say where pasted text begins and ends.
+            // Turn off bracketed paste, which the line editor enabled.
             let _ = io::stdout().write_all(b"\x1b[?2004l");
             let _ = io::stdout().flush();
         }

@@ -1,4 +1,4 @@
-//! `rollcall lookup`: where users are.
+//! `rollcall lookup`: prints users' devices and addresses.
 
 use clap::Args;
 use rollcall_shared::id::Username;
@@ -59,7 +59,7 @@ fn rows(answer: &UserAddress) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// A registration as cells: who, device, where, since which revision, what else.
+/// A registration as a table row: username, device, address, revision and metadata.
 pub(super) fn address_row(username: &Username, address: &Address) -> Vec<String> {
     let meta = address.meta.as_ref().map_or("", |meta| meta.as_str());
     vec![
@@ -71,7 +71,7 @@ pub(super) fn address_row(username: &Username, address: &Address) -> Vec<String>
     ]
 }
 
-/// Where a device is reached, if it is anywhere.
+/// A device's address, or `-` if it has none.
 pub(super) fn shown_address(presence: &Presence) -> String {
     presence.address().map_or_else(|| "-".to_owned(), |address| address.to_string())
 }

@@ -1,4 +1,4 @@
-//! `rollcall member`: the servers of a cluster, and how they are changed while it works.
+//! `rollcall member`: lists the servers of a running cluster and changes its membership.
 
 use std::time::Duration;
 
@@ -80,13 +80,13 @@ impl Member {
     }
 }
 
-/// Asks whoever leads until it is done, and tells what it waits for.
+/// Repeats a membership request to the current leader until the change completes, and prints its progress.
 async fn change(args: ClientArgs, what: &str, done: &str) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let (mut said, mut since, mut taken) = (String::new(), Instant::now(), false);
     loop {
         let (status, text) = ask(&args, what).await?;
-        // Whoever was removed is unknown from then on.
+        // Once a removal has completed, repeating it returns a conflict, because the id is unknown.
         let is_gone = taken && status == StatusCode::CONFLICT && what.starts_with("remove");
         if status == StatusCode::OK || is_gone {
             return output::line(done);
@@ -109,7 +109,8 @@ async fn change(args: ClientArgs, what: &str, done: &str) -> Result<(), Failure>
     }
 }
 
-/// Asks the leader once. What it says, or why there is none.
+/// Sends a membership request to the leader. Returns its response, or 202 with an explanation if no leader
+/// responds.
 async fn ask(args: &ClientArgs, what: &str) -> Result<(StatusCode, String), Failure> {
     let checkup = status::ask(args).await?;
     let leads = |member: &&rollcall_shared::message::MemberStatus| {
@@ -118,7 +119,7 @@ async fn ask(args: &ClientArgs, what: &str) -> Result<(StatusCode, String), Fail
     let Some(leader) = checkup.status.members.iter().find(leads) else {
         return Ok((StatusCode::ACCEPTED, "waiting for a leader".to_owned()));
     };
-    // Each server has a key of its own.
+    // Look up the credential on every attempt, because each server has its own operator key.
     let path = format!("/members?{what}");
     let asked = client::ask_as_operator(args, &leader.url, Method::POST, &path);
     let answer = match timeout(args.timeout_ms.0, asked).await {
@@ -144,7 +145,7 @@ async fn ask(args: &ClientArgs, what: &str) -> Result<(StatusCode, String), Fail
 
 /// The response to an accepted change. Released versions of this command compare the text.
 const UNDER_WAY: &str = "it is under way";
-/// How long the same may be in the way.
+/// How long a membership change may go without progress.
 const PATIENCE: Duration = Duration::from_secs(15);
 const SOON: Duration = Duration::from_millis(200);
 

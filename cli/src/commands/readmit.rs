@@ -1,4 +1,5 @@
-//! `rollcall readmit`: lets a server whose folder is damaged begin anew.
+//! `rollcall readmit`: resets a server with a damaged or outdated data directory, so that it can rejoin its
+//! cluster.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `rollcall rescue`: what one server still has of a cluster that cannot go on, as a backup.
+//! `rollcall rescue`: exports one server's data as a backup after its cluster has permanently lost its quorum.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -81,7 +81,8 @@ impl Rescue {
     }
 }
 
-/// Asks a server how it is. Refuses if the cluster works, or if it has what is said to be lost.
+/// Checks another server's status. Fails if the cluster is available, or if a server declared lost still has its
+/// data.
 async fn ask(id: NodeId, url: &str, remains: &Remains, is_lost: bool) -> Result<(), Failure> {
     let roots = Roots::default();
     let why = match timeout(PATIENCE, status::check(&roots, url, None)).await {
@@ -95,7 +96,7 @@ async fn ask(id: NodeId, url: &str, remains: &Remains, is_lost: bool) -> Result<
         }
         Ok(Ok(checkup)) if checkup.status.role == Role::Blank => return Ok(()),
         Ok(Ok(_)) => "its data is intact".to_owned(),
-        // Nobody is there, or nobody who can speak.
+        // The server is not listening, or its connection is broken.
         Ok(Err(fault)) if fault.is::<std::io::Error>() => return Ok(()),
         Err(_) => return Ok(()),
         Ok(Err(fault)) => fault.to_string(),
@@ -109,7 +110,7 @@ async fn ask(id: NodeId, url: &str, remains: &Remains, is_lost: bool) -> Result<
     Ok(())
 }
 
-/// What to do where the cluster can go on.
+/// The error message for when the remaining servers still form a quorum.
 fn enough(mut left: Vec<NodeId>) -> String {
     if let [alone] = left[..] {
         return format!(
@@ -126,7 +127,7 @@ fn enough(mut left: Vec<NodeId>) -> String {
     )
 }
 
-/// How long a server may take to say how it is.
+/// The timeout for another server's status response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "\

@@ -1,4 +1,4 @@
-//! `rollcall restore`: a backup as what a new cluster begins with.
+//! `rollcall restore`: initializes the data directory of a new cluster from a backup.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `rollcall send`: says something, for scripts.
+//! `rollcall send`: sends messages as a registered user, for use in scripts.
 
 use clap::Args;
 use rollcall_client::{Client, Registration};
@@ -41,7 +41,7 @@ pub(super) fn json_value(text: &str) -> Result<Value, serde_json::Error> {
     serde_json::from_str(text)
 }
 
-/// What a line of text is as a message.
+/// Wraps a line of text in the message format `{"text": …}`.
 pub(super) fn said(text: &str) -> Value {
     json!({ "text": text })
 }

@@ -1,4 +1,4 @@
-//! `rollcall sequence`: the next numbers of the cluster's one order.
+//! `rollcall sequence`: allocates numbers from the cluster-wide sequence.
 
 use clap::Args;
 use rollcall_shared::limits;

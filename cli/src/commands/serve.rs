@@ -1,7 +1,7 @@
-//! `rollcall serve`: one server, until it is asked to end.
+//! `rollcall serve`: runs one server until it is stopped.
 //!
-//! Owns the command's flags, its line on standard output and its signals; the server itself is the
-//! library's.
+//! This module handles the flags, the startup line and signals. The server itself is in the `rollcall-server`
+//! library.
 
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -54,7 +54,7 @@ pub(crate) struct Serve {
     pub(crate) server: ServerArgs,
 }
 
-/// What every server is told, whoever keeps its log.
+/// Flags shared by `serve` and `gateway`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ServerArgs {
     /// Listen on this IP address and port; port 0 picks a free port
@@ -107,7 +107,8 @@ impl Serve {
     pub(crate) fn config(&self) -> Config {
         let mut config = self.server.config(self.id, || default_data_dir(self.id));
         config.members.clone_from(&self.members);
-        // One list for all servers has this one, too. Who names this one alone means something else.
+        // A list shared by all servers includes this one, so remove it. A list with only this server is probably a
+        // mistake, and is left for validation.
         if self.members.len() > 1 {
             config.members.retain(|(id, _)| *id != self.id);
         }
@@ -116,7 +117,7 @@ impl Serve {
 }
 
 impl ServerArgs {
-    /// Runs until it is asked to end. `read_again` gives the settings as they are now.
+    /// Runs the server until it is stopped. On SIGHUP, `read_again` supplies the new configuration and log filter.
     pub(crate) async fn run(
         self,
         config: Config,
@@ -133,7 +134,7 @@ impl ServerArgs {
         let mut hang_ups = signals.take_hang_ups()?;
         let server = tokio::select! {
             server = Server::bind(config) => server.map_err(|error| start_failure(id, &error))?,
-            // A gateway may wait long for its log.
+            // Startup must be interruptible, because a gateway may wait a long time for its log store.
             () = signals.next() => {
                 return Err(Failure::Refused("interrupted during startup".to_owned()));
             }
@@ -148,7 +149,7 @@ impl ServerArgs {
 
         let reloader = server.reloader();
         let (stop, stopped) = oneshot::channel();
-        // An error means that the sender is gone, which is an end as well.
+        // A dropped sender also stops the server.
         let run = server.run(async move { stopped.await.unwrap_or_default() });
         let mut run = std::pin::pin!(run);
         let mut stdin = exit_with_stdin.then(end_of_stdin);
@@ -211,7 +212,7 @@ impl ServerArgs {
     }
 }
 
-/// Says where a server listens, and what whoever runs it should know of that.
+/// Logs the listen addresses, with warnings about insecure settings.
 fn log_start(server: &Server, clients: &str, tokens_in_clear: bool) {
     let max_connections = server.max_connections();
     tracing::info!(
@@ -231,7 +232,7 @@ fn log_start(server: &Server, clients: &str, tokens_in_clear: bool) {
     }
 }
 
-/// Lets `systemctl start` end, which otherwise says that the server did not start.
+/// Notifies systemd of readiness. Without this, `systemctl start` times out and reports a failure.
 fn tell_systemd() {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET") {
         let sent = std::os::unix::net::UnixDatagram::unbound()
@@ -242,7 +243,7 @@ fn tell_systemd() {
     }
 }
 
-/// What an even number of servers means, for the one who runs them.
+/// For a cluster with an even number of servers, a log message that explains its fault tolerance.
 fn tie_rule(members: usize) -> Option<String> {
     match members {
         2 => Some(
@@ -260,21 +261,21 @@ fn tie_rule(members: usize) -> Option<String> {
     }
 }
 
-/// A setting that cannot be used is told from a machine that does not play along.
+/// Distinguishes invalid settings (a usage error) from other startup failures.
 fn start_failure(id: NodeId, error: &StartError) -> Failure {
     let text = format!("server {id}: {error}");
     if error.is_of_settings() { Failure::Usage(text) } else { Failure::Refused(text) }
 }
 
-/// Resolves when standard input ends. A thread of its own reads: it would block the runtime's.
+/// Resolves when standard input closes. The blocking reads run on a dedicated thread.
 fn end_of_stdin() -> oneshot::Receiver<()> {
     let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
         let mut stdin = std::io::stdin().lock();
         let mut buffer = [0; 64];
-        // An error ends it as well: then nobody can say anything there any more.
+        // A read error also counts as the end of the input.
         while matches!(stdin.read(&mut buffer), Ok(1..)) {}
-        // The receiver is gone when the server has ended.
+        // Sending fails if the server has already stopped.
         let _ = sender.send(());
     });
     receiver

@@ -1,4 +1,4 @@
-//! Ctrl-C, SIGTERM and SIGHUP: how a user, a supervisor or a closed terminal asks a command to end.
+//! Handles the termination signals SIGINT (Ctrl-C), SIGTERM and SIGHUP.
 
 use std::io;
 
@@ -7,12 +7,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::output::failure::Failure;
 
-/// Listens for requests to end; from its creation on they no longer kill the process.
+/// Listens for termination signals. Once it has been created, they no longer kill the process.
 #[derive(Debug)]
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    /// None under `nohup`.
+    /// `None` if SIGHUP is ignored, as under `nohup`, or is handled separately.
     hang_up: Option<Signal>,
 }
 
@@ -29,14 +29,14 @@ impl Signals {
         })
     }
 
-    /// From now on SIGHUP asks for something else than to end: it comes here.
+    /// Stops treating SIGHUP as a termination signal, and returns a stream of it for the caller to handle.
     pub(crate) fn take_hang_ups(&mut self) -> Result<Signal, Failure> {
         self.hang_up = None;
         signal(SignalKind::hangup())
             .map_err(|error| Failure::Refused(format!("cannot handle signals: {error}")))
     }
 
-    /// Waits for the next request to end.
+    /// Waits for the next termination signal.
     pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

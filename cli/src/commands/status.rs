@@ -1,4 +1,4 @@
-//! `rollcall status`: whether the cluster serves, and how one of its servers sees it.
+//! `rollcall status`: prints the cluster's health and one server's view of it.
 
 mod webhooks;
 
@@ -61,7 +61,7 @@ impl Status {
     }
 }
 
-/// Shows the servers of a cluster alone.
+/// Prints only the cluster's members, for `rollcall member list`.
 pub(super) async fn list(args: &ClientArgs) -> Result<(), Failure> {
     let checkup = ask(args).await?;
     if args.json {
@@ -70,12 +70,13 @@ pub(super) async fn list(args: &ClientArgs) -> Result<(), Failure> {
     output::columns(&members(&checkup)).into_iter().try_for_each(output::line)
 }
 
-/// Asks all servers at once, so that one that hangs costs little.
+/// Fetches the cluster's status. All servers are queried concurrently, so that one that hangs adds little delay.
 pub(super) async fn ask(args: &ClientArgs) -> Result<Checkup, Failure> {
     Ok(report(args).await?.0)
 }
 
-/// The same with the webhooks, as their sender sees them if they are behind.
+/// Fetches the cluster's status, including webhooks. If a webhook has a backlog, prefers the details from the
+/// server that delivers it.
 async fn report(args: &ClientArgs) -> Result<Report, Failure> {
     let ClientArgs { servers, timeout_ms, token, .. } = args;
     let roots = args.roots();
@@ -105,7 +106,7 @@ async fn report(args: &ClientArgs) -> Result<Report, Failure> {
     found.ok_or_else(|| client::nobody_answers(servers, &why.unwrap_or_default()))
 }
 
-/// Asks a server how it is, as an operator if that is possible.
+/// Fetches one server's status, as an operator if possible.
 pub(super) async fn check(
     roots: &Roots,
     server: &str,
@@ -118,13 +119,13 @@ async fn fetch(roots: &Roots, server: &str, token: Option<&str>) -> Result<Repor
     let answer = match client::operator(roots, server, token).await {
         Ok(operator) => operator.ask(roots, Method::GET, "/v1/status").await?,
         Err(OperatorFault::Unreachable(fault)) => return Err(fault),
-        // It tells everybody the rest.
+        // Without the operator key, fetch the public part of the status.
         Err(OperatorFault::Key(_)) => client::get(roots, server, "/v1/status").await?,
     };
     read(answer).await
 }
 
-/// Reads what it answers.
+/// Parses the JSON body of a successful HTTP response.
 pub(super) async fn read<T: Json>(answer: Response<Incoming>) -> Result<T, client::Fault> {
     let status = answer.status();
     if !status.is_success() {
@@ -151,7 +152,7 @@ fn facts(Checkup { why, status, .. }: &Checkup) -> Vec<Vec<String>> {
     if let Some(ms) = status.ends_in_ms {
         rows.push(row("drained", format!("exits in {}", uptime(Duration::from_millis(ms)))));
     }
-    // What only operators are told.
+    // The server returns the following fields only to operators.
     let users = status.users.zip(status.registrations);
     let links = status.connections.zip(status.subscriptions);
     let further = [
@@ -184,17 +185,17 @@ fn members(Checkup { status, .. }: &Checkup) -> Vec<Vec<String>> {
     status.members.iter().map(row).collect()
 }
 
-/// The version of the server that answers, and that others have another one.
+/// The responding server's version, with a note if other servers run different versions.
 fn versions(status: &message::Status) -> Option<String> {
     let own = status.version.as_ref()?;
-    // Whoever has said what it is and no version is older than those that say it.
+    // A member that reports a role but no version predates version reporting, so it counts as different.
     let said = status.members.iter().filter(|member| member.role.is_some());
     let differ = said.map(|member| &member.version).any(|version| version.as_ref() != Some(own));
     let also = if differ { ", and other servers have other versions" } else { "" };
     Some(format!("{}{also}", Escaped::new(own)))
 }
 
-/// State or role, epoch, lag, links and version of a member, as far as they are known.
+/// A member's role or state, epoch, lag, connection count and version as table cells, empty where unknown.
 fn known(member: &MemberStatus, leads: bool) -> [String; 5] {
     let state = match member.state {
         MemberState::Up => member.role.map_or("up", Role::as_str),
@@ -204,7 +205,7 @@ fn known(member: &MemberStatus, leads: bool) -> [String; 5] {
     [
         state.to_owned(),
         said(member.epoch, |epoch| format!("epoch {epoch}")),
-        // The leader is what the others are behind.
+        // Lag is relative to the leader, so omit it for the leader.
         said(member.lag.filter(|_| !leads), |lag| match lag {
             0 => "up to date".to_owned(),
             lag => format!("{lag} behind"),
@@ -226,9 +227,9 @@ fn uptime(time: Duration) -> String {
     }
 }
 
-/// How long one server may take, which answers within a second even where it hears of no leader.
+/// The timeout per server. A server responds within a second even without a leader.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// More than any status has.
+/// An upper bound on the size of a status response.
 const MOST_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\

@@ -1,4 +1,4 @@
-//! `rollcall token`: tokens for tests and scripts.
+//! `rollcall token`: creates and inspects tokens for tests and scripts.
 
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -144,7 +144,7 @@ fn failed(why: &dyn std::fmt::Display) -> Failure {
     Failure::Refused(format!("cannot create a token: {why}"))
 }
 
-/// Rights as the file writes them.
+/// Formats permissions as a TOML inline table.
 fn toml_of(rights: &Value) -> String {
     let members = rights.as_object().into_iter().flatten();
     let members: Vec<_> = members.map(|(name, value)| format!("{name} = {value}")).collect();

@@ -1,4 +1,4 @@
-//! `rollcall watch`: who is there, then every change.
+//! `rollcall watch`: prints the online users, then every event.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -60,7 +60,7 @@ struct Selection {
     all: bool,
 }
 
-/// How many messages come first where none are asked for by number.
+/// The number of history messages for `--messages` without a count.
 const NONE_BEFORE: &str = "0";
 
 impl Watch {
@@ -93,7 +93,7 @@ impl Watch {
         loop {
             let change = tokio::select! {
                 change = watch.next_event() => change,
-                // A resync may be followed by no change.
+                // Check for gaps on client events too, because a resync may not be followed by any change.
                 Some(_) = events.next() => {
                     gaps.warn(&watch);
                     continue;
@@ -198,7 +198,7 @@ fn print_snapshot(watch: &Subscription) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A change on one line, aligned with its neighbours as far as their names allow.
+/// Formats an event as one line, in columns that align unless a name is too long.
 fn describe(change: &WatchChange) -> String {
     let (sign, change) = (sign(change.kind), &change.change);
     let name = Escaped::new(change.username.as_str()).to_string();
@@ -240,12 +240,12 @@ pub(super) fn clock() -> String {
     clock_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
 }
 
-/// The time of day at this Unix time.
+/// The time of day in UTC at this Unix time.
 pub(super) fn clock_at(unix_s: u64) -> String {
     format!("{:02}:{:02}:{:02}Z", unix_s / 3600 % 24, unix_s / 60 % 60, unix_s % 60)
 }
 
-/// A client numbers its subscriptions from 1, and this command makes no other.
+/// A client numbers its subscriptions from 1, and this command makes only one.
 const ONLY: SubscriptionId = SubscriptionId(1);
 const CLOCK_WIDTH: usize = "00:00:00Z".len();
 

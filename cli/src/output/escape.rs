@@ -1,11 +1,11 @@
-//! Text from strangers, made safe to show: names and messages could carry terminal commands, or
-//! letters that turn the reading direction of the rest of the line.
+//! Escapes untrusted text for display. Names and messages could contain terminal escape sequences, or characters
+//! that reverse the text direction of the rest of the line.
 //!
-//! For people only: JSON output needs no such care and stays as it is.
+//! This applies only to human-readable output. JSON output is unchanged.
 
 use std::fmt::{self, Write as _};
 
-/// Displays a text with what could deceive the reader written as `\u{…}`.
+/// Displays text with control and invisible characters escaped as `\u{…}`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Escaped<'a> {
     text: &'a str,
@@ -13,12 +13,12 @@ pub(crate) struct Escaped<'a> {
 }
 
 impl<'a> Escaped<'a> {
-    /// For a text that belongs on one line.
+    /// Escapes text for a single line, including its line breaks.
     pub(crate) const fn new(text: &'a str) -> Self {
         Self { text, keep_lines: false }
     }
 
-    /// For a text of our own that may have several lines, and pieces of others' in it.
+    /// Escapes text but keeps line breaks, for multi-line messages that quote untrusted text.
     pub(crate) const fn lines(text: &'a str) -> Self {
         Self { text, keep_lines: true }
     }
@@ -38,8 +38,8 @@ impl fmt::Display for Escaped<'_> {
     }
 }
 
-/// Control characters, line and paragraph separators, what changes the direction of writing, and
-/// what is not seen at all. Joiners stay: scripts and emoji need them.
+/// Whether a character could mislead a reader: control characters, line and paragraph separators, direction
+/// overrides and invisible characters. Joiners are allowed because some scripts and emoji need them.
 pub(crate) fn deceives(c: char) -> bool {
     c.is_control()
         || matches!(c,

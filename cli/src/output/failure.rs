@@ -1,21 +1,21 @@
-//! Why a command ended without doing its work. Which failure an error is, each command decides.
+//! The ways in which a command can fail. Each command maps its own errors to them.
 
 use std::io;
 
 use clap::error::{ContextKind, ContextValue};
 
-/// A command that did not do its work.
+/// The reason that a command failed, which determines its exit status.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The cluster, or a server that was to start, said no: exit 1.
+    /// The cluster refused a request, or a server failed to start. Exit status 1.
     Refused(String),
-    /// The command line, a variable or the configuration file is wrong: exit 2.
+    /// The command line, an environment variable or the configuration file is invalid. Exit status 2.
     Usage(String),
-    /// The command line is wrong, or help was asked for: clap's own words and status (2 or 0).
+    /// A clap error or help request, with clap's own message and exit status (2 or 0).
     Clap(Box<clap::Error>),
-    /// No server could be reached: exit 3.
+    /// No server could be reached. Exit status 3.
     Unreachable(String),
-    /// Whoever read standard output has gone (`| head`): a quiet exit 0.
+    /// Standard output was closed by its reader, as with `| head`. Exits silently with status 0.
     OutputClosed,
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn redact(value: &str) -> String {
     }
 }
 
-/// For standard output only.
+/// Use this conversion only for errors in writing to standard output.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {

@@ -1,8 +1,7 @@
-//! The log: tracing events to standard error, for people or as JSON, each with the id of the server that
-//! logs it: logs of a cluster are read together.
+//! Writes tracing events to standard error, as text or JSON. Each line has the server's id, because the logs of a
+//! cluster are read together.
 //!
-//! Whatever a stranger sent is escaped before it reaches a terminal. What is logged, and at which
-//! level, is decided where it happens.
+//! Untrusted text is escaped before it can reach a terminal.
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _, Write};
@@ -20,8 +19,7 @@ use tracing_subscriber::reload;
 use super::escape::{Escaped, deceives};
 use crate::settings::flags::LogFormat;
 
-/// Sends the events that pass `filter` to standard error from now on, as those of this server if it is
-/// one.
+/// Starts logging the events that pass `filter` to standard error, tagged with the `server` id if there is one.
 ///
 /// # Panics
 /// If called twice.
@@ -32,7 +30,7 @@ pub(crate) fn start(filter: &str, format: LogFormat, server: Option<NodeId>) {
     let _ = SET_FILTER.set(set_filter);
 }
 
-/// From now on the events are sent that pass this filter.
+/// Replaces the log filter at runtime.
 pub(crate) fn set_filter(filter: &str) {
     if let Some(set) = SET_FILTER.get() {
         set(filter);
@@ -53,10 +51,11 @@ fn subscriber<W>(
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    // It was checked when the settings were read.
+    // The filter was validated when the settings were read.
     let parse = |filter: &str| filter.parse::<Targets>().unwrap_or_default();
     let (filter, handle) = reload::Layer::new(parse(filter));
-    // A log that nobody reads any more is no reason to end: it would tell standard error, and panic.
+    // A closed standard error must not stop the process. The layer would report the write error there too, and
+    // panic.
     let lines = tracing_subscriber::fmt::layer().log_internal_errors(false);
     let lines = match format {
         LogFormat::Human => lines
@@ -73,11 +72,11 @@ where
             .boxed(),
     };
     let subscriber = tracing_subscriber::registry().with(filter).with(lines);
-    // It fails only where the log is gone.
+    // Reloading fails only if the subscriber has been dropped.
     (subscriber.into(), Box::new(move |filter| drop(handle.reload(parse(filter)))))
 }
 
-/// What begins a line: when it happened, and at which server.
+/// Formats the start of a log line: the time and the server id.
 struct Stamp(Option<NodeId>);
 
 impl FormatTime for Stamp {
@@ -99,8 +98,8 @@ fn write_field(
     }
 }
 
-/// Passes JSON on with the server in it, and with what [`deceives`] written as a `\u` escape: in JSON such
-/// a character can only be part of a string.
+/// A log writer that adds the server id to each JSON event, and writes characters matched by [`deceives`] as `\u`
+/// escapes. That is valid because such characters occur only inside JSON strings.
 struct Json<W>(W, Option<NodeId>);
 
 impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for Json<W> {
@@ -114,7 +113,8 @@ impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for Json<W> {
 struct JsonWriter<W>(W, Option<NodeId>);
 
 impl<W: Write> Write for JsonWriter<W> {
-    /// The subscriber writes an event at once, so it begins the object and no character is cut in two.
+    /// The subscriber writes each event in one call, so `bytes` starts with the object's brace and splits no
+    /// character.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut event = String::from_utf8_lossy(bytes).into_owned();
         if let Some(server) = self.1 {

@@ -1,8 +1,7 @@
-//! What a panic does, in whichever thread or task: it is logged as everything else is, and ends the process
-//! with status 1.
+//! The panic hook: a panic in any thread or task is logged and exits the process with status 1.
 //!
-//! A runtime would go on without the task, and with what it has half changed. From a server that has ended
-//! the others take over, and whoever watches over it starts it again.
+//! Otherwise the runtime would continue without the task, on partly updated state. After an exit, the other servers
+//! take over and a supervisor can restart this one.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::PanicHookInfo;
@@ -10,7 +9,7 @@ use std::panic::PanicHookInfo;
 use super::escape::Escaped;
 use crate::output;
 
-/// Lets the next panic end this process; where it is told, the log says.
+/// Installs a hook that logs any panic and exits the process.
 pub(crate) fn end_the_process() {
     std::panic::set_hook(Box::new(|panic| {
         tell(panic);
@@ -27,7 +26,7 @@ fn tell(panic: &PanicHookInfo<'_>) {
         crate::VERSION
     );
     let thread = std::thread::current();
-    // Only where RUST_BACKTRACE asks for it.
+    // A backtrace is captured only if `RUST_BACKTRACE` is set.
     let trace = Backtrace::capture();
     let trace =
         (trace.status() == BacktraceStatus::Captured).then(|| tracing::field::display(trace));
@@ -47,10 +46,10 @@ mod tests {
     use std::net::{SocketAddr, TcpListener, TcpStream};
     use std::process::{Command, Stdio};
 
-    /// Where this very test is to be a server, in a process of its own.
+    /// Set to a listen address when this test runs itself as the server in a child process.
     const LISTEN: &str = "TEST_LISTEN";
 
-    /// The runtime catches what a task panics with, and nobody waits for this one.
+    /// Without the hook this panic would go unnoticed: the runtime catches it, and the task is never awaited.
     #[test]
     fn a_panic_in_any_task_ends_a_server_with_status_1_and_a_line_in_its_log() {
         if let Ok(listen) = std::env::var(LISTEN) {

@@ -1,8 +1,7 @@
-//! The configuration file: TOML, every key known, every value of the right kind.
+//! Parses the TOML configuration file, rejecting unknown keys and values of the wrong type.
 //!
-//! The whole file is checked, also the tables of other commands: one file serves all of them. A
-//! fault names the file, the line, the key, and what would be right. Which value wins over which is
-//! decided by [`super`].
+//! The tables of other commands are validated too, because one file serves all commands. An error names the file,
+//! the line and the key, and suggests a fix. [`super`] decides precedence.
 
 use std::ops::Range;
 use std::path::Path;
@@ -13,14 +12,14 @@ use toml::de::{DeString, DeTable, DeValue};
 use super::{Kind, Said, Setting, nearest};
 use crate::output::failure::redact;
 
-/// What the file says about one setting.
+/// One setting in the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) table: String,
     pub(super) said: Said,
 }
 
-/// Reads a configuration file, as far as it is right.
+/// Reads the valid entries of a configuration file, and collects errors for the rest.
 pub(super) fn read(path: &Path, settings: &[Setting], faults: &mut Vec<String>) -> Vec<Entry> {
     let name = path.display().to_string();
     match rollcall_config_files::read_text(path) {
@@ -32,14 +31,14 @@ pub(super) fn read(path: &Path, settings: &[Setting], faults: &mut Vec<String>) 
     }
 }
 
-/// Takes what is right of the text of a configuration file called `name`.
+/// Parses the text of the configuration file `name`. Returns its valid entries, and collects errors for the rest.
 fn parse(name: &str, text: &str, settings: &[Setting], faults: &mut Vec<String>) -> Vec<Entry> {
     let mut reader = Reader { name, text, settings, faults: Vec::new() };
     let mut entries = Vec::new();
     let (table, errors) = DeTable::parse_recoverable(text);
     for (key, value) in table.get_ref() {
         match value.get_ref() {
-            // The server reads it, from where the setting `auth` says: here.
+            // The server parses this table itself, so point the `auth` setting at this file.
             DeValue::Table(_) if key.get_ref() == AUTH => {
                 entries.push(reader.said("", AUTH, vec![name.to_owned()], &key.span()));
             }
@@ -57,7 +56,7 @@ fn parse(name: &str, text: &str, settings: &[Setting], faults: &mut Vec<String>)
             _ => entries.extend(reader.entry("", key, value)),
         }
     }
-    // What else a line says that is no TOML is a guess.
+    // On a line with a syntax error, other errors are unreliable, so report only the syntax error.
     let no_toml: Vec<_> = errors.iter().map(|it| reader.line(&it.span().unwrap_or(0..0))).collect();
     reader.faults.retain(|(line, _)| !no_toml.contains(line));
     for (line, error) in no_toml.into_iter().zip(&errors) {
@@ -74,7 +73,7 @@ struct Reader<'a> {
     name: &'a str,
     text: &'a str,
     settings: &'a [Setting],
-    /// What is wrong, and in which line.
+    /// Each error's line number and message.
     faults: Vec<(usize, String)>,
 }
 
@@ -132,7 +131,7 @@ impl Reader<'_> {
         Entry { table: table.to_owned(), said: Said { key: key.to_owned(), values, place } }
     }
 
-    /// What an unknown key may have been meant to be.
+    /// Suggests a correction for an unknown key.
     fn advice(&self, table: &str, key: &str) -> String {
         let place = |table: &str| match table {
             "" => "at the top level, above the first [table]".to_owned(),
@@ -164,7 +163,7 @@ impl Reader<'_> {
     }
 }
 
-/// The value as texts that the flag takes.
+/// Converts a TOML value to the strings that the flag accepts.
 fn texts(kind: Kind, value: &DeValue<'_>) -> Result<Vec<String>, &'static str> {
     let text = |value: &DeValue<'_>| value.as_str().map(ToOwned::to_owned);
     match (kind, value) {
@@ -193,13 +192,13 @@ fn texts(kind: Kind, value: &DeValue<'_>) -> Result<Vec<String>, &'static str> {
     }
 }
 
-/// TOML also has hexadecimal, octal and binary numbers; flags do not.
+/// Converts a TOML integer to decimal, because flags accept no hexadecimal, octal or binary numbers.
 fn decimal(number: &toml::de::DeInteger<'_>) -> String {
     i64::from_str_radix(number.as_str(), number.radix())
         .map_or_else(|_| number.to_string(), |value| value.to_string())
 }
 
-/// A line that would be right.
+/// An example of a valid line for this setting.
 fn example(setting: &Setting) -> String {
     let default = setting.arg.get_default_values().first().and_then(|value| value.to_str());
     let key = setting.key.as_str();
@@ -220,7 +219,7 @@ fn example(setting: &Setting) -> String {
     }
 }
 
-/// A text for a setting without a default.
+/// An example value for a setting without a default.
 fn sample(key: &str) -> &'static str {
     match key {
         "advertise" => "ws://rollcall.example:7101/ws",
@@ -244,9 +243,9 @@ fn sample(key: &str) -> &'static str {
     }
 }
 
-/// The table, and the setting that may name another file with it.
+/// The name of the `[auth]` table, and of the setting that names another file with that table.
 const AUTH: &str = "auth";
-/// Likewise for `[[webhooks]]`.
+/// The name of the `[[webhooks]]` tables, and of the setting that names another file with them.
 const WEBHOOKS: &str = "webhooks";
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The flags that several commands share.
 //!
-//! A field's name is its key in the configuration file, its flag makes the name of its environment
-//! variable; [`crate::settings`] reads both from these definitions.
+//! A field's name is its key in the configuration file, and its flag determines the name of its environment
+//! variable. [`crate::settings`] derives both from these definitions.
 
 #![allow(rustdoc::bare_urls, reason = "the comments of flags are what --help prints")]
 
@@ -43,7 +43,7 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// Where the state lives: at most one of the two.
+/// The storage flags, which are mutually exclusive.
 #[derive(Args, Clone, Debug)]
 #[group(multiple = false)]
 pub(crate) struct Storage {
@@ -57,12 +57,12 @@ pub(crate) struct Storage {
     pub(crate) data_dir: Option<PathBuf>,
 }
 
-/// Where a server keeps its state unless told otherwise.
+/// A server's default data directory.
 pub(crate) fn default_data_dir(id: NodeId) -> PathBuf {
     PathBuf::from("rollcall-data").join(id.to_string())
 }
 
-/// What tunes a server; `serve` takes it, and `dev` for each of its servers.
+/// Server settings that `serve` accepts, and that `dev` passes to each of its servers.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Tuning")]
 pub(crate) struct CommonArgs {
@@ -81,7 +81,7 @@ pub(crate) struct CommonArgs {
 }
 
 impl CommonArgs {
-    /// Puts the values into a server's configuration.
+    /// Copies these settings into a server's configuration.
     pub(crate) fn apply(self, config: &mut Config) {
         config.auth = self.auth;
         config.allow_origins = self.allow_origins;
@@ -89,7 +89,7 @@ impl CommonArgs {
     }
 }
 
-/// Flags of the commands that talk to a cluster.
+/// Flags of the commands that connect to a cluster.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Cluster")]
 pub(crate) struct ClientArgs {
@@ -127,7 +127,7 @@ pub(crate) fn ca_error(matches: &clap::ArgMatches) -> Option<String> {
 }
 
 impl ClientArgs {
-    /// What vouches for the servers.
+    /// The CA certificates for verifying servers.
     pub(crate) fn roots(&self) -> Roots {
         self.ca.as_deref().map(Roots::of_file).unwrap_or_default()
     }

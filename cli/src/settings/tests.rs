@@ -1,4 +1,4 @@
-//! Precedence and messages, seen from the command line.
+//! Tests the precedence of settings and their error messages, starting from a command line.
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStringExt as _;
@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use super::flags::LogFormat;
 use super::*;
 
-/// Resolves a command line with these variables and this configuration file.
+/// Resolves a command line with these environment variables and this configuration file text.
 fn resolve(
     arguments: &str,
     environment: &[(&str, &str)],
@@ -14,7 +14,7 @@ fn resolve(
 ) -> Result<Invocation, Failure> {
     let mut arguments: Vec<OsString> =
         format!("rollcall {arguments}").split_whitespace().map(OsString::from).collect();
-    // Deleted with the guard, after the file was read.
+    // The guard deletes the file after it has been parsed.
     let file = text.map(File::new);
     if let Some(file) = &file {
         arguments.push("--config".into());
@@ -40,12 +40,12 @@ impl File {
 
 impl Drop for File {
     fn drop(&mut self) {
-        // What is left behind in the temporary folder does no harm.
+        // A leftover temporary file is harmless.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-/// The values a command line ends up with, by the flags it would take to say so.
+/// The resolved settings of a command line, expressed as flags.
 fn values(arguments: &str, environment: &[(&str, &str)], text: Option<&str>) -> Vec<String> {
     let invocation = match resolve(arguments, environment, text) {
         Ok(invocation) => invocation,
@@ -216,7 +216,7 @@ fn what_excludes_another_setting_is_decided_by_the_higher_source() {
     );
     let both = resolve("serve --in-memory --data-dir d", &[], None);
     assert!(matches!(both, Err(Failure::Clap(_))));
-    // Names on the command line rule out the filters that stand elsewhere.
+    // Usernames on the command line override the filters from the environment and the file.
     let watch = values("watch ann", &[("ROLLCALL_ALL", "yes")], Some("[watch]\nprefix = 'a'"));
     assert!(!watch.iter().any(|flag| flag.starts_with("--prefix")), "{watch:?}");
     assert!(!watch.contains(&"--all".to_owned()), "{watch:?}");
@@ -271,7 +271,7 @@ fn a_fault_in_the_environment_names_the_variable() {
     fault("ROLLCALL_IN_MEMORY", "maybe", &["ROLLCALL_IN_MEMORY", "true or false"]);
     fault("ROLLCALL_LOG_FORMAT", "xml", &["ROLLCALL_LOG_FORMAT", "human, json"]);
     fault("ROLLCALL_LOG", "inof", &["ROLLCALL_LOG", "level"]);
-    // What the command has no use for is not looked at.
+    // Variables that the command does not use are not validated.
     assert!(resolve("serve", &[("ROLLCALL_COUNT", "x")], None).is_ok());
 }
 
@@ -299,7 +299,8 @@ fn a_misspelt_variable_is_noticed_and_those_of_others_are_not() {
     let [doubt] = &doubts(&["ROLLCALL_HARTBEAT_MS"])[..] else { panic!("it is one slip") };
     assert!(doubt.ends_with("did you mean ROLLCALL_HEARTBEAT_MS?"), "{doubt}");
     assert_eq!(doubts(&["ROLLCALL_SERVERS", "ROLLCALL_LISTEN_ADDRESS"]).len(), 2);
-    // Settings of this and other commands, those of our tests, and what Kubernetes sets.
+    // No warnings for the settings of any command, for the test suite's variables, or for those that Kubernetes
+    // sets.
     let known = ["ROLLCALL_LOG", "ROLLCALL_HEARTBEAT_MS", "ROLLCALL_BIN", "ROLLCALL_HUNT"];
     let service = ["ROLLCALL_SERVICE_HOST", "ROLLCALL_SERVER_PORT_7101_TCP", "ROLLCALL_PORT"];
     assert_eq!(doubts(&[&known[..], &service].concat()), Vec::<String>::new());

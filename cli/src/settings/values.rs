@@ -1,7 +1,7 @@
-//! Texts to values: what the command line, the environment and the file have in common.
+//! Value parsers shared by the command line, the environment and the configuration file.
 //!
-//! Every parser answers a fault with what the value must be ("must be …"), so that the reader of
-//! the message needs no other page. Which setting uses which parser is [`super::flags`]'.
+//! Each error says what the value must be ("must be …"), so that users need not look it up. [`super::flags`]
+//! assigns the parsers to settings.
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -17,7 +17,7 @@ use rollcall_shared::meta::Meta;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
-/// How long a client command may take: `5s`, `500ms`, `2m` or plain seconds.
+/// A duration for a client command, written as `5s`, `500ms`, `2m` or a number of seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timeout(pub(crate) Duration);
 
@@ -61,7 +61,7 @@ pub(crate) fn ip_address(text: &str) -> Result<IpAddr, String> {
     text.parse().map_err(|_| "must be an IP address without a port, such as 0.0.0.0".to_owned())
 }
 
-/// `2=ws://host:port/peer`.
+/// Parses a node id and peer URL, such as `2=ws://host:port/peer`.
 pub(crate) fn member(text: &str) -> Result<(NodeId, String), String> {
     let (id, url) = text
         .split_once('=')
@@ -71,7 +71,7 @@ pub(crate) fn member(text: &str) -> Result<(NodeId, String), String> {
     Ok((id, url))
 }
 
-/// `10.0.0.0/8`, or one address.
+/// Parses a network such as `10.0.0.0/8`, or a single IP address.
 pub(crate) fn network(text: &str) -> Result<IpNet, String> {
     let one = |_| text.parse::<IpAddr>().map(IpNet::from);
     text.parse().or_else(one).map_err(|_| "must be a network such as 10.0.0.0/8".to_owned())
@@ -111,7 +111,7 @@ pub(crate) fn subject(text: &str) -> Result<String, String> {
     })
 }
 
-/// An object of lists and truth values; whether the rights are known, the server says.
+/// Checks only that the permissions are a JSON object. The server validates their names.
 pub(crate) fn rights(text: &str) -> Result<String, String> {
     let rights: Option<serde_json::Map<String, serde_json::Value>> =
         serde_json::from_str(text).ok();
@@ -160,8 +160,8 @@ pub(crate) fn log_address(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// A level, or targets with levels. A lone word that is no level is refused, although the filter's
-/// own parser would take it for the name of a target and so switch off everything else.
+/// Validates a log filter: a level, or targets with levels. Any other bare word is rejected, because `Targets`
+/// would read it as a target name and disable all other logging.
 pub(crate) fn log_filter(text: &str) -> Result<String, String> {
     let is_meant = |directive: &str| {
         let directive = directive.trim();

@@ -82,7 +82,7 @@ impl Claim<'_> {
     fn subject(&self) -> Result<Subject, String> {
         let text = match self.value {
             Some(Value::String(text)) => text.clone(),
-            // Larger numbers are rounded, which could give two users one subject.
+            // Larger numbers are parsed as floats and rounded, which could give two users the same subject.
             Some(Value::Number(number)) if !number.is_f64() => number.to_string(),
             _ => return Err(self.expected("a string or a 64-bit integer that identifies the user")),
         };
@@ -94,7 +94,7 @@ impl Claim<'_> {
         Ok(seconds.transpose()?.map(|seconds| (seconds * 1000.0) as u64))
     }
 
-    /// The time in seconds, which must not be in the future.
+    /// The claim's value in Unix seconds. Fails if that time is in the future.
     fn past_time(&self, now_ms: u64) -> Result<Option<u64>, String> {
         let latest_ms = now_ms + CLOCK_SKEW_MS;
         match self.time_ms()? {
@@ -118,7 +118,7 @@ pub(super) fn expiry_warning(ends_at_ms: u64) -> Option<String> {
 
 const UNIX_TIME: &str = "a number of seconds since 1970";
 const MILLISECONDS: &str = "it looks like milliseconds, but JWT times are in seconds";
-/// The year 33658, or 2001 if the issuer meant milliseconds.
+/// A threshold for JWT times given in the wrong unit: the year 33658, or 2001 if the issuer meant milliseconds.
 const IMPLAUSIBLE_MS: u64 = 1_000_000_000_000_000;
 /// How far the issuer's clock may be ahead.
 const CLOCK_SKEW_MS: u64 = 30_000;

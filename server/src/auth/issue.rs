@@ -1,4 +1,4 @@
-//! Tokens for tests and scripts: made here, and explained.
+//! Creates and inspects tokens for tests and scripts.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -22,18 +22,18 @@ pub struct SigningKey {
     public: Jwk,
 }
 
-/// What a token is to say.
+/// The claims of a token to be issued.
 #[derive(Clone, Debug)]
 pub struct Wish<'a> {
-    /// Whose it is.
+    /// The `sub` claim.
     pub subject: &'a str,
-    /// How long it is good, in seconds.
+    /// The token's lifetime, in seconds.
     pub seconds: u64,
-    /// Who signs it, if that is asked for.
+    /// The optional `iss` claim.
     pub issuer: Option<&'a str>,
-    /// Whom it is for, if that is asked for.
+    /// The optional `aud` claim.
     pub audience: Option<&'a str>,
-    /// Its rights, as a JSON object; the defaults, if there is none.
+    /// The token's permissions as a JSON object, or `None` for the defaults.
     pub rights: Option<&'a Value>,
 }
 
@@ -65,10 +65,10 @@ impl Wish<'_> {
 }
 
 impl SigningKey {
-    /// The key of a PEM file, for ES256; whether it was made, because there was no such file.
+    /// Reads an ES256 key from a PEM file, creating the file if it is missing. Also returns whether it was created.
     ///
     /// # Errors
-    /// The file is of something else, or cannot be written.
+    /// The file does not contain such a key, or cannot be written.
     pub fn open(file: &Path) -> io::Result<(Self, bool)> {
         let made = !file.exists();
         if made {
@@ -88,10 +88,10 @@ impl SigningKey {
         Ok((Self { key, id, public }, made))
     }
 
-    /// Puts its public half among the keys of this file, for `keys` of `[auth]`; whether it was not there yet.
+    /// Adds the public key to the JWKS in `file`, for `keys` in `[auth]`. Returns false if it was already there.
     ///
     /// # Errors
-    /// The file holds something else, or cannot be written.
+    /// The file is not a JWKS, or cannot be written.
     pub fn publish(&self, file: &Path) -> io::Result<bool> {
         let mut set = match rollcall_config_files::read_text(file) {
             Ok(text) => super::keys::parse_key_set(&text).map_err(io::Error::other)?,
@@ -106,20 +106,20 @@ impl SigningKey {
         Ok(!is_there)
     }
 
-    /// A token that says so.
+    /// Signs a token with the given claims.
     ///
     /// # Errors
-    /// The key cannot sign.
+    /// Signing fails.
     pub fn sign(&self, wish: &Wish<'_>) -> io::Result<String> {
         let header = Header { kid: Some(self.id.clone()), ..Header::new(Algorithm::ES256) };
         encode(&header, &wish.claims(), &self.key).map_err(io::Error::other)
     }
 }
 
-/// A new static token, and its SHA-256 in hex.
+/// Generates a static token, and returns it with its SHA-256 in hex.
 ///
 /// # Errors
-/// The system gives no random bytes.
+/// The system's random number generator fails.
 pub fn static_token() -> io::Result<(String, String)> {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let mut random = [0; 24];
@@ -129,7 +129,7 @@ pub fn static_token() -> io::Result<(String, String)> {
     Ok((token, digest))
 }
 
-/// What a signed token says, whether or not anybody accepts it.
+/// Decodes a JWT's claims without verifying the token.
 #[must_use]
 pub fn claims(token: &str) -> Option<Value> {
     insecure_decode::<Value>(token).ok().map(|token| token.claims)
@@ -141,14 +141,14 @@ pub fn expiry_warning(exp: f64) -> Option<String> {
     super::claims::expiry_warning((exp * 1000.0) as u64)
 }
 
-/// Says what the table `[auth]` of a file makes of tokens.
+/// Checks tokens against the `[auth]` table of a configuration file.
 pub struct Judge(Auth);
 
 impl Judge {
-    /// Reads the table.
+    /// Reads the `[auth]` table of `file`.
     ///
     /// # Errors
-    /// Why it cannot be used.
+    /// The file is unreadable or the table is invalid.
     pub fn open(file: &Path) -> Result<Self, AuthError> {
         Auth::load(file).map(Self).map_err(first)
     }
@@ -164,10 +164,10 @@ impl Judge {
         Ok(())
     }
 
-    /// Whose a token is, and its rights as JSON.
+    /// Validates a token and returns a description of its subject and permissions.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// The reason why the token is rejected.
     pub fn judge(&self, token: &str) -> Result<String, String> {
         let grant = self.0.check(token, clock::unix_millis()).map_err(|it| it.detail)?;
         let rights = rollcall_shared::json::text(&grant.rights.to_wire());

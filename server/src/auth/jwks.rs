@@ -19,7 +19,7 @@ pub(crate) struct RemoteKeys {
 }
 
 struct State {
-    /// The last good keys.
+    /// The keys from the last successful fetch.
     keys: Option<Arc<KeySet>>,
     /// Whether a fetch is requested or in flight.
     is_fetching: bool,
@@ -33,7 +33,7 @@ impl RemoteKeys {
         Self { url, state: watch::Sender::new(state) }
     }
 
-    /// The last good keys, if any fetch has succeeded.
+    /// The keys from the last successful fetch, if any.
     pub(super) fn keys(&self) -> Option<Arc<KeySet>> {
         self.state.borrow().keys.clone()
     }
@@ -62,7 +62,7 @@ impl RemoteKeys {
         self.state.borrow().is_fetching
     }
 
-    /// Returns false if no fetch is in flight.
+    /// Waits for the current fetch to finish. Returns false if none is in flight.
     pub(super) async fn wait_for_fetch(&self) -> bool {
         let is_fetching = self.state.borrow().is_fetching;
         self.wait_until(false, FETCH_TIMEOUT).await;
@@ -74,7 +74,8 @@ impl RemoteKeys {
         KeySet::from_response(&body.map_err(|error| error.to_string())?)
     }
 
-    /// Ends a fetch, which failed if there are no `keys`. Returns whether a key in use may be gone.
+    /// Records the result of a fetch; `None` means that it failed. Returns whether a key in use may have been
+    /// removed.
     pub(super) fn store(&self, keys: Option<KeySet>) -> bool {
         let keeps_all = |old: &KeySet, new: &KeySet| {
             old.keys.iter().all(|old| new.keys.iter().any(|it| it.fingerprint == old.fingerprint))
@@ -88,7 +89,7 @@ impl RemoteKeys {
         !is_kept
     }
 
-    /// Fetches the keys periodically and on demand. Calls `on_removal` when a key in use may be gone.
+    /// Fetches the keys periodically and on demand. Calls `on_removal` when a key in use may have been removed.
     pub(crate) async fn refresh(&self, on_removal: impl Fn()) -> Infallible {
         self.keep_fresh(|| fetch_logged(self), on_removal).await
     }
@@ -142,7 +143,7 @@ async fn fetch_logged(remote: &RemoteKeys) -> Option<KeySet> {
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// Any client can send an unknown key id, so this limits the load on the provider.
+/// Minimum time between on-demand fetches. Any client can send an unknown key id, so this protects the provider.
 const DEMAND_INTERVAL: Duration = Duration::from_secs(10);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_BYTES: usize = 1024 * 1024;
@@ -156,7 +157,7 @@ mod tests {
 
     use super::*;
 
-    /// The simulated seconds at which fetches start, given those at which unknown keys arrive.
+    /// Returns the simulated times at which fetches start, given those at which unknown keys arrive, in seconds.
     async fn fetches(demands: &[u64], is_up: fn(u64) -> bool, end: u64) -> Vec<u64> {
         let remote = RemoteKeys::new(Url::parse("https://id.invalid").unwrap());
         let (start, fetches) = (Instant::now(), RefCell::new(Vec::new()));

@@ -10,7 +10,7 @@ use super::jwks::RemoteKeys;
 use super::keys::Key;
 use super::{Cause, Digest, Rejection, quoted};
 
-/// The keys of `keys` and `secret_file`.
+/// The verification keys from the settings `keys` and `secret_file`.
 #[derive(Default)]
 pub(super) struct Verifier {
     pub(super) local: Vec<Key>,
@@ -18,7 +18,8 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// Whether connections authenticated with this key may stay. For a new URL, its first fetch decides.
+    /// Whether connections authenticated with this key may stay open. True until the first fetch of a new JWKS URL
+    /// ends.
     pub(super) fn trusts(&self, fingerprint: &Digest) -> bool {
         let has = |keys: &[Key]| keys.iter().any(|key| key.fingerprint == *fingerprint);
         let is_remote =
@@ -32,7 +33,7 @@ impl Verifier {
         let fetched = self.remote.as_ref().and_then(|remote| remote.keys());
         let keys = || self.local.iter().chain(fetched.iter().flat_map(|set| &set.keys));
         let mut validation = Validation::new(header.alg);
-        // The library's errors for claims name no values.
+        // Claims are validated separately, because the library's errors omit the offending values.
         (validation.validate_exp, validation.validate_aud) = (false, false);
         validation.required_spec_claims.clear();
         for key in keys().filter(|key| key.suits(&header)).take(MAX_ATTEMPTS) {
@@ -86,5 +87,5 @@ fn mismatch(header: &Header, keys: &[&Key]) -> String {
     format!("no configured key matches: {actual}; expected {}", expected.join(" or "))
 }
 
-/// Bounds the work for a token without a key id.
+/// Maximum number of keys tried for one token. Bounds the work for a token without a key id.
 const MAX_ATTEMPTS: usize = 16;

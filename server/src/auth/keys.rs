@@ -18,7 +18,7 @@ pub(super) struct Key {
     pub(super) id: Option<String>,
     /// Identifies the key material across reloads.
     pub(super) fingerprint: Digest,
-    /// All of one family, so that a token cannot have a public key used as a secret.
+    /// The allowed algorithms. They are of one family, so a token cannot make a public key serve as an HMAC secret.
     pub(super) algorithms: Vec<Algorithm>,
     pub(super) key: DecodingKey,
 }
@@ -27,7 +27,7 @@ pub(super) struct Key {
 #[derive(Default)]
 pub(super) struct KeySet {
     pub(super) keys: Vec<Key>,
-    /// Why each of the other signature keys is unusable.
+    /// The reason for each signature key that was skipped as unusable.
     pub(super) skipped: Vec<String>,
 }
 
@@ -94,7 +94,7 @@ impl Key {
         {
             return Err(format!("is too short; use an RSA key of at least {MIN_RSA_BITS} bits"));
         }
-        // Detects a key that does not suit its algorithm before the first client does.
+        // Detect a key that does not match its algorithm at load time, not when the first client connects.
         crypto::verify("", b"", &key, algorithms[0])
             .map_err(|_| format!("is not a valid {:?} key", algorithms[0]))?;
         Ok(Self { id: None, fingerprint, algorithms: algorithms.to_vec(), key })
@@ -212,7 +212,8 @@ fn json_keys(text: &str) -> Result<Vec<Result<Key, String>>, String> {
     Ok(keys)
 }
 
-/// Providers publish encryption keys and newer key types in the same set. Those deserve no warning.
+/// Whether a JWK is a supported signature key. Providers also publish encryption keys and newer key types, which
+/// are skipped without a warning.
 fn is_supported(jwk: &Value) -> bool {
     let is = |field: &str, known: &dyn Fn(&str) -> bool| jwk[field].as_str().is_none_or(known);
     is("use", &|usage| usage == "sig")
@@ -224,7 +225,7 @@ fn is_supported(jwk: &Value) -> bool {
 const MAX_KEYS: usize = 100;
 /// RFC 7518, section 3.2: an HS256 key is at least as long as the hash.
 const MIN_KEY_BYTES: usize = 32;
-/// RFC 7518, section 3.3.
+/// Minimum RSA key size, from RFC 7518, section 3.3.
 const MIN_RSA_BITS: usize = 2048;
 
 #[cfg(test)]

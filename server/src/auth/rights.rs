@@ -1,4 +1,4 @@
-//! Permissions, as a token's rights claim or its entry in `[auth.tokens]` states them, and their patterns.
+//! Permissions from a token's rights claim or its entry in `[auth.tokens]`, and matching of name patterns.
 
 use std::collections::BTreeSet;
 
@@ -59,7 +59,7 @@ impl Claimed {
     }
 }
 
-/// What a token may do where it omits a permission: the setting `default_rights`.
+/// The setting `default_rights`, which applies to permissions that a token omits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Defaults {
     /// Join and read every room, look up every user and request sequence numbers.
@@ -76,9 +76,9 @@ pub(crate) struct Permissions {
     pub(crate) watch: Vec<String>,
     pub(crate) numbers: bool,
     pub(crate) admin: bool,
-    /// Patterns over room names.
+    /// Patterns for the rooms that the subject may publish to.
     pub(crate) publish: Vec<String>,
-    /// Patterns over subjects.
+    /// Patterns for the subjects that this token may send notifications to.
     pub(crate) publish_users: Vec<String>,
     /// Rooms that the subject may join and read, without their nested rooms.
     pub(crate) rooms: Option<BTreeSet<RoomName>>,
@@ -112,7 +112,7 @@ impl Permissions {
         Self { register: all(), look_up: all(), watch: all(), numbers: true, ..Self::default() }
     }
 
-    /// Every permission that is not an operator's, and those too if `admin`.
+    /// All client permissions, plus the operator's if `admin` is set.
     pub(crate) fn unrestricted(admin: bool) -> Self {
         let (publish, publish_users) = (vec!["*".to_owned()], vec!["*".to_owned()]);
         Self { admin, publish, publish_users, ..Self::for_all_names() }
@@ -138,7 +138,7 @@ impl Permissions {
         self
     }
 
-    /// Whether `register` leaves the member's name open, as for a back end that registers many users.
+    /// Whether a `register` pattern allows arbitrary member names, as for a back end that registers many users.
     pub(crate) fn registers_others(&self) -> bool {
         let mut members = self.register.iter().filter_map(|pattern| pattern.rsplit('/').next());
         members.any(|member| member.contains('*') && !member.contains(SUBJECT))
@@ -166,18 +166,18 @@ impl Permissions {
     }
 }
 
-/// Whether one of the patterns names this, for this subject.
+/// Whether any pattern matches `name`, with `{sub}` standing for `subject`.
 pub(crate) fn names(patterns: &[String], subject: &str, name: &str) -> bool {
     patterns.iter().any(|pattern| is_named_by(pattern, subject, name))
 }
 
-/// Whether the patterns name all that begins so; everything, where nothing is said of the beginning.
+/// Whether the patterns match every name that starts with `prefix`. An empty prefix means all names.
 pub(crate) fn may_watch(patterns: &[String], subject: &str, prefix: &str) -> bool {
     patterns.iter().any(|it| it.ends_with('*') && is_named_by(it, subject, prefix))
 }
 
-/// `*` stands for any characters, `{sub}` for the subject and nothing else: one with a `/` in it could pose as
-/// a name in somebody's room, and matches nothing.
+/// Matches `name` against a pattern in which `*` is a wildcard and `{sub}` is the literal subject. A subject that
+/// contains `/` never matches `{sub}`, because it could impersonate a room member.
 fn is_named_by(pattern: &str, subject: &str, name: &str) -> bool {
     if pattern.contains(SUBJECT) && subject.contains('/') {
         return false;
@@ -196,7 +196,7 @@ fn is_named_by(pattern: &str, subject: &str, name: &str) -> bool {
     })
 }
 
-/// What stands for the subject in a pattern.
+/// The placeholder for the subject in a pattern.
 const SUBJECT: &str = "{sub}";
 
 #[cfg(test)]
@@ -229,7 +229,7 @@ mod tests {
             ("*-bot", "a-bot", "a-bot2"),
             ("a*b*c", "a-b-c", "ac"),
             ("ab*ba", "abba", "aba"),
-            // The subject means itself, whatever is in it.
+            // A `*` in the subject is not a wildcard.
             ("{sub}", "a*n", "aXn"),
             ("*/{sub}", "room/a*n", "room/aXn"),
         ] {

@@ -109,7 +109,7 @@ impl Auth {
         Ok(())
     }
 
-    /// Reads a file, and has the server reload it when it changes.
+    /// Reads a file and registers it for automatic reloading.
     fn read<T>(
         &mut self,
         setting: &str,
@@ -135,7 +135,7 @@ impl Auth {
     fn add_token(&mut self, digest: &str, entry: &Spanned<DeValue<'_>>) -> Result<(), String> {
         let entry = Entry::deserialize(ValueDeserializer::from(entry.clone()));
         let Entry { sub, rights } = entry.map_err(|error| {
-            // The parser's other messages quote the file.
+            // The parser's other messages quote the file, which may contain a token.
             let cause = Some(error.message()).filter(|it| it.starts_with("missing field"));
             format!("{}. {TOKEN_FORMAT}", cause.unwrap_or("invalid entry"))
         })?;
@@ -151,7 +151,7 @@ impl Auth {
     }
 }
 
-/// One string or a list of them.
+/// Parses a string or a list of strings.
 fn strings(value: &DeValue<'_>) -> Option<Vec<String>> {
     match value {
         DeValue::Array(all) => {
@@ -185,7 +185,7 @@ const PERMISSIVE: &str = "[auth] uses permissive default rights: a token that do
 mod tests {
     use super::*;
 
-    /// `open-sesame`.
+    /// The SHA-256 of the token `open-sesame`.
     const SESAME: &str = "d7ecdf25eaf3deba0f2628771dbdd22d4138ab6cf38f91ed02a2ca0dec7c8ab7";
 
     fn table(entry: &str) -> Result<Auth, Vec<String>> {

@@ -1,11 +1,11 @@
-//! A change on its way to subscribers, with a cache that lets a protocol encode it once per server.
+//! A change to be sent to subscribers, with a cache that lets a protocol encode it once per server.
 
 use std::sync::{Arc, OnceLock};
 
 use rollcall_replica::Change;
 use rollcall_replica::history::Kept;
 
-/// A change and its encoded form, made when the first subscriber needs it. Clones share both.
+/// A change and its encoding, which is computed when the first subscriber needs it. Clones share both.
 #[derive(Clone, Debug)]
 pub(crate) struct Announcement(Arc<Inner>);
 
@@ -32,10 +32,10 @@ impl Kept for Announcement {
     }
 
     fn memory_bytes(&self) -> usize {
-        // The encoded form repeats the change with the names of its fields around it.
+        // The cached encoding holds the change's data a second time, plus field names.
         2 * self.0.change.memory_bytes() + ENCODED_BYTES
     }
 }
 
-/// The names of the fields, the numbers and the heads of the two allocations.
+/// Estimated overhead of an encoded change: field names, numbers and two allocation headers.
 const ENCODED_BYTES: usize = 200;

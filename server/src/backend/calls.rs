@@ -11,7 +11,7 @@ use rollcall_replica::{Directory, Refused};
 use rollcall_shared::id::{ClientId, Subject, Username};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// The callers' end of the channel.
+/// The callers' end of the channel for sessionless writes.
 #[derive(Clone)]
 pub(crate) struct Calls {
     requests: mpsc::Sender<Request>,
@@ -26,7 +26,7 @@ pub(crate) struct WebhookView {
     pub(crate) webhooks: Webhooks,
 }
 
-/// The node's end of the channel.
+/// The node's end of the channel for sessionless writes.
 pub(crate) struct CallPort {
     requests: mpsc::Receiver<Request>,
     /// The request that woke the node.
@@ -59,7 +59,7 @@ impl Calls {
         self.call_with(call, None).await
     }
 
-    /// Like [`Self::call`], unless the log revokes `token` first.
+    /// Like [`Self::call`], but the write is refused if an earlier log entry revoked `token`.
     pub(crate) async fn call_with(
         &self,
         call: Call,
@@ -73,7 +73,7 @@ impl Calls {
         result.await.unwrap_or(Err(Refused::OutcomeUnknown))
     }
 
-    /// Ends the session's registrations that `allows` refuses, once after each revocation of the subject.
+    /// Removes the session's registrations that `allows` rejects. Runs once after each revocation of the subject.
     pub(crate) async fn restrict(
         &self,
         client: &ClientId,
@@ -122,7 +122,7 @@ impl CallPort {
         }
     }
 
-    /// Shows the applied state to its readers and to the webhook sender.
+    /// Publishes the applied state to waiting readers and to the webhook sender.
     pub(super) fn publish(&mut self, directory: &Directory, is_sender: bool) {
         for reader in self.readers.drain(..) {
             // The client may have disconnected.
@@ -138,7 +138,7 @@ impl CallPort {
         });
     }
 
-    /// Completes calls. The backend must already show the state that includes them.
+    /// Sends results to the callers. The state that includes their writes must already be published.
     pub(super) fn complete(
         &mut self,
         mut poll: impl FnMut() -> Option<(CallId, Result<Called, Refused>)>,
@@ -158,7 +158,7 @@ impl CallPort {
     }
 }
 
-/// Further callers wait for space in the channel.
+/// Capacity of the call channel. Further callers wait for space.
 const QUEUED: usize = 256;
-/// Bounds the work between two heartbeats; a call can hold 100 messages.
+/// Maximum calls per round. Bounds the work between two heartbeats; a call can hold 100 messages.
 const PER_ROUND: usize = 128;

@@ -1,5 +1,5 @@
-//! One server of the built-in cluster: the thread that owns the replicated state, its links to the other
-//! servers, and what it keeps on disk. It is a [`crate::backend`].
+//! The [`crate::backend`] for a server of the built-in cluster: the node that owns the replicated state, the peer
+//! connections and the storage.
 
 mod backup;
 pub mod data;
@@ -43,13 +43,13 @@ use published::Published;
 pub use rescue::Remains;
 use storage::{Disk, Memory, Opened, Storage};
 
-/// A server of the cluster that does not run yet.
+/// A cluster server that has been opened but not started.
 pub(crate) struct Member {
     published: Arc<Published>,
     backend: Arc<OfMember>,
     port: CallPort,
     replica: Replica,
-    /// The folder, unless all is in memory.
+    /// The open data directory, or `None` if the state is kept in memory.
     opened: Option<Opened>,
     arrivals: mpsc::Receiver<Arrival>,
     copies: mpsc::Receiver<oneshot::Sender<Copied>>,
@@ -58,7 +58,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Opens the folder that the configuration names, or begins with nothing.
+    /// Opens the configured data directory, or starts with an empty state if there is none.
     pub(crate) fn open(context: Arc<Context>) -> Result<Self, StartError> {
         let (settings, seed) = replica_config(&context.config)?;
         let opened = match &context.config.data_dir {
@@ -103,7 +103,7 @@ impl Source for Member {
         Arc::<OfMember>::clone(&self.backend)
     }
 
-    /// Starts what writes to the disk, too.
+    /// Also starts the storage threads.
     fn start(self: Box<Self>, ends: Ends) -> io::Result<Run> {
         let Self {
             published, replica, opened, arrivals, copies, successions, changes, port, ..
@@ -122,24 +122,24 @@ impl Source for Member {
             let inbox =
                 node::Inbox { shards: of_shards, peers, clients, copies, successions, changes };
             let node = Node::new(published, replica, storage, shards, port, over).run(inbox);
-            // On one thread: what has come from other servers is read before a deadline is judged that it
-            // would have met.
+            // Sharing a thread lets the node read peer input before it checks a deadline that the input would have
+            // met.
             async move { _ = tokio::join!(links, node) }.boxed_local()
         }))
     }
 }
 
-/// What the front sees of a member.
+/// The handle through which the service and the HTTP server reach a cluster server's node.
 struct OfMember {
     calls: Calls,
     published: Arc<Published>,
-    /// Where the links to other servers are made.
+    /// Passes incoming peer connections to the task that manages them.
     to_links: mpsc::Sender<Arrival>,
-    /// Where to ask for a copy of all of the state.
+    /// Requests a copy of the whole state for a backup.
     to_copy: mpsc::Sender<oneshot::Sender<Copied>>,
-    /// Where to ask for another leader.
+    /// Requests a leadership transfer.
     to_succeed: mpsc::Sender<oneshot::Sender<()>>,
-    /// Where to ask for other members.
+    /// Requests a membership change.
     to_change: mpsc::Sender<AskedChange>,
 }
 
@@ -162,7 +162,7 @@ impl Backend for OfMember {
 
     fn hand_over(&self) -> BoxFuture<'_, ()> {
         let (to, done) = oneshot::channel();
-        // Where the node has ended there is nothing left to hand over.
+        // If the node has stopped, there is no leadership to transfer.
         let asked = async {
             if self.to_succeed.send(to).await.is_ok() {
                 done.await.unwrap_or_default()
@@ -202,7 +202,7 @@ impl PeerEndpoint for OfMember {
     }
 }
 
-/// Looks whether a server with this configuration can use its folder, and changes nothing in it.
+/// Checks that a server with this configuration can use its data directory, without modifying it.
 pub(crate) fn check_folder(config: &Config) -> Result<(), StartError> {
     let Some(path) = &config.data_dir else { return Ok(()) };
     let folder = look_at_folder(path).map_err(StartError::Folder)?;
@@ -213,7 +213,7 @@ pub(crate) fn check_folder(config: &Config) -> Result<(), StartError> {
     folder.map_or(Ok(()), |folder| read_folder(path, folder, &settings.consensus).map(drop))
 }
 
-/// Opens the folder of a server.
+/// Locks, recovers and opens a server's data directory.
 fn open_folder(
     path: &Path,
     settings: &rollcall_replica::Config,
@@ -228,7 +228,7 @@ fn open_folder(
     read.open(journal_bytes, seed).map_err(|fault| StartError::Storage(path.to_owned(), fault))
 }
 
-/// Reads the folder of a server, and looks whether it is that of this one.
+/// Reads a data directory and checks that it belongs to this server and cluster.
 fn read_folder(
     path: &Path,
     folder: DiskFolder,
@@ -244,8 +244,9 @@ fn read_folder(
     if stored.readmitted && consensus.members.count() == 1 {
         return Err(StartError::NobodyToCopyFrom(path.to_owned()));
     }
-    // They are named at the first start; later the log counts, and says where each is once they were changed. Who has
-    // no vote yet may still join them.
+    // The configuration defines the members at the first start. After that the log does, and it also holds their
+    // addresses once the membership has changed. A non-voter may be missing from the list because it can still
+    // join.
     let unknown = stored.members().filter(|found| {
         let known = |id| consensus.members.contains(id) || found.number() > 0;
         !found.ids().all(known) || (stored.voter && !found.contains(consensus.me))
@@ -259,7 +260,7 @@ fn read_folder(
     }
 }
 
-/// What a folder says of the members where a server with this configuration is told something else.
+/// A hint for the operator if the member list in the data directory differs from the configured one.
 pub(crate) fn hint_of_folder(config: &Config) -> Option<String> {
     let folder = look_at_folder(config.data_dir.as_ref()?).ok()??;
     let (settings, _) = replica_config(config).ok()?;
@@ -267,7 +268,7 @@ pub(crate) fn hint_of_folder(config: &Config) -> Option<String> {
     other_members(read.stored(), &settings.consensus.members)
 }
 
-/// The servers that count where `told` names others, or other places.
+/// Describes the stored member list if the configured one has different servers or addresses.
 fn other_members(stored: &Stored, told: &Members) -> Option<String> {
     let found = stored.members()?;
     let same = |(id, url): &(NodeId, String)| {
@@ -287,11 +288,11 @@ fn other_members(stored: &Stored, told: &Members) -> Option<String> {
     ))
 }
 
-/// What the replica is told at its start, and a random number besides.
+/// Builds the replica's configuration. Also returns a random seed for the journal.
 fn replica_config(config: &Config) -> Result<(rollcall_replica::Config, u64), StartError> {
     let random = || getrandom::u64().map_err(StartError::Randomness);
     let me = config.id;
-    // Where the others reach this one is theirs to know.
+    // A server does not need its own peer URL.
     let members = config.members.iter().cloned().chain([(me, String::new())]);
     let members = Members::of(members.collect());
     let members = members.expect("a configuration without faults names each server once");
@@ -304,7 +305,7 @@ fn replica_config(config: &Config) -> Result<(rollcall_replica::Config, u64), St
         new_boot: Boot(random()?),
         genesis: Genesis {
             cluster: ClusterId(random()?),
-            // Above every revision of an earlier life: none made a million changes a second.
+            // Higher than any revision of an earlier incarnation, assuming fewer than a million changes per second.
             first_revision: Revision(clock::unix_millis() << 10),
         },
         seed: random()?,
@@ -325,12 +326,12 @@ fn replica_config(config: &Config) -> Result<(rollcall_replica::Config, u64), St
     Ok((config, random()?))
 }
 
-/// The replica of a server that has nothing stored.
+/// Creates a replica with no stored state.
 #[cfg(test)]
 pub(crate) fn start_replica(config: &Config) -> Result<Replica, StartError> {
     let (settings, _) = replica_config(config)?;
     Ok(Replica::new(clock::now(), settings, Stored::empty(config.id)))
 }
 
-/// The most live sessions of the cluster.
+/// Maximum number of live sessions in the cluster.
 const MAX_SESSIONS: usize = 1_000_000;

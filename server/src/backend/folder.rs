@@ -1,7 +1,7 @@
-//! A folder on disk, used by one process at a time.
+//! A data directory on disk, locked by one process at a time.
 //!
-//! What is read from a file was made durable before: a process that was killed may have left in the
-//! system's memory what never reached the disk.
+//! Files are synced before they are read, because a killed process may have left data in the page cache that never
+//! reached the disk.
 
 use std::fmt;
 use std::fs::{self, OpenOptions, TryLockError};
@@ -15,29 +15,29 @@ use rustix::fs::{Access, access};
 
 use crate::platform;
 
-/// A folder that this process has locked. Clones are the same one.
+/// A data directory that this process has locked. Clones share the lock.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskFolder(Arc<Locked>);
 
 #[derive(Debug)]
 struct Locked {
     path: PathBuf,
-    /// The folder itself, to sync its names.
+    /// A handle to the directory, for syncing its entries.
     names: fs::File,
-    /// Unlocked when it is dropped, or with the end of the process.
+    /// The lock file. The lock is released on drop or when the process exits.
     lock: fs::File,
 }
 
-/// A file in it.
+/// A file in the data directory.
 #[derive(Debug)]
 pub(crate) struct DiskFile(fs::File);
 
-/// Why a folder cannot be used at all.
+/// Why a data directory cannot be used.
 #[derive(Debug)]
 pub enum FolderError {
-    /// It cannot be made or opened.
+    /// The directory cannot be created or opened.
     Unusable(PathBuf, io::Error),
-    /// Another process uses it; which one, if it says so.
+    /// Another process has locked the directory. Holds its process id, if known.
     InUse(PathBuf, Option<u32>),
 }
 
@@ -60,10 +60,10 @@ impl fmt::Display for FolderError {
 
 impl std::error::Error for FolderError {}
 
-/// Makes the folder if there is none, and locks it for as long as the result lives.
+/// Creates the data directory if it is missing, and locks it until the result is dropped.
 ///
 /// # Errors
-/// [`FolderError`] says what stands against it.
+/// [`FolderError`] says why the directory cannot be used.
 pub(crate) fn lock_folder(path: &Path) -> Result<DiskFolder, FolderError> {
     let unusable = |why| FolderError::Unusable(path.to_owned(), why);
     make_folder(path).map_err(unusable)?;
@@ -76,14 +76,14 @@ pub(crate) fn lock_folder(path: &Path) -> Result<DiskFolder, FolderError> {
     Ok(folder)
 }
 
-/// Looks whether a folder can be used, without making or changing anything. Gives it, locked, if a server has used
-/// it and none does now.
+/// Checks that a data directory is usable, without creating or modifying anything. Returns it locked if a server
+/// has used it before and none is using it now.
 ///
 /// # Errors
-/// [`FolderError`] says what stands against it.
+/// [`FolderError`] says why the directory cannot be used.
 pub(crate) fn look_at_folder(path: &Path) -> Result<Option<DiskFolder>, FolderError> {
     let unusable = |why| FolderError::Unusable(path.to_owned(), why);
-    // One that is not there would be made in this one.
+    // A missing directory would be created in its nearest existing ancestor, so check that one.
     let there = path.ancestors().find(|folder| folder.exists()).unwrap_or_else(|| Path::new("."));
     if !there.is_dir() {
         return Err(unusable(io::ErrorKind::NotADirectory.into()));
@@ -93,7 +93,7 @@ pub(crate) fn look_at_folder(path: &Path) -> Result<Option<DiskFolder>, FolderEr
     match OpenOptions::new().read(true).write(true).open(path.join(LOCK)) {
         Ok(lock) => match take(path, lock) {
             Ok(folder) => Ok(Some(folder)),
-            // By the server whose settings are looked at, most likely.
+            // The lock is most likely held by the server whose settings are being checked.
             Err(FolderError::InUse(..)) => Ok(None),
             Err(why) => Err(why),
         },
@@ -102,7 +102,7 @@ pub(crate) fn look_at_folder(path: &Path) -> Result<Option<DiskFolder>, FolderEr
     }
 }
 
-/// Locks a folder by this file in it.
+/// Locks a data directory through its lock file.
 fn take(path: &Path, mut lock: fs::File) -> Result<DiskFolder, FolderError> {
     let unusable = |why| FolderError::Unusable(path.to_owned(), why);
     let names = fs::File::open(path).map_err(unusable)?;
@@ -110,7 +110,7 @@ fn take(path: &Path, mut lock: fs::File) -> Result<DiskFolder, FolderError> {
         Ok(()) => Ok(DiskFolder(Arc::new(Locked { path: path.to_owned(), names, lock }))),
         Err(TryLockError::WouldBlock) => {
             let mut said = String::new();
-            // Who it is matters less than that it is somebody.
+            // The process id only improves the error message, so a failed read is ignored.
             let _ = lock.read_to_string(&mut said);
             Err(FolderError::InUse(path.to_owned(), said.trim().parse().ok()))
         }
@@ -118,12 +118,12 @@ fn take(path: &Path, mut lock: fs::File) -> Result<DiskFolder, FolderError> {
     }
 }
 
-/// Makes a folder, durable in the one that holds it.
+/// Creates a directory and syncs its parent.
 fn make_folder(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    // What is in it is between this server and its clients.
+    // Only the owner gets access, because the data is private to the server and its clients.
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => fs::File::open(parent)?.sync_all(),
@@ -131,11 +131,10 @@ fn make_folder(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The file that is locked. It holds the id of the process that did.
+/// The name of the lock file, which contains the id of the process that holds the lock.
 const LOCK: &str = "lock";
 
 impl DiskFolder {
-    /// Where it is.
     pub(crate) fn path(&self) -> &Path {
         &self.0.path
     }
@@ -151,7 +150,7 @@ impl Folder for DiskFolder {
     fn names(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.0.path)? {
-            // What has no name in UTF-8 is not ours.
+            // Files whose names are not UTF-8 were not created by the server.
             names.extend(entry?.file_name().into_string().ok());
         }
         Ok(names)
@@ -166,7 +165,7 @@ impl Folder for DiskFolder {
     fn open(&self, name: &str) -> io::Result<DiskFile> {
         let file = OpenOptions::new().read(true).write(true).open(self.at(name))?;
         file.sync_all()?;
-        // After a sync that failed the system may show what it never wrote: read the disk itself.
+        // After a failed sync the page cache may hold data that was never written, so force reads from the disk.
         platform::drop_cache(&file);
         Ok(DiskFile(file))
     }

@@ -1,8 +1,8 @@
-//! A gateway: one of any number of servers that have the same directory, whose log is kept elsewhere. It is a
-//! [`crate::backend`].
+//! The [`crate::backend`] for a gateway: one of any number of servers that share a directory through a log in etcd
+//! or PostgreSQL.
 //!
-//! What it does is decided by the state machine in `rollcall_replica::gateway`. Here are its thread ([`node`]), what it
-//! shows ([`shown`]), and where the state comes from that it begins with ([`copies`]).
+//! The state machine in `rollcall_replica::gateway` makes the decisions. This module has its driver ([`node`]), its
+//! published state ([`shown`]) and snapshot transfers between gateways ([`copies`]).
 
 mod beginning;
 mod checkpoint;
@@ -48,13 +48,13 @@ pub use resume::resume_store;
 pub use rollback::STORE_RESUMED;
 use shown::Shown;
 
-/// Looks whether the files can be used that say who may come to the log, if the configuration names one.
+/// Checks that the credential files for the log store are usable, if a store is configured.
 pub(crate) fn check(config: &Config) -> Result<(), LogError> {
     let Some(log) = &config.log else { return Ok(()) };
     beginning::settings(log, None)?.check().map_err(LogError::Open)
 }
 
-/// A place among the gateways of a directory.
+/// A gateway that has joined the log and holds a node id, with the state that it starts from.
 pub(crate) struct Place {
     log: Log,
     base: Base,
@@ -65,12 +65,13 @@ pub(crate) struct Place {
     joined: Position,
     to_log: mpsc::Sender<ToLog>,
     events: mpsc::Receiver<Event>,
-    /// Dropped when the log is done with.
+    /// Completes when the log store thread exits.
     ended: oneshot::Receiver<()>,
 }
 
 impl Place {
-    /// Takes a place, if the configuration names a log, which also says which number this server has.
+    /// Joins the configured log and sets `config.id` to the assigned node id. Returns `None` if no log store is
+    /// configured.
     pub(crate) async fn take(
         config: &mut Config,
         urls: &[String],
@@ -124,7 +125,7 @@ impl Place {
         if let Some(folder) = &folder {
             let fault = |fault: Failed| StartError::Storage(folder.path().to_owned(), fault.into());
             if restored.is_some() {
-                // From here on it is what this gateway keeps.
+                // The restored state becomes this gateway's local snapshot.
                 stored::store(folder, salt()?, base.directory(), &begins_with.state)
                     .map_err(fault)?;
             }
@@ -175,7 +176,7 @@ async fn wait_until_joined(events: &mut mpsc::Receiver<Event>) -> Result<(NodeId
     }
 }
 
-/// What the state machine makes of an entry; none if it is of a newer version.
+/// Converts a log store entry for the state machine. Returns `None` if a newer version wrote it.
 fn entry_of(said: Said) -> Option<Entry> {
     Some(match said {
         Said::Joined { node, about } => {
@@ -193,19 +194,19 @@ fn entry_of(said: Said) -> Option<Entry> {
     })
 }
 
-/// A random number for what is written or sent.
+/// A random salt for encoding a snapshot or backup.
 fn salt() -> Result<u64, StartError> {
     getrandom::u64().map_err(StartError::Randomness)
 }
 
-/// What a gateway says of itself that clients reach at these URLs.
+/// The encoded description that a gateway publishes on joining: its format, client URLs and version.
 fn about(urls: &[String]) -> Vec<u8> {
     let version = VERSION.to_owned();
     let about = About { format: Format::NEWEST, urls: urls.to_vec(), version };
     serde_json::to_vec(&about).expect("texts become JSON")
 }
 
-/// Runs what speaks with the log on a thread of its own: nothing may hold up its signs of life.
+/// Runs the log store client on its own thread, so that nothing delays its lease renewals.
 fn run_log(
     log: Log,
     requests: mpsc::Receiver<ToLog>,
@@ -214,14 +215,14 @@ fn run_log(
     let (ended, has_ended) = oneshot::channel::<()>();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     thread::Builder::new().name("log".into()).spawn(move || {
-        // Dropped at the end, by a panic too.
+        // Dropped when the thread exits, even by a panic.
         let _ended = ended;
         runtime.block_on(log.run(requests, events));
     })?;
     Ok(has_ended)
 }
 
-/// A gateway that does not run yet.
+/// A gateway that has joined the log but not started.
 pub(crate) struct Gateway {
     place: Place,
     shown: Arc<Shown>,
@@ -261,7 +262,7 @@ impl Source for Gateway {
     }
 }
 
-/// What the front sees of a gateway.
+/// The handle through which the service and the HTTP server reach a gateway's node.
 struct OfGateway {
     calls: Calls,
     shown: Arc<Shown>,
@@ -277,7 +278,7 @@ impl Backend for OfGateway {
         self.shown.state()
     }
 
-    /// Other gateways may know more: the log has to be asked.
+    /// Always false: other gateways may have newer entries, so every lookup needs a read point from the store.
     fn is_readable(&self) -> bool {
         false
     }
@@ -286,7 +287,7 @@ impl Backend for OfGateway {
         self.shown.cluster()
     }
 
-    /// None leads.
+    /// Does nothing, because gateways have no leadership to transfer.
     fn hand_over(&self) -> BoxFuture<'_, ()> {
         std::future::ready(()).boxed()
     }
@@ -302,11 +303,12 @@ impl PeerEndpoint for OfGateway {
     }
 }
 
-/// The most requests on their way to the log. Of most kinds there is one at a time.
+/// Capacity of the request channel to the log store. Most kinds of request have only one in flight.
 const REQUESTS: usize = 64;
-/// So many entries are read sooner than all of a state: a few seconds of a busy directory.
+/// A starting gateway further behind than this many entries prefers a snapshot. That is a few seconds of a busy
+/// directory.
 const FAR: u64 = 1_000;
-/// The most of what the log says that waits for the node.
+/// Capacity of the event channel from the log store to the node.
 const EVENTS: usize = 64;
-/// The most requests for copies on their way to the node.
+/// Capacity of the channel for snapshot requests to the node.
 const COPIES: usize = 4;

@@ -1,4 +1,4 @@
-//! A backend for tests: one directory in memory, which does a write when it is told to.
+//! A backend for tests: one directory in memory, changed directly by the test.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,12 +14,12 @@ use super::*;
 use crate::net::remote::Remote;
 use crate::net::reply::Reply;
 
-/// Where another server says that clients reach it.
+/// The client URL that the other server advertises.
 pub(crate) const SAID: &str = "ws://said.example/ws";
-/// Where operators say that it is.
+/// The peer URL that operators configured for the other server.
 const TOLD: &str = "ws://told.example:7101/peer";
 
-/// All of a cluster that the service needs.
+/// A stand-in for a cluster, with only what the service needs.
 pub(crate) struct InMemory {
     calls: Calls,
     directory: Mutex<(Directory, Arc<State>)>,
@@ -34,7 +34,7 @@ impl InMemory {
         Arc::new(Self { calls: Calls::channel().0, directory, is_readable: is_readable.into() })
     }
 
-    /// Registers a user; what each shard is to be told then.
+    /// Registers a user and returns the resulting delivery for a shard.
     pub(crate) fn connect(&self, name: &str) -> Delivery {
         let client =
             ClientId::new(&name.replace(|c: char| !c.is_ascii() || c == '/', "-")).unwrap();
@@ -80,7 +80,7 @@ impl InMemory {
         Arc::make_mut(state).advance(&[], directory.users().clone());
     }
 
-    /// What is delivered while nothing changes.
+    /// A delivery with no changes.
     pub(crate) fn delivery(&self) -> Delivery {
         Delivery { state: self.state(), steps: Vec::new(), outputs: Vec::new(), over: false }
     }

@@ -1,5 +1,5 @@
-//! The way to one shard: bounded, and without a wait. A shard that is behind gets several rounds in
-//! one; if it is far behind it gets the state without the steps that led to it.
+//! The bounded, non-blocking queue from the node to one shard. A shard that is behind gets several rounds merged
+//! into one delivery. If it is far behind, it gets the state without the changes that led to it.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use super::{Delivery, Follows, Step, ToShard};
 
-/// The way to a shard, and what waits for room there.
+/// The channel to a shard, and the deliveries that did not fit into it.
 pub(in crate::backend) struct ShardQueue {
     to: mpsc::Sender<Delivery>,
     follows: Follows,
-    /// Several deliveries made one.
+    /// The deliveries that did not fit into the channel, merged into one.
     backlog: Option<Delivery>,
-    /// The weight of its steps.
+    /// The total weight of the steps in `backlog`.
     weight: usize,
 }
 
@@ -25,17 +25,17 @@ impl ShardQueue {
         Self { to: deliveries, follows, backlog: None, weight: 0 }
     }
 
-    /// Whether it must be told of what has just been published.
+    /// Whether the shard must be sent the changes that were just published.
     pub(in crate::backend) fn follows(&self) -> bool {
         self.follows.is_on()
     }
 
-    /// Whether something waits for room.
+    /// Whether a delivery is waiting for space in the channel.
     pub(in crate::backend) const fn is_behind(&self) -> bool {
         self.backlog.is_some()
     }
 
-    /// Delivers now, or as soon as there is room.
+    /// Sends a delivery, or adds it to the backlog if the channel is full.
     pub(in crate::backend) fn deliver(&mut self, delivery: Delivery) {
         let weight = delivery.steps.iter().flat_map(|steps| steps.iter()).map(Step::weight);
         let merged = match self.backlog.take() {
@@ -61,7 +61,7 @@ impl ShardQueue {
         }
     }
 
-    /// Delivers what waits, if there is room by now.
+    /// Sends the backlog if the channel has space again.
     pub(in crate::backend) fn catch_up(&mut self) {
         if let Some(backlog) = self.backlog.take() {
             self.try_send(backlog);
@@ -69,14 +69,14 @@ impl ShardQueue {
     }
 
     fn try_send(&mut self, delivery: Delivery) {
-        // Where the shard has ended, so have its links.
+        // A closed channel is ignored: the shard has exited and its connections are gone.
         if let Err(TrySendError::Full(delivery)) = self.to.try_send(delivery) {
             self.backlog = Some(delivery);
         }
     }
 }
 
-/// Waits until one of the shards that are behind has room, or has ended.
+/// Waits until one of the shards with a backlog has space in its channel or has exited.
 pub(in crate::backend) async fn room(shards: &[ShardQueue]) {
     let behind = shards.iter().filter(|shard_queue| shard_queue.is_behind());
     let waits: Vec<_> =
@@ -86,7 +86,7 @@ pub(in crate::backend) async fn room(shards: &[ShardQueue]) {
     }
 }
 
-/// The weight of steps that wait for one shard, after which they become one.
+/// Maximum weight of the steps waiting for one shard. Beyond it they are replaced by a single `Installed` step.
 const BACKLOG: usize = 65_536;
 
 #[cfg(test)]
@@ -99,7 +99,7 @@ mod tests {
     use crate::backend::State;
     use crate::config::Config;
 
-    /// What is due after `revision`, which so many steps led to.
+    /// A delivery with the state at `revision` and the given number of steps.
     fn delivery(revision: u64, steps: usize) -> Delivery {
         let users = Directory::new(Revision(revision), Bounds::default()).users().clone();
         let state = Arc::new(State::new(users, &Config::default()));

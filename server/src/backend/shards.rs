@@ -1,4 +1,4 @@
-//! The ways from the owner of the state to all shards, and what each of them is to hear of one round.
+//! Distributes the output of each of the node's rounds to the shards.
 
 use std::sync::Arc;
 
@@ -9,18 +9,18 @@ use rollcall_shared::id::Revision;
 use super::shard_queue::{self, ShardQueue};
 use super::{Announcement, Delivery, State, Step, ToShard, shard_of, shard_of_read};
 
-/// The ways to all shards.
+/// The queues to all shards.
 pub(crate) struct Shards(Vec<ShardQueue>);
 
-/// What happened in one round, sorted by who is to hear of it.
+/// The output of one round for the shards.
 pub(crate) struct Due {
-    /// The steps of the state.
+    /// The state changes of the round.
     pub(crate) steps: Vec<Step>,
-    /// Whether it is another state than before.
+    /// Whether the state changed in this round.
     pub(crate) has_changed: bool,
-    /// Whether clients are to move.
+    /// Whether this server is partitioned, so that its clients must move to another.
     pub(crate) cut_off: bool,
-    /// What is due to each shard.
+    /// The responses for each shard.
     to_shards: Vec<Vec<ClientOutput>>,
 }
 
@@ -29,23 +29,24 @@ impl Shards {
         Self(shards.into_iter().map(ShardQueue::new).collect())
     }
 
-    /// Nothing yet.
+    /// An empty output for a new round.
     pub(crate) fn due(&self) -> Due {
         let to_shards = self.0.iter().map(|_| Vec::new()).collect();
         Due { steps: Vec::new(), has_changed: false, cut_off: false, to_shards }
     }
 
-    /// Whether one of them has no room for more.
+    /// Whether any shard's channel is full.
     pub(crate) fn is_behind(&self) -> bool {
         self.0.iter().any(ShardQueue::is_behind)
     }
 
-    /// Waits until one of those that are behind has room, or has ended.
+    /// Waits until one of the shards with a backlog has space in its channel or has exited.
     pub(crate) async fn room(&self) {
         shard_queue::room(&self.0).await;
     }
 
-    /// Tells each shard what is due to it, with the state after that; `over` says that nothing is answered any more.
+    /// Sends each shard its output together with the new state. The last argument tells the shards that the backend
+    /// has stopped.
     pub(crate) fn deliver(&mut self, state: &Arc<State>, due: Due, over: bool) {
         let steps: Arc<[Step]> = due.steps.into();
         for (shard, outputs) in self.0.iter_mut().zip(due.to_shards) {
@@ -69,7 +70,7 @@ impl Due {
         self.steps.push(Step::Installed(revision));
     }
 
-    /// Tells the shard whose link or read it is about, or all.
+    /// Queues an output for the shard that owns its connection or read, or for all shards.
     pub(crate) fn tell(&mut self, output: ClientOutput) {
         let shard = match &output {
             ClientOutput::Opened { link, .. }
@@ -95,7 +96,7 @@ impl Due {
         }
     }
 
-    /// The state after these steps, if it is another one than before.
+    /// Applies the round's steps to `before`. Returns `None` if the state did not change.
     pub(crate) fn lead_from(&mut self, before: &State, users: &Users) -> Option<Arc<State>> {
         self.has_changed = !self.steps.is_empty() || users.changed_silently(&before.users);
         self.has_changed.then(|| {

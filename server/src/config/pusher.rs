@@ -87,7 +87,7 @@ fn webhooks(reader: &mut Reader<'_>, value: &Spanned<DeValue<'_>>) -> Option<Vec
     Some((1..).zip(array).filter_map(webhook).collect())
 }
 
-/// An identifier that needs no escaping in a URL, a username or a metric label.
+/// Validates an identifier, which must be unique and need no escaping in a URL, a username or a metric label.
 fn unique(text: &str, max_bytes: usize, taken: &mut HashSet<String>) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
     if !is_plain || !(1..=max_bytes).contains(&text.len()) {
@@ -110,7 +110,7 @@ fn secret(text: &str, key: Option<&str>) -> Result<String, String> {
 
 fn secret_file(value: &DeValue<'_>) -> Result<String, String> {
     let path = string(value)?;
-    // A bare word that names no file may be the secret itself.
+    // Do not quote a bare word in errors, because it may be the secret itself instead of a path.
     let shown = if path.contains(['/', '.']) { quote(path) + " " } else { String::new() };
     let text = rollcall_config_files::read_text(Path::new(path))
         .map_err(|error| format!("{shown}cannot be read: {error}"))?;

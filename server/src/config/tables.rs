@@ -33,21 +33,21 @@ pub(crate) fn read<T>(
 
 pub(crate) struct Reader<'a> {
     text: &'a str,
-    /// With their line numbers.
+    /// The errors so far, with their line numbers.
     errors: Vec<(usize, String)>,
 }
 
 /// The keys of one kind of table.
 pub(crate) struct Shape {
     pub(crate) keys: &'static [&'static str],
-    /// With an example of each.
+    /// The required keys, each with an example value.
     pub(crate) required: &'static [(&'static str, &'static str)],
-    /// The error for a value of another type.
+    /// The error message for a value that is not such a table.
     pub(crate) expected: &'static str,
 }
 
 impl Reader<'_> {
-    /// Reports unknown and missing keys.
+    /// Returns the value as a table, and reports unknown and missing keys.
     pub(crate) fn table<'a, 'i>(
         &mut self,
         value: &'a Spanned<DeValue<'i>>,

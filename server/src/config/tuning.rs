@@ -1,4 +1,4 @@
-//! What a server is tuned by: each setting with its bounds, its default and what `--help` says of it, once.
+//! The tuning settings. Each is defined once, with its bounds, default and `--help` text.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -8,8 +8,8 @@ use clap::{Args, Command, FromArgMatches};
 use rollcall_replica::{MessageBounds, erasure};
 use rollcall_shared::limits;
 
-/// Times, sizes and limits, which hold for all that a server serves. Only a command line makes others than the defaults, so
-/// that all are within their bounds.
+/// Timeouts, sizes and limits for the whole server. Values other than the defaults come only from the argument
+/// parser, so they are always within bounds.
 #[derive(Args, Clone, Debug, PartialEq, Eq)]
 #[command(next_help_heading = "Tuning")]
 pub struct Tuning {
@@ -41,7 +41,7 @@ pub struct Tuning {
     pub(crate) first_message: Duration,
     /// Close HTTP connections that do not upgrade to WebSocket after this many milliseconds; pending requests are
     /// completed first
-    // Whoever reads its files slowly, or never, must not keep the room of others.
+    // A client that reads responses slowly or never must not hold a connection slot forever.
     #[arg(id = "http_connection_ms", long = "http-connection-ms", value_name = "MS",
           default_value = "60000", value_parser = millis(15_000..=3_600_000))]
     pub(crate) http_connection: Duration,
@@ -55,7 +55,7 @@ pub struct Tuning {
     pub(crate) history_bytes: usize,
     /// Limit the send queue of one connection, in bytes; a slow consumer that exceeds it is closed with code 4000.
     /// The minimum holds four maximum-size messages
-    // A few of the largest messages must fit, or a reader that keeps up would be taken for a slow one.
+    // A few maximum-size messages must fit, or a client that keeps up would be treated as a slow consumer.
     #[arg(long, value_name = "BYTES", default_value_t = 4 * limits::MESSAGE_BYTES,
           value_parser = count(4 * limits::MESSAGE_BYTES as u64..=1 << 30))]
     pub(crate) link_queue_bytes: usize,
@@ -167,7 +167,7 @@ impl Tuning {
         Duration::from_secs(self.erase_within_s)
     }
 
-    /// How much is kept of what was said.
+    /// The retention limits for message history.
     pub(crate) const fn messages(&self) -> MessageBounds {
         MessageBounds {
             bytes: self.message_bytes,
@@ -184,7 +184,7 @@ impl Default for Tuning {
     }
 }
 
-/// A parser of whole numbers within a range.
+/// A parser of integers within a range.
 pub fn whole(
     range: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<u64, String> + Clone + Send + Sync + 'static {
@@ -196,7 +196,7 @@ pub fn whole(
     }
 }
 
-/// The same for what is counted in memory.
+/// A parser of `usize` values within a range.
 fn count(
     range: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<usize, String> + Clone + Send + Sync + 'static {
@@ -212,7 +212,7 @@ fn millis(
     move |text| whole(text).map(Duration::from_millis)
 }
 
-/// How many of something there may be each second.
+/// The range of a rate limit, per second.
 const RATE: RangeInclusive<u64> = 1..=1_000_000;
 /// The range of a limit in bytes per second.
 const BYTE_RATE: RangeInclusive<u64> = 1 << 10..=1 << 40;
@@ -221,7 +221,7 @@ const BYTE_RATE: RangeInclusive<u64> = 1 << 10..=1 << 40;
 mod tests {
     use super::*;
 
-    /// The contract and `docs/reference/configuration.md` state them.
+    /// These defaults are documented in `docs/reference/configuration.md`.
     #[test]
     fn the_defaults_are_those_that_are_promised() {
         let tuning = Tuning::default();

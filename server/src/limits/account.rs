@@ -7,14 +7,14 @@ use rollcall_shared::time::Instant;
 
 use super::table::Entry;
 
-/// So much a second, and at once what comes together in some time.
+/// A rate limit: a cost per second, and a burst given as the time it takes to accumulate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rate {
     per_second: u64,
     at_once: Duration,
 }
 
-/// What was taken of a [`Rate`]: until then it is paid for.
+/// Usage of a [`Rate`], stored as the time at which everything charged so far is paid off.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Account(Instant);
 
@@ -25,7 +25,7 @@ impl Rate {
 }
 
 impl Account {
-    /// Takes so much, or says how long to wait for it.
+    /// Charges `cost`, or returns how long to wait until it is allowed.
     pub(crate) fn take(&mut self, rate: Rate, cost: u64, now: Instant) -> Result<(), Duration> {
         let mut after = *self;
         let wait = after.owe(rate, cost, now);
@@ -36,11 +36,11 @@ impl Account {
         Ok(())
     }
 
-    /// Takes so much whether it is there or not; how long to wait then before taking more.
+    /// Charges `cost` even if that exceeds the limit. Returns how long to wait before the next charge.
     pub(crate) fn owe(&mut self, rate: Rate, cost: u64, now: Instant) -> Duration {
         let price = Duration::from_micros(cost * 1_000_000 / rate.per_second.max(1));
         self.0 = self.0.max(now) + price;
-        // Something that costs more than all there is may be had when nothing else was.
+        // A cost larger than the whole burst is allowed if nothing else is outstanding.
         self.0.since(now).saturating_sub(rate.at_once.max(price))
     }
 }
@@ -51,7 +51,7 @@ impl Entry for Account {
     }
 }
 
-/// As what an address is counted, if it is.
+/// The address that limits are charged to: the /64 for IPv6, and `None` for loopback, which is exempt.
 pub(super) fn counted(ip: IpAddr) -> Option<IpAddr> {
     match ip.to_canonical() {
         ip if ip.is_loopback() => None,
@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(account.take(rate, 1, at(1000)), Err(Duration::from_millis(100)));
         assert_eq!(account.take(rate, 5, at(1100)), Err(Duration::from_millis(400)));
         assert_eq!(account.take(rate, 1, at(1100)), Ok(()));
-        // What is dearer than all there is waits until nothing else is owed.
+        // A cost larger than the burst must wait until nothing else is outstanding.
         assert!(account.take(rate, 100, at(1100)).is_err());
         assert_eq!(account.take(rate, 100, at(5000)), Ok(()));
         assert!(account.take(rate, 1, at(12_000)).is_err());

@@ -1,7 +1,7 @@
-//! Connections: how many the limit of open files allows, and how those that are no links, or not
-//! yet, make room for each other.
+//! Connection limits derived from the open file limit, and the slots for plain HTTP connections, where idle
+//! connections are evicted for new ones.
 //!
-//! Who may link is decided elsewhere; a link takes none of the room here.
+//! A connection gives up its slot when it upgrades to a WebSocket.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-/// Lets this process open as many files, sockets among them, as the system allows it to ask for. What
-/// it begins with, 1024 as a rule, is meant for programs that cannot bear more.
+/// Raises this process's open file limit to the maximum that the system allows. The usual default of 1024 is too
+/// low for a server with many sockets.
 pub fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
-    // Where it is refused, what there is has to do.
+    // If the system refuses, keep the current limit.
     let _ =
         setrlimit(Resource::Nofile, Rlimit { current: crate::platform::max_open_files(), ..limit });
 }
@@ -23,14 +23,14 @@ pub fn raise_file_limit() {
 /// How many connections a server may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
-    /// Links of clients.
+    /// Maximum number of client WebSockets and event streams.
     pub(crate) links: usize,
-    /// Connections that are no links, or not yet.
+    /// Maximum number of HTTP connections that have not been upgraded.
     pub(crate) others: usize,
 }
 
 impl ConnectionLimits {
-    /// What this process may open, or else how few files that is.
+    /// The limits that fit this process's open file limit. The error is that limit, if it is too low.
     pub(crate) fn allowed(threads: usize, links: usize) -> Result<Self, u64> {
         match getrlimit(Resource::Nofile).current {
             Some(files) => Self::within(files, threads, links).ok_or(files),
@@ -38,8 +38,7 @@ impl ConnectionLimits {
         }
     }
 
-    /// So many links as wanted, as far as they leave room for the server's own files, for other servers
-    /// and for whoever is no client.
+    /// Allows up to `links` clients, after reserving files for the server itself, its peers and HTTP connections.
     fn within(files: u64, threads: usize, links: usize) -> Option<Self> {
         let files = usize::try_from(files).unwrap_or(usize::MAX);
         let left = files.checked_sub(OWN_FILES + threads * THREAD_FILES)?;
@@ -48,16 +47,16 @@ impl ConnectionLimits {
     }
 }
 
-/// Where connections are until it is known what they are, and those stay that are no links.
+/// Slots for HTTP connections that have not been upgraded.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
     room: Arc<Semaphore>,
-    /// Told when somebody waits for room: of those that have had time to ask for something, the first
-    /// hears it.
+    /// Notified when a new connection waits for a slot. Wakes the longest waiter among the connections that have
+    /// had time to send a request.
     crowded: Notify,
 }
 
-/// What one connection takes, until it is dropped.
+/// The slot of one HTTP connection, released on drop.
 #[derive(Debug)]
 pub(crate) struct Slot {
     slots: Arc<ConnectionSlots>,
@@ -69,39 +68,39 @@ impl ConnectionSlots {
         Arc::new(Self { room: Arc::new(Semaphore::new(most)), crowded: Notify::new() })
     }
 
-    /// Waits for room, which whoever asks nothing has to make.
+    /// Waits for a free slot, evicting an idle connection if necessary.
     pub(crate) async fn enter(self: &Arc<Self>) -> Slot {
         let mut permit = Arc::clone(&self.room).try_acquire_owned().ok();
         while permit.is_none() {
             self.crowded.notify_one();
             let room = Arc::clone(&self.room).acquire_owned();
-            // Whoever has heard it may be about to get an answer: then the next one does.
+            // The notified connection may be busy with a request. After the timeout, notify the next one.
             permit = timeout(ANSWER, room).await.ok().and_then(Result::ok);
         }
-        // If nobody has heard it, nobody needs to any more.
+        // Clear a notification that no connection has consumed, because a slot was found.
         let _ = self.crowded.notified().now_or_never();
         Slot { slots: Arc::clone(self), _permit: permit.expect("the loop ends with one") }
     }
 }
 
 impl Slot {
-    /// Ready when another one needs it, and this one has had time to ask for something.
+    /// Completes when another connection needs this slot and this one has had time to send a request.
     pub(crate) async fn is_wanted(&self) {
         sleep(TIME_TO_ASK).await;
         self.slots.crowded.notified().await;
     }
 }
 
-/// Files of a server besides connections of clients: two dozen, and for each of six other servers up to a dozen
-/// while links come and go and its name is looked up.
+/// File descriptors reserved for the server itself: two dozen, plus up to a dozen for each of six peers for
+/// reconnects and DNS lookups.
 const OWN_FILES: usize = 96;
-/// Files of the runtime of one thread.
+/// File descriptors used by one thread's runtime.
 const THREAD_FILES: usize = 4;
-/// The most connections that are no links, or not yet: each may take some kilobytes.
+/// Maximum number of HTTP connections that have not been upgraded. Each can take several kilobytes.
 pub(crate) const OTHERS: usize = 4096;
-/// How long a connection has to ask for something, however crowded it is.
+/// How long a new connection is protected from eviction, so that it can send a request.
 const TIME_TO_ASK: Duration = Duration::from_secs(1);
-/// How long an answer takes, as a rule.
+/// How long to wait for an evicted connection to close before evicting another. A typical response time.
 const ANSWER: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! What one address may take of this server, so that there is enough for others: connections at once, new ones,
-//! memory, and tokens that are refused. Memory is counted for the subject of a token too, wherever he comes from. The program of a user meets none of it.
+//! Per-address limits on concurrent connections, new connections, requests, memory and failed authentication.
+//! Memory is also limited per token subject, across addresses. Well-behaved clients do not reach these limits.
 //!
-//! Who comes from this machine is free of it. An IPv6 address stands for its /64, which is what one gets.
+//! Loopback is exempt. An IPv6 address counts as its /64, the usual allocation for one customer.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -19,7 +19,7 @@ use super::writes::{Cost, Exceeded, Payer, WriteLimits};
 use crate::config::Tuning;
 use crate::runtime::clock;
 
-/// The addresses that have connections, or had some lately.
+/// Rate limits and usage for the addresses, subjects and sessions that were recently active.
 #[derive(Debug)]
 pub(crate) struct Quotas {
     connections: usize,
@@ -27,14 +27,15 @@ pub(crate) struct Quotas {
     refused_tokens: Rate,
     requests: Rate,
     registrations: Rate,
-    /// The key includes the subject, because a client can claim the client id of another.
+    /// Message rate limits per session. The key includes the subject, because a client can claim the client id of
+    /// another.
     messages: Accounts<(Option<Subject>, ClientId)>,
     transient: Accounts<(Option<Subject>, ClientId)>,
     writes: Mutex<WriteLimits>,
     published_by_subject: Accounts<Subject>,
     published_by_address: Accounts<IpAddr>,
     failed_publishes: Accounts<IpAddr>,
-    /// The most bytes that links may have in memory, all together.
+    /// The memory limit for all connections' buffers together.
     buffer_bytes: usize,
     bytes: AtomicUsize,
     used: Mutex<HashMap<IpAddr, Used>>,
@@ -76,14 +77,14 @@ struct Used {
     registrations: Account,
 }
 
-/// A connection, counted until this is dropped.
+/// Counts one connection against its address's limit until dropped.
 #[derive(Debug)]
 pub(crate) struct Visit {
     quotas: Arc<Quotas>,
     from: IpAddr,
 }
 
-/// What one link has in memory that is not read yet, or not whole; until it is dropped.
+/// One connection's share of the buffer memory budget, released on drop.
 #[derive(Debug)]
 pub(crate) struct Share {
     quotas: Arc<Quotas>,
@@ -95,7 +96,7 @@ pub(crate) struct Share {
 impl Quotas {
     pub(crate) fn new(tuning: &Tuning) -> Arc<Self> {
         Arc::new(Self {
-            // However few there are, some are left for others.
+            // One address may use at most half of all connections.
             connections: tuning.address_connections.min(tuning.max_connections.div_ceil(2)),
             new: Rate::new(tuning.address_connects_s, CONNECTS_AT_ONCE),
             refused_tokens: Rate::new(tuning.refused_tokens_s, REFUSED_TOKENS_AT_ONCE),
@@ -117,10 +118,10 @@ impl Quotas {
         })
     }
 
-    /// A connection comes from there. None is counted of this machine.
+    /// Counts a new connection from this address. Returns `None` for loopback, which is exempt.
     ///
     /// # Errors
-    /// There are too many already, or too many new ones.
+    /// The address has too many connections or connects too often.
     pub(crate) fn visit(self: &Arc<Self>, from: IpAddr) -> Result<Option<Visit>, ()> {
         let Some(from) = counted(from) else { return Ok(None) };
         let now = clock::now();
@@ -134,7 +135,7 @@ impl Quotas {
         Ok(Some(Visit { quotas: Arc::clone(self), from }))
     }
 
-    /// How many bytes links have in memory, all together, and how many they may have.
+    /// The bytes buffered by all connections, and the limit.
     pub(crate) fn buffered(&self) -> (usize, usize) {
         (self.bytes.load(Ordering::Relaxed), self.buffer_bytes)
     }
@@ -158,7 +159,7 @@ impl Quotas {
             && of_address.max(of_subject).is_none_or(|used| used + bytes <= most / 4)
     }
 
-    /// The memory of a link that comes from there: none so far.
+    /// Creates an empty memory share for a connection from this address.
     pub(crate) fn share(self: &Arc<Self>, from: IpAddr) -> Share {
         Share { quotas: Arc::clone(self), from: counted(from), subject: None, bytes: 0 }
     }
@@ -206,29 +207,29 @@ impl Quotas {
         }
     }
 
-    /// Whether something may be asked without a link that comes from there; if not, how long to wait.
+    /// Charges an HTTP request to its address, or returns how long to wait.
     pub(crate) fn ask(&self, from: IpAddr) -> Result<(), Duration> {
         let Some(from) = counted(from) else { return Ok(()) };
         let now = clock::now();
         used_by(&mut self.used(), from, now).requests.take(self.requests, 1, now)
     }
 
-    /// Whether somebody from there may ask if this server is alive; if not, how long to wait. It is counted apart: who
-    /// is not heard there is killed, whatever others at the same address ask.
+    /// Charges a health check to its address, or returns how long to wait. Health checks have their own account, so
+    /// that other requests from the same address cannot make a liveness probe fail and get the server killed.
     pub(crate) fn ask_health(&self, from: IpAddr) -> Result<(), Duration> {
         let Some(from) = counted(from) else { return Ok(()) };
         let now = clock::now();
         used_by(&mut self.used(), from, now).health.take(self.requests, 1, now)
     }
 
-    /// Whether somebody from there may register one more where they have become scarce; if not, how long to wait.
+    /// Charges a registration to its address while the directory is nearly full, or returns how long to wait.
     pub(crate) fn register(&self, from: IpAddr) -> Result<(), Duration> {
         let Some(from) = counted(from) else { return Ok(()) };
         let now = clock::now();
         used_by(&mut self.used(), from, now).registrations.take(self.registrations, 1, now)
     }
 
-    /// Whether another token may be looked at that comes from there; if not, how long to wait.
+    /// Checks that the address has not failed authentication too often, or returns how long to wait.
     pub(crate) fn may_show_token(&self, from: IpAddr) -> Result<(), Duration> {
         let Some(from) = counted(from) else { return Ok(()) };
         let used = self.used().get(&from).copied().unwrap_or_default();
@@ -236,11 +237,11 @@ impl Quotas {
         account.take(self.refused_tokens, 1, clock::now())
     }
 
-    /// A token from there was refused.
+    /// Charges a failed authentication to its address.
     pub(crate) fn refused_token(&self, from: IpAddr) {
         if let Some(from) = counted(from) {
             let now = clock::now();
-            // Whether there is room for more is asked before the next one.
+            // The limit is enforced before the next token is checked, so the result is not needed here.
             let _ = used_by(&mut self.used(), from, now).refused_tokens.take(
                 self.refused_tokens,
                 1,
@@ -259,7 +260,7 @@ impl Quotas {
 }
 
 impl Used {
-    /// Whether nothing of it matters any more.
+    /// Whether the address has no connections, memory or rate limit debt, so that its entry can be removed.
     fn is_over(&self, now: Instant) -> bool {
         let is_gone = self.connections == 0 && self.bytes == 0;
         let accounts =
@@ -269,7 +270,7 @@ impl Used {
 }
 
 impl Share {
-    /// From now on it counts for this subject too.
+    /// Also charges this connection's memory to `subject` from here on.
     pub(crate) fn belongs_to(&mut self, subject: &Subject) {
         if self.subject.as_ref() != Some(subject) {
             let bytes = self.bytes;
@@ -331,7 +332,8 @@ impl Drop for Visit {
     }
 }
 
-/// What an address has used. For a new one others may be forgotten, whom a proxy can name without end.
+/// The usage entry of an address. Adding one may evict idle entries, because a proxy can name any number of
+/// addresses.
 fn used_by(all: &mut HashMap<IpAddr, Used>, from: IpAddr, now: Instant) -> &mut Used {
     if all.len() > MOST_ADDRESSES && !all.contains_key(&from) {
         all.retain(|_, used| !used.is_over(now));
@@ -339,23 +341,24 @@ fn used_by(all: &mut HashMap<IpAddr, Used>, from: IpAddr, now: Instant) -> &mut 
     all.entry(from).or_default()
 }
 
-/// How many seconds' worth of what a session may say may come together.
+/// The burst of the message rate limits, in seconds of their rate.
 const MESSAGES_AT_ONCE: Duration = Duration::from_secs(4);
-/// Memory is counted in multiples of this many bytes. Less is not counted.
+/// Memory is counted in multiples of this many bytes. Smaller amounts are not counted.
 const STEP: usize = 4 * 1024;
 /// Below this size, only the budgets of a connection's own address and subject apply. Other clients that
 /// exhaust the total therefore cannot close it.
 const SMALL_BYTES: usize = 32 * 1024;
-/// How many seconds' worth of new connections may come together: everybody behind one address comes back at once
-/// when a server is lost.
+/// The burst of new connections per address, in seconds of the rate. All clients behind one address reconnect at
+/// once when a server fails.
 const CONNECTS_AT_ONCE: Duration = Duration::from_secs(10);
-/// So long a time's worth of requests may come together, of a link or from one address without any.
+/// The burst of requests per connection or per HTTP client address, in seconds of the rate.
 pub(crate) const REQUESTS_AT_ONCE: Duration = Duration::from_secs(5);
-/// So many seconds one address would need for all registrations at the pace that it has when they are scarce: three days.
+/// Sets the per-address registration rate for a nearly full directory: filling the whole directory at that rate
+/// takes this many seconds, about three days.
 const SCARCE_FOR_S: u64 = 250_000;
-/// How many seconds' worth of them may come together.
+/// The burst of registrations per address in a nearly full directory, in seconds of the rate.
 const REGISTRATIONS_AT_ONCE: Duration = Duration::from_secs(30);
-/// How many seconds' worth of refused tokens may come together; each costs a look at its signature.
+/// The burst of failed authentications per address, in seconds of the rate. Each costs a signature check.
 const REFUSED_TOKENS_AT_ONCE: Duration = Duration::from_secs(30);
 /// Above this many addresses, idle ones are evicted.
 const MOST_ADDRESSES: usize = 100_000;

@@ -11,7 +11,8 @@ use rollcall_shared::time::Instant;
 pub(super) struct Table<K, V> {
     entries: HashMap<K, V>,
     capacity: usize,
-    /// Twice the size after the last sweep, so that sweeping takes constant time per new key.
+    /// The size that triggers the next sweep: twice the size after the last one, so that sweeping takes constant
+    /// time per new key.
     sweep_at: usize,
     swept: Instant,
 }
@@ -32,7 +33,7 @@ impl<K: Eq + Hash, V: Entry> Table<K, V> {
         self.entries.get(key).copied().unwrap_or_default()
     }
 
-    /// Stores an entry. If the key is new and the table is full of debts, returns how long to wait.
+    /// Stores an entry. If the key is new and the table is full of unsettled entries, returns how long to wait.
     pub(super) fn set(&mut self, key: K, value: V, now: Instant) -> Result<(), Duration> {
         if self.entries.len() >= self.sweep_at && !self.entries.contains_key(&key) {
             if self.entries.len() < self.capacity || now.since(self.swept) >= SWEEP_INTERVAL {
@@ -65,7 +66,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 mod tests {
     use super::*;
 
-    /// A debt until this millisecond.
+    /// A test entry that is settled at the given millisecond.
     impl Entry for u64 {
         fn is_settled(self, now: Instant) -> bool {
             Instant::from_millis(self) <= now

@@ -1,8 +1,8 @@
-//! Rate limits on presence writes and message bytes that more client ids, sessions or connections do not
-//! multiply.
+//! Rate limits on presence writes and message bytes, which a client cannot evade by opening more sessions or
+//! connections.
 //!
-//! A user has one allowance. An address or a back end stands for many users: it has a larger, shared
-//! allowance, and each of its usernames has that of a user, so that one of them cannot use up the rest.
+//! A user has one allowance. An address or a back end stands for many users: it has a larger, shared allowance, and
+//! each of its usernames also has a user's allowance, so that one of them cannot use up the rest.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -53,7 +53,8 @@ pub(crate) struct Exceeded {
 enum Key {
     User(Subject),
     Group(Group),
-    /// Includes the group, so that no other client can spend the allowance by using the name.
+    /// One username of an address or back end. The key includes the group, so that other clients cannot spend the
+    /// allowance by using the name.
     Member(Group, Username),
 }
 
@@ -72,7 +73,8 @@ struct Rates {
     bytes_limit: &'static str,
 }
 
-/// Joins have their own account, so that updates cannot delay the restoring of registrations.
+/// The rate limit accounts of one key. Joins have their own, so that updates cannot delay restoring registrations
+/// after a reconnect.
 #[derive(Clone, Copy, Debug, Default)]
 struct Accounts {
     joins: Account,
@@ -164,7 +166,7 @@ impl Entry for Accounts {
 const UPDATE_BURST: Duration = Duration::from_secs(10);
 const BYTES_BURST: Duration = Duration::from_secs(8);
 const USER_JOIN_BURST: Duration = Duration::from_secs(30);
-/// By default, enough to restore all registrations that a subject may have.
+/// By default, this burst is enough to restore all registrations that a subject may have.
 const SHARED_JOIN_BURST: Duration = Duration::from_secs(100);
 /// A smaller message counts as this many bytes, so the byte rate also limits the number of messages.
 const MIN_MESSAGE_BYTES: usize = 1024;

@@ -16,7 +16,7 @@ pub(crate) struct Frames {
     /// The first byte of the current frame.
     flags: u8,
     is_message_open: bool,
-    /// An upper bound for the read buffer, or 0 if it has held no large frame.
+    /// An upper bound for the size of the read buffer, or 0 if it has held no large frame.
     buffer_bytes: usize,
     /// The length and capacity of the buffer for fragments.
     joined_bytes: usize,
@@ -99,7 +99,8 @@ impl Frames {
         Position::Payload(length.saturating_add(MASK_BYTES as u64))
     }
 
-    /// Both buffers at least double when they grow.
+    /// Accounts for a frame of `length` bytes in the read and fragment buffers. Both at least double when they
+    /// grow.
     fn reserve(&mut self, length: usize) {
         if length > SMALL_FRAME_BYTES {
             let needed = length + SMALL_FRAME_BYTES;
@@ -177,7 +178,8 @@ impl Records {
 /// The size of tungstenite's initial read buffer, and of each of its reads. Every connection keeps the
 /// buffer, and it is zeroed before each read, so 4 KiB would cost memory and time.
 pub(crate) const READ_BUFFER_BYTES: usize = 512;
-/// Covers one read before and one after a frame. A longer frame never ends in the read that has its header.
+/// Frames up to this size count as needing no extra buffer. It covers one read before and one after a frame; a
+/// longer frame never ends in the read that has its header.
 const SMALL_FRAME_BYTES: usize = 2 * READ_BUFFER_BYTES;
 const MASK_BYTES: usize = 4;
 const FINAL: u8 = 0x80;

@@ -1,9 +1,9 @@
-//! The secret that the servers of a cluster share, and by which they know each other.
+//! Mutual authentication of servers with the shared cluster secret.
 //!
-//! A link between them is TLS with certificates that nobody vouches for. What counts is a code that both ends
-//! make of the secret and of bytes that only the two ends of this very connection know: who lacks the secret
-//! cannot make it, what was seen on another connection is worth nothing, and somebody in between has two
-//! connections, not one. Who dials shows it first, so that a stranger who comes learns nothing.
+//! Peer connections use TLS with unverified self-signed certificates. Each side then sends an HMAC, keyed with the
+//! secret, of keying material exported from that TLS session. The proof cannot be made without the secret, replayed
+//! on another connection, or relayed by a man in the middle. The dialling side proves first, so an unauthenticated
+//! caller learns nothing.
 
 use std::fmt;
 use std::io;
@@ -26,7 +26,7 @@ use tokio_rustls::{StartHandshake, TlsConnector};
 
 use crate::net::stream::{Socket, Stream};
 
-/// The secrets of a file, ready to be proved.
+/// The loaded cluster secrets and the TLS configurations for peer connections.
 pub(crate) struct ClusterSecret {
     /// One secret, or two during rotation, followed by their [`verbatim`] forms.
     keys: Vec<hmac::Key>,
@@ -34,7 +34,7 @@ pub(crate) struct ClusterSecret {
     connector: TlsConnector,
 }
 
-/// Why a file with the secret cannot be used.
+/// Why the cluster secret file cannot be used.
 #[derive(Debug)]
 pub struct SecretError(Option<PathBuf>, String);
 
@@ -53,13 +53,13 @@ impl fmt::Display for SecretError {
 impl std::error::Error for SecretError {}
 
 impl ClusterSecret {
-    /// Reads the file.
+    /// Reads the cluster secret file, if one is configured.
     pub(crate) fn load(file: Option<&Path>) -> Result<Option<Self>, SecretError> {
         let Some(file) = file else { return Ok(None) };
         let fault = |why: String| SecretError(Some(file.to_owned()), why);
         let bytes =
             rollcall_config_files::read_bytes(file).map_err(|error| match error.kind() {
-                // It may be the secret itself, which is not for everybody to read.
+                // Omit the path from the error, because the operator may have passed the secret itself.
                 io::ErrorKind::NotFound => SecretError(
                     None,
                     "file not found; give the path of a file, not the secret itself".into(),
@@ -85,7 +85,7 @@ impl ClusterSecret {
         }))
     }
 
-    /// Takes the connection of another server, which must prove the secret.
+    /// Accepts a peer's TLS connection. The peer must prove the secret first.
     pub(crate) async fn accept(&self, begun: StartHandshake<Socket>) -> io::Result<Stream> {
         let mut stream = begun.into_stream(Arc::clone(&self.server)).await?;
         let mut own = [0; BYTES];
@@ -108,7 +108,7 @@ impl ClusterSecret {
         Ok(Stream::Tls(Box::new(stream.into())))
     }
 
-    /// Proves the secret to the server that was dialled, which has to prove it too.
+    /// Opens a TLS connection to a peer, proves the secret and verifies the peer's proof.
     pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<Stream> {
         let name = ServerName::try_from("rollcall").map_err(io::Error::other)?;
         let mut stream = self.connector.connect(name, Socket::new(stream)).await?;
@@ -168,7 +168,8 @@ fn verbatim<'a>(bytes: &'a [u8], secrets: &[&str]) -> Vec<&'a str> {
     lines.filter(holds_secret).filter(|line| !secrets.contains(line)).collect()
 }
 
-/// What a code is made of: the two ends must not be able to show each other's.
+/// The HMAC input: the exported keying material and the sender's role, so that a proof cannot be reflected to its
+/// sender.
 fn told(own: &[u8; BYTES], end: u8) -> [u8; BYTES + 1] {
     let mut told = [end; BYTES + 1];
     told[..BYTES].copy_from_slice(own);
@@ -179,7 +180,7 @@ fn unproved() -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, "the peer does not share the cluster secret")
 }
 
-/// TLS that keeps others out of the connection, and leaves open who is at its other end.
+/// TLS configurations that encrypt a peer connection without authenticating either side.
 fn tls() -> Result<(ServerConfig, ClientConfig), Box<dyn std::error::Error>> {
     let provider = Arc::new(provider::default_provider());
     let made = rcgen::generate_simple_self_signed(["rollcall".to_owned()])?;
@@ -201,7 +202,7 @@ fn tls() -> Result<(ServerConfig, ClientConfig), Box<dyn std::error::Error>> {
     Ok((server, client))
 }
 
-/// Takes any certificate: the secret is what is asked for.
+/// Accepts any certificate, because the cluster secret authenticates the peer.
 #[derive(Debug)]
 struct Anybody(Arc<CryptoProvider>);
 
@@ -241,18 +242,18 @@ impl ServerCertVerifier for Anybody {
     }
 }
 
-/// What a server says that it speaks within TLS, which tells it from a client on the same port.
+/// The ALPN protocol that distinguishes a peer from a client on the same port.
 pub(crate) const PROTOCOL: &[u8] = b"rollcall-peer";
-/// What the bytes are for that both ends derive from their connection (RFC 5705).
+/// The label for exporting keying material from the TLS session (RFC 5705).
 const LABEL: &[u8] = b"EXPORTER-rollcall-cluster-secret";
-/// How many there are, and how many a code has.
+/// The length of the exported keying material and of a proof.
 const BYTES: usize = 32;
-/// Whose code it is: of the server that dials, or of the one that answers.
+/// Role tags in the HMAC input: the dialling server and the accepting server.
 const DIALS: u8 = 1;
 const ANSWERS: u8 = 2;
-/// The most secrets at once.
+/// Maximum number of secrets in the file: two during rotation.
 const MOST: usize = 2;
-/// The fewest characters of one: who is dialled sees a code, and could try short ones in peace.
+/// Minimum length of a secret. The dialled side sees a proof, and could brute-force a short secret offline.
 const LEAST: usize = 32;
 
 #[cfg(test)]

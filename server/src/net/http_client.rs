@@ -33,8 +33,10 @@ pub(crate) struct Url {
 }
 
 impl Url {
+    /// Parses and validates a URL.
+    ///
     /// # Errors
-    /// The cause and the fix, without the URL.
+    /// The cause and the fix. The URL is omitted because it may hold a secret.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let invalid =
             |cause: &str| format!("invalid URL: {cause}; expected https://HOST[:PORT]/PATH");
@@ -139,7 +141,7 @@ impl HttpClient {
         &mut self,
         request: Request<Full<Bytes>>,
     ) -> io::Result<(Connection, Response<Incoming>)> {
-        // A server may close an idle connection just as it is reused, which is no failure of that server.
+        // Retry on a new connection if the idle one fails, because a server may close it just as it is reused.
         if let Some(mut connection) = self.idle.take()
             && let Ok(response) = connection.send(request.clone()).await
         {
@@ -153,7 +155,7 @@ impl HttpClient {
 
 struct Connection {
     sender: SendRequest<Full<Bytes>>,
-    /// Drives the socket until it is dropped.
+    /// The task that drives the socket. Dropping it closes the connection.
     _driver: JoinSet<hyper::Result<()>>,
 }
 
@@ -232,7 +234,7 @@ static TLS: OnceCell<TlsConnector> = OnceCell::const_new();
 const AGENT: &str = concat!("rollcall/", env!("CARGO_PKG_VERSION"));
 /// Limit of a response's head, and of a body that is read only to reuse the connection.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// How long to wait for such a body.
+/// How long to wait for a response body that is read only to reuse the connection.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A stream that counts what passes through it, so that its owner can tell a slow peer from a dead
+//! A stream that counts the bytes passing through it, so that its owner can distinguish a slow peer from a dead
 //! one.
 
 use std::io;
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::net::buffers::Frames;
 use crate::net::stream::{Socket, Stream};
 
-/// A connection, what was read of it and not asked for yet, and counts of both ways.
+/// A connection with a read-ahead buffer and byte counters for both directions.
 #[derive(Debug)]
 pub(crate) struct Metered {
     stream: Stream,
@@ -23,16 +23,16 @@ pub(crate) struct Metered {
     backlog: Bytes,
     /// The size of the allocation that `backlog` is the end of.
     backlog_capacity: usize,
-    /// Bytes that came from the peer.
+    /// Total bytes received.
     pub(crate) received: u64,
-    /// Those that came in turns, and for each frame, however little is in it, [`FRAME_BYTES`] more.
+    /// The total cost of input read under a read budget: its bytes plus [`FRAME_BYTES`] per frame.
     pub(crate) work: u64,
     pub(crate) frames: Frames,
-    /// Bytes that the system took over for the peer.
+    /// Total bytes accepted by the socket.
     pub(crate) sent: u64,
-    /// In how many calls it did.
+    /// The number of write calls that sent those bytes.
     pub(crate) writes: u64,
-    /// How much more work may come from the peer, a client, before others have their turn; none where nobody waits.
+    /// How much more input a client may send before its task yields to others. `None` means no limit.
     pub(crate) turn: Option<usize>,
 }
 
@@ -113,10 +113,10 @@ impl Metered {
     }
 }
 
-/// A frame is about as much work as so many bytes.
+/// The fixed cost of handling a frame, expressed in bytes of input.
 const FRAME_BYTES: usize = 64;
 
-/// So much is read from the system together.
+/// The size of one read from the socket.
 const AT_ONCE: usize = 4 * 1024;
 
 impl AsyncRead for Metered {
@@ -137,7 +137,8 @@ impl AsyncRead for Metered {
         if this.ahead.is_empty() && limit == buffer.remaining() && limit >= AT_ONCE {
             std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
         } else if this.ahead.is_empty() {
-            // A link has a small buffer, for it is kept while nothing comes. What it has no room for waits here.
+            // The caller's buffer is small because idle connections keep it. Read into a larger one on the stack
+            // and save what does not fit.
             let mut room = [MaybeUninit::uninit(); AT_ONCE];
             let mut read = ReadBuf::uninit(&mut room);
             std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;

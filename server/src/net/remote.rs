@@ -1,4 +1,4 @@
-//! Who asks over HTTP, as far as the connection tells.
+//! What the connection reveals about the sender of an HTTP request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,31 +8,30 @@ use hyper::header::HeaderName;
 use crate::limits::connections::Slot;
 use crate::limits::quotas::Visit;
 
-/// Where a request came from and arrived.
+/// The addresses and properties of a request's connection.
 #[derive(Clone)]
 pub(crate) struct Remote {
     pub(crate) peer: SocketAddr,
     pub(crate) local: SocketAddr,
-    /// Whether it came to the address for other servers and operators.
+    /// Whether the connection arrived at `listen_inside`, the address for peers and operators.
     pub(crate) is_inside: bool,
-    /// How it is protected.
     pub(crate) channel: Channel,
-    /// The room its connection takes.
+    /// Holds the connection's slot.
     pub(crate) _slot: Arc<Slot>,
-    /// By which it counts as one of its address.
+    /// Counts the connection against its address's limit.
     pub(crate) visit: Arc<Option<Visit>>,
 }
 
-/// How proxies say for whom they ask.
+/// The header in which proxies pass on the client's address.
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// How a connection is protected.
+/// How a connection is encrypted and authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Channel {
-    /// Not at all.
+    /// No TLS.
     Plain,
-    /// By TLS with the certificate of this server.
+    /// TLS with this server's certificate.
     Tls,
-    /// By TLS with another server, which has proved the secret of the cluster.
+    /// TLS with a peer that has proved the cluster secret.
     Proved,
 }

@@ -1,4 +1,4 @@
-//! What is common to all replies over HTTP.
+//! Constructors for HTTP responses.
 
 use std::convert::Infallible;
 
@@ -11,7 +11,7 @@ use rollcall_shared::json::{self, Json};
 
 pub(crate) type Reply = Response<Body>;
 
-/// A reply of a few words.
+/// A plain text response.
 pub(crate) fn text(status: StatusCode, body: impl Into<Bytes>) -> Reply {
     let mut reply = Response::new(Body::from(body.into()));
     *reply.status_mut() = status;
@@ -21,19 +21,19 @@ pub(crate) fn text(status: StatusCode, body: impl Into<Bytes>) -> Reply {
     reply
 }
 
-/// A reply in JSON.
+/// A JSON response.
 pub(crate) fn in_json(status: StatusCode, value: &impl Json) -> Reply {
     json_text(status, json::text(value))
 }
 
-/// A reply whose body is already encoded as JSON.
+/// A response whose body is already encoded as JSON.
 pub(crate) fn json_text(status: StatusCode, body: String) -> Reply {
     let mut reply = text(status, body);
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     reply
 }
 
-/// A reply whose parts are made as the socket drains, so that a large one takes little memory.
+/// A streamed response whose parts are generated as the socket drains, so that a large one takes little memory.
 pub(crate) fn in_parts(
     kind: &'static str,
     parts: impl Iterator<Item: Into<Bytes>> + Send + 'static,

@@ -1,4 +1,4 @@
-//! A connection as it came or within TLS, which can move to the thread of another runtime.
+//! A plain or TLS connection that can move between the runtimes of different threads.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use tokio_rustls::TlsStream;
 
 use crate::net::buffers::Records;
 
-/// A connection.
+/// A plain or TLS connection.
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(Socket),
@@ -38,7 +38,7 @@ enum Tcp {
 }
 
 impl Stream {
-    /// Takes it from this thread's runtime; [`Stream::arrive`] gives it to the next.
+    /// Deregisters the socket from this thread's runtime. [`Stream::arrive`] registers it with the next one.
     pub(crate) fn leave(mut self) -> io::Result<Self> {
         let tcp = &mut self.socket().tcp;
         if let Tcp::Here(stream) = std::mem::take(tcp) {
@@ -47,7 +47,7 @@ impl Stream {
         Ok(self)
     }
 
-    /// Gives it to the runtime of this thread, unless that has it.
+    /// Registers the socket with this thread's runtime, unless it is already registered.
     pub(crate) fn arrive(mut self) -> io::Result<Self> {
         let tcp = &mut self.socket().tcp;
         *tcp = match std::mem::take(tcp) {
@@ -102,7 +102,7 @@ impl Stream {
     }
 }
 
-/// What can be read from and written to.
+/// Combines `AsyncRead` and `AsyncWrite` for use as a trait object.
 trait Io: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}

@@ -1,4 +1,4 @@
-//! TLS for clients: the certificate and key that a server shows them.
+//! Loads the TLS certificate and key for client connections.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -32,20 +32,20 @@ impl fmt::Display for TlsError {
 
 impl std::error::Error for TlsError {}
 
-/// A certificate and its key, ready to be shown.
+/// A loaded certificate chain and its key.
 pub(crate) struct Identity {
     pub(crate) config: Arc<ServerConfig>,
-    /// Why clients refuse it today, if its time is over or has not come. It is shown all the same: without it the
-    /// others of the cluster would miss this server, too.
+    /// Set if a certificate has expired or is not valid yet. The server uses it anyway, because refusing to start
+    /// would also take it out of the cluster.
     pub(crate) is_outdated: Option<TlsError>,
-    /// When the first of its certificates ends, in Unix seconds, if they can be read.
+    /// The earliest expiry in the chain, in Unix seconds, if the certificates can be parsed.
     pub(crate) ends: Option<u64>,
 }
 
-/// Reads both.
+/// Reads a certificate chain and its private key.
 ///
 /// # Errors
-/// All that is wrong with them.
+/// Returns the errors of both files.
 pub(crate) fn load(cert: &Path, key: &Path) -> Result<Identity, Vec<TlsError>> {
     let fault = |file: &Path, why: &dyn fmt::Display| TlsError {
         file: file.to_owned(),
@@ -79,7 +79,7 @@ pub(crate) fn load(cert: &Path, key: &Path) -> Result<Identity, Vec<TlsError>> {
     Ok(Identity { config: Arc::new(config), is_outdated, ends })
 }
 
-/// When the first of these certificates ends: whoever looks at one too late is told.
+/// The earliest expiry in the chain. Verifying at a far future time yields an error that contains it.
 fn end(chain: &[CertificateDer<'static>], provider: &Arc<CryptoProvider>) -> Option<u64> {
     let too_late = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
     let end = |one| match outdated(std::slice::from_ref(one), provider, too_late)? {
@@ -89,7 +89,8 @@ fn end(chain: &[CertificateDer<'static>], provider: &Arc<CryptoProvider>) -> Opt
     chain.iter().filter_map(end).min()
 }
 
-/// What is wrong with one of these certificates at this time. All else is for clients to judge.
+/// An error if a certificate in the chain is outside its validity period at `now`. Other checks are left to
+/// clients.
 fn outdated(
     chain: &[CertificateDer<'static>],
     provider: &Arc<CryptoProvider>,
@@ -101,7 +102,7 @@ fn outdated(
         roots.add(certificate.clone()).ok()?;
         let judge =
             WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(provider)).build();
-        // The time is looked at first.
+        // The verifier checks the validity period first, so the dummy name does not matter.
         match judge.ok()?.verify_server_cert(certificate, &[], &name, &[], now) {
             Err(Error::InvalidCertificate(
                 why @ (CertificateError::Expired

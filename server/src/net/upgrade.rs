@@ -1,6 +1,4 @@
-//! From an HTTP request to a WebSocket, as clients and other servers ask for it.
-//!
-//! Who may is decided by those who answer.
+//! The WebSocket upgrade handshake, for clients and peers. The callers do the authorization.
 
 use std::net::SocketAddr;
 
@@ -17,7 +15,7 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use crate::net::reply::{Reply, text};
 use crate::net::stream::Stream;
 
-/// The connection behind an upgraded request, and what was read of it already.
+/// The connection of an upgraded request, and the bytes already read from it.
 pub(crate) async fn upgraded(request: Request<Body>, peer: SocketAddr) -> Option<(Stream, Bytes)> {
     let upgraded = match hyper::upgrade::on(request).await {
         Ok(upgraded) => upgraded,
@@ -33,7 +31,7 @@ pub(crate) async fn upgraded(request: Request<Body>, peer: SocketAddr) -> Option
     Some((parts.io.into_inner(), parts.read_buf))
 }
 
-/// The reply to a handshake that goes well.
+/// The `101 Switching Protocols` response to a valid handshake.
 pub(crate) fn switching(accept: HeaderValue) -> Reply {
     let mut reply = Response::new(Body::empty());
     *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -44,7 +42,7 @@ pub(crate) fn switching(accept: HeaderValue) -> Reply {
     reply
 }
 
-/// The value of `Sec-WebSocket-Accept`, or the reply to a request that is no handshake.
+/// The value of `Sec-WebSocket-Accept`, or the error response if the request is not a valid handshake.
 pub(crate) fn handshake_key(request: &Request<Body>) -> Result<HeaderValue, Box<Reply>> {
     let headers = request.headers();
     let upgrade = request.method() == Method::GET
@@ -73,13 +71,13 @@ pub(crate) fn handshake_key(request: &Request<Body>) -> Result<HeaderValue, Box<
     })
 }
 
-/// Whether it is the base64 form of 16 bytes.
+/// Whether `key` is the Base64 encoding of 16 bytes.
 fn is_nonce(key: &[u8]) -> bool {
     let digit = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
     matches!(key, [digits @ .., b'=', b'='] if digits.len() == 22 && digits.iter().all(digit))
 }
 
-/// Whether a comma-separated header has `token`, whatever its case.
+/// Whether a comma-separated header contains `token`, ignoring case.
 fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     values(headers, name).any(|value| value.eq_ignore_ascii_case(token))
 }

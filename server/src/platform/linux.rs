@@ -51,7 +51,7 @@ pub(crate) fn sync_data(file: &File) -> io::Result<()> {
 /// Extends a file to `bytes` and reserves the disk space.
 pub(crate) fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes) {
-        // On such a file system, a full disk shows at the write.
+        // Without `fallocate`, a full disk is detected only at the write.
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(bytes),
         reserved => Ok(reserved?),
     }

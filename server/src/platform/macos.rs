@@ -65,7 +65,7 @@ pub(crate) fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// macOS has no `posix_fadvise`.
+/// Does nothing, because macOS has no `posix_fadvise`.
 pub(crate) fn drop_cache(_: &File) {}
 
 /// A nice value would apply to the whole process, so threads keep the default priority.
@@ -78,7 +78,7 @@ pub(crate) fn max_open_files() -> Option<u64> {
     Some(limit.current?.max(limit.maximum.unwrap_or(OPEN_MAX).min(OPEN_MAX)))
 }
 
-/// Not reported on macOS.
+/// Resident memory is not reported on macOS.
 pub(crate) fn resident_bytes() -> Option<u64> {
     None
 }

@@ -64,7 +64,7 @@ impl Protocol for Native {
         // Publishing has its own rate limit, so only a rejected `Publish` is charged here.
         let is_publish = kind == RequestKind::Publish;
         let charged = if is_publish { Ok(()) } else { charge() };
-        // These errors take precedence over those in the payload.
+        // Rate limit, session and authentication errors take precedence over errors in the payload.
         let request = charged
             .and_then(|()| shard.sessions().bind(link, incoming.origin.as_ref()))
             .and_then(|()| authorize::require_token(service, link, kind))
@@ -132,7 +132,8 @@ impl Sink for Native {
     }
 }
 
-/// A page that is encoded when the socket has room, since a few of them would fill the queue.
+/// A page of results that is encoded only when the socket can take it, because a few of them would fill the send
+/// queue.
 struct Page<T>(ResponseTo, &'static str, T);
 
 impl<T: Json + Send> Parts for Page<T> {

@@ -8,7 +8,7 @@ use rollcall_shared::time::Instant as Micros;
 
 pub(crate) use crate::platform::now;
 
-/// Milliseconds since 1970, as the system's clock has it.
+/// The system's wall clock, in Unix milliseconds.
 pub(crate) fn unix_millis() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

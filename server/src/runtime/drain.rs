@@ -1,13 +1,13 @@
-//! How a server is emptied before it ends, so that nobody misses it: it takes no more links, another server leads, and
-//! then the links are closed, evenly over some time.
+//! The schedule for draining a server before it stops: it accepts no new connections, transfers leadership, and
+//! then closes its connections evenly over a given time.
 //!
-//! Owns the arithmetic. Who may ask for it is decided in [`crate::transport::http`]; each shard closes its own links.
+//! [`crate::transport::http`] authorizes the request, and each shard closes its own connections.
 
 use std::time::Duration;
 
 use rollcall_shared::time::Instant;
 
-/// A server that is being emptied.
+/// The start time and duration of a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Drain {
     begun: Instant,
@@ -19,31 +19,31 @@ impl Drain {
         Self { begun: now, over }
     }
 
-    /// How long it goes on.
+    /// The time until the drain ends.
     pub(crate) const fn left(self, now: Instant) -> Duration {
         self.over.saturating_sub(now.since(self.begun))
     }
 
-    /// How many of so many links may be open still.
+    /// How many of the initial `links` connections may still be open at `now`.
     pub(crate) fn may_stay(self, links: usize, now: Instant) -> usize {
         let (left, over) = (self.left(now).as_micros(), self.over.as_micros().max(1));
         usize::try_from((links as u128 * left).div_ceil(over)).unwrap_or(links)
     }
 
-    /// How often that is to be looked at.
+    /// The interval at which to close the next of `links` connections.
     pub(crate) fn pace(self, links: usize) -> Duration {
         (self.over / u32::try_from(links).unwrap_or(u32::MAX).max(1)).max(SHORTEST_PACE)
     }
 
-    /// How long a client keeps away whose link is closed now. Where others serve it meanwhile that is as long as the
-    /// drain takes: so clients come back as evenly as they went, and none before this server has ended. They come
-    /// back as soon as it has where nobody else is there to serve them.
+    /// How long a client that is disconnected now should wait before reconnecting to this server. If other servers
+    /// exist, it is the drain's full duration, so clients return as evenly as they left and only after the drain.
+    /// With a single server, clients return as soon as the drain ends.
     pub(crate) const fn keeps_away(self, now: Instant, is_alone: bool) -> Duration {
         if is_alone { self.left(now) } else { self.over }
     }
 }
 
-/// Links that are due within less are closed together.
+/// The minimum interval between closes. Connections that are due within it are closed together.
 const SHORTEST_PACE: Duration = Duration::from_millis(10);
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! The threads of a server, and what runs on which.
+//! The server's threads, and which tasks run on each.
 //!
-//! One event loop has all that decides how long a write takes: the node that owns the state, the links to the
-//! other servers, and the first shard of clients; no hand-over between them wakes a thread. Further shards have
-//! threads of their own, for further processors. What takes long before somebody is a client, TLS and HTTP, is
-//! done by those.
+//! One event loop runs everything on a write's critical path: the node that owns the state, the peer connections
+//! and the first shard. No handover between them has to wake a thread. Further shards have their own threads, which
+//! also do the slow TLS and HTTP handshakes.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -30,17 +29,17 @@ use crate::transport::http::{self, Host};
 use crate::transport::placement::{FirstShard, Newcomer};
 use crate::webhooks;
 
-/// The ends of the threads.
+/// The server's running threads, each as a channel that closes when the thread exits.
 #[derive(Default)]
 pub(crate) struct Threads(FuturesUnordered<oneshot::Receiver<()>>);
 
 impl Threads {
-    /// Waits for the end of another one; none if all have ended.
+    /// Waits for the next thread to exit. Returns `None` if all have exited.
     pub(crate) async fn next(&mut self) -> Option<()> {
         self.0.next().await.map(|_| ())
     }
 
-    /// Starts the shards and what they serve clients from.
+    /// Starts the shards, the webhook sender and the backend.
     pub(crate) fn start(
         &mut self,
         service: &Arc<Service>,
@@ -48,7 +47,7 @@ impl Threads {
         stopped: &watch::Receiver<bool>,
     ) -> io::Result<Started> {
         let (to_backend, requests) = mpsc::channel(backend::BATCHES);
-        // Dropped by each shard when its clients have been told that this server ends.
+        // Each shard drops its sender once its clients have been notified of the shutdown.
         let (told, clients) = mpsc::channel(1);
         let count = service.context.config.tuning.threads;
         let (mut shards, mut newcomers, mut ways) = (Vec::new(), Vec::new(), Vec::new());
@@ -87,7 +86,8 @@ impl Threads {
             set_thread_nice(NICE);
             let source = run();
             async move {
-                // For the loop all of them are one task, which gives way to the cluster's own after some of theirs.
+                // The event loop sees all of this shard's clients as one task, which regularly yields to the node
+                // and the peers.
                 let clients =
                     spawn_local(async move { LocalSet::new().run_until(beside_the_node()).await });
                 source.await;
@@ -97,7 +97,7 @@ impl Threads {
         Ok(Started { newcomers, over: is_over })
     }
 
-    /// Runs a future on a thread of its own; it is made there, and what it spawns stays there.
+    /// Creates and runs a future on a new thread. Tasks that it spawns stay on that thread.
     fn spawn<F: Future<Output = ()> + 'static>(
         &mut self,
         name: String,
@@ -106,16 +106,16 @@ impl Threads {
         let (ended, end) = oneshot::channel::<()>();
         let (built, is_built) = std::sync::mpsc::channel();
         thread::Builder::new().name(name).spawn(move || {
-            // Dropped at the end of the thread, by a panic too.
+            // Dropped when the thread exits, even by a panic.
             let _ended = ended;
             let runtime = match runtime() {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(built.send(Err(error))),
             };
-            // Whoever started this thread waits for it.
+            // Sending cannot fail, because the spawning thread waits for this message.
             let _ = built.send(Ok(()));
             runtime.block_on(async { spawn_local(run()).await.expect("it has not failed") });
-            // Not to wait for the name of a server that is being looked up.
+            // Do not wait for a pending DNS lookup.
             runtime.shutdown_background();
         })?;
         is_built.recv().expect("the thread says whether it has a runtime")?;
@@ -124,24 +124,24 @@ impl Threads {
     }
 }
 
-/// The event loop of this thread.
+/// Builds the event loop for the current thread.
 fn runtime() -> io::Result<LocalRuntime> {
     let mut builder = Builder::new_current_thread();
     builder.enable_all().event_interval(TASKS_AT_ONCE);
-    // Those that help this thread are as nice as others.
+    // Blocking helper threads must not inherit this thread's raised priority.
     builder.on_thread_start(|| set_thread_nice(0));
     builder.build_local(LocalOptions::default())
 }
 
-/// What runs, and how to reach it.
+/// The channels to the started threads.
 pub(crate) struct Started {
-    /// Connections go here, to each of these shards in turn.
+    /// The shards that receive new connections, round robin.
     pub(crate) newcomers: Vec<mpsc::Sender<Newcomer>>,
-    /// Says why the server takes no part in its cluster any more.
+    /// Reports why the backend has stopped.
     pub(crate) over: oneshot::Receiver<Over>,
 }
 
-/// How a shard reaches the backend, and hears from it, of newcomers and of the end.
+/// A shard's channels: to and from the backend, for new connections, and for shutdown.
 struct Ways {
     peers: Arc<dyn PeerEndpoint>,
     to_backend: mpsc::Sender<Batch>,
@@ -149,13 +149,13 @@ struct Ways {
     follows: Follows,
     arrived: mpsc::Receiver<Newcomer>,
     stopped: watch::Receiver<bool>,
-    /// Dropped when the clients have been told that the server ends.
+    /// Dropped once the shard's clients have been notified of the shutdown.
     told: mpsc::Sender<Infallible>,
 }
 
 async fn run_shard(service: Arc<Service>, number: usize, first: Option<FirstShard>, ways: Ways) {
-    // For its thread all links are one task, which gives way to others, such as the cluster's, after some of
-    // theirs had a turn. They must be spawned through this set for that.
+    // Client connections must be spawned through this set. The thread then sees them as one task, which yields to
+    // others, such as the node, after polling a few of them.
     let links = LocalSet::new();
     links.run_until(serve_shard(&links, service, number, first, ways)).await;
 }
@@ -187,7 +187,7 @@ async fn serve_shard(
             biased;
             _ = stopped.changed() => break,
             Ok(()) = access.changed() => shard.apply_reload(),
-            // The server must not go on without one of these.
+            // The server cannot run without either of these tasks.
             _ = &mut outbox => panic!("nothing goes to the node any more"),
             _ = &mut inbox => panic!("nothing comes from the node any more"),
             next = arrived.recv() => {
@@ -200,40 +200,40 @@ async fn serve_shard(
                     }
                     None => break,
                 }
-                // Whoever is here already has a turn before the next one comes in.
+                // Let existing connections run before accepting the next one.
                 tokio::task::yield_now().await;
             }
         }
     }
     arrived.close();
     while let Some(newcomer) = arrived.recv().await {
-        // Who has become a link meanwhile is told to move.
+        // Serve connections that were upgraded in the meantime, so that they are told to move to another server.
         if let Newcomer::Link(link) = newcomer {
             links.spawn_local(link.serve(Rc::clone(&shard)));
         }
     }
     shard.links.drain();
-    // What was asked before is answered before this server hands over, unless that takes long.
+    // Give in-flight requests a short time to complete before leadership is transferred.
     let _ = timeout(LAST_ANSWERS, shard.links.emptied()).await;
     drop(told);
     if timeout(DRAIN, shard.links.drained()).await.is_err() {
         tracing::debug!("shutdown timed out; dropping the remaining connections");
     }
-    // The node says when it has handed over; without it nobody is told anything more.
+    // Keep receiving deliveries until the node reports that it has handed over and stopped.
     let _ = timeout(HAND_OVER, shard.stopped()).await;
     outbox.abort();
     inbox.abort();
 }
 
-/// How nice the thread is that keeps the cluster together. With 0, ten programs of others for each processor kept it
-/// waiting for up to 270 ms. It serves clients too: with -10 those beside it wait longer.
+/// The nice value of the node's thread. At 0, ten competing processes per CPU delayed it by up to 270 ms. The
+/// thread also serves clients, and at -10 other threads wait longer.
 const NICE: i32 = -5;
-/// How many tasks of a thread run before it looks again what has come. One of them is all clients of the first
-/// shard, of which some sixty have a turn then.
+/// How many tasks a thread runs before it polls for I/O again. All clients of the first shard count as one task,
+/// which polls about sixty of them.
 const TASKS_AT_ONCE: u32 = 8;
-/// How long requests may take that were there when the shutdown began.
+/// How long in-flight requests may take once shutdown has begun.
 const LAST_ANSWERS: Duration = Duration::from_millis(100);
-/// How long links may take to end at a shutdown.
+/// How long connections may take to close at shutdown.
 const DRAIN: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
@@ -244,7 +244,7 @@ mod tests {
 
     use super::*;
 
-    /// Lets others have their turn, and wants the next one at once.
+    /// Yields to other tasks and asks to be polled again at once.
     async fn give_way() {
         let mut is_next = false;
         poll_fn(|cx| {

@@ -1,4 +1,4 @@
-//! What wakes the owner of a state machine when its next deadline has come.
+//! A timer that wakes the driver of a state machine at its next deadline.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::{Sleep, sleep};
 
 use crate::runtime::clock;
 
-/// It may ring too early.
+/// A reusable timer that may fire before its deadline.
 pub(crate) struct Timer {
     rings: Instant,
     sleep: Pin<Box<Sleep>>,
@@ -19,8 +19,8 @@ impl Timer {
         Self { rings: Instant::default(), sleep: Box::pin(sleep(Duration::ZERO)) }
     }
 
-    /// Lets it ring at the deadline, or earlier: that costs less than to set it anew each time. It knows no parts
-    /// of a millisecond.
+    /// Makes the timer fire at the deadline or earlier, which is cheaper than resetting it every time. The
+    /// resolution is one millisecond.
     pub(crate) fn set(&mut self, deadline: Instant) {
         let now = clock::now();
         if deadline + Duration::from_millis(1) < self.rings || self.rings <= now {
@@ -29,7 +29,7 @@ impl Timer {
         }
     }
 
-    /// Waits until it rings.
+    /// Waits until the timer fires.
     pub(crate) async fn rings(&mut self) {
         self.sleep.as_mut().await;
     }

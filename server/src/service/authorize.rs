@@ -39,7 +39,7 @@ pub(super) fn decide(service: &Service, link: &Link, request: &Request) -> Resul
     result.and_then(|()| service.isolation(link.state().grant.as_ref()).check(request))
 }
 
-/// The same for a revocation, which is no request of the WebSocket protocol.
+/// Checks and logs the permission to revoke a subject's tokens, which is not a WebSocket request.
 pub(super) fn check_revoke(service: &Service, link: &Link, subject: &Subject) -> Result<(), Error> {
     if link.state().grant.as_ref().is_some_and(|it| it.rights.revoke || it.rights.admin) {
         return Ok(());
@@ -55,7 +55,7 @@ fn denied(service: &Service, link: &Link, request: &str, error: Error) -> Error 
     let who = grant.as_ref().map_or("an unauthenticated client", Grant::name);
     let text = format!("permission denied for {who} at {}: {request}", link.peer.ip());
     service.context.throttled_log.warn("forbidden", &text);
-    // HTTP asks for a missing token with 401.
+    // Over HTTP, a missing token is reported as 401.
     if !link.sink.is_connection() && grant.as_ref().is_some_and(Grant::is_anonymous) {
         return error.code(ErrorCode::Unauthenticated);
     }

@@ -1,4 +1,4 @@
-//! What clients are told where a request was not done, and what helps.
+//! Error messages for clients, each with the cause and the fix.
 
 use std::time::Duration;
 
@@ -7,25 +7,25 @@ use rollcall_replica::{NoSession, Refused};
 use rollcall_shared::id::{Device, RoomName, Username};
 use rollcall_shared::wire::{Error, ErrorCode, Target};
 
-/// Why nothing can be read.
+/// The error for a read on a server without a leader.
 pub(crate) const NOT_READABLE: &str =
     "this server has no contact with a leader and its state may be stale; try another server";
 
-/// Why nothing is done before a `Hello`.
+/// The error for a request before authentication.
 pub(crate) const NO_TOKEN: &str = "authentication required; send Hello with a token first";
-/// Why a page is answered nothing that leads its own name here.
+/// The error for an unknown `Host` header, which guards against DNS rebinding.
 pub(crate) const OTHER_HOST: &str =
     "unrecognized Host header; use the server's IP address, or add the hostname with --advertise";
-/// Why a part of a path is no name.
+/// The error for a path segment that cannot be decoded.
 pub(crate) const NOT_ENCODED: &str = "name is not percent-encoded UTF-8";
-/// Why another token is not taken.
+/// The error for a second token that belongs to another principal.
 pub(crate) const OTHER_PRINCIPAL: &str =
     "this connection is authenticated as another principal; open one connection per principal";
-/// Why nobody else is registered.
+/// The error for a registration over the limit.
 pub(crate) const NO_ROOM: &str =
     "registration limit reached; request not applied, retry after removing a registration";
 
-/// Why a name is not taken.
+/// The error for a name with an invisible character.
 pub(crate) fn hidden(character: char) -> String {
     let code = character.escape_unicode();
     format!("contains the invisible character {code}; remove it")
@@ -39,7 +39,7 @@ pub(crate) fn rate_limited(setting: &str, wait: Duration) -> Error {
     Error::new(ErrorCode::RateLimited, message).retry_after_ms(wait)
 }
 
-/// Why a request did not come as far as the state, or did so unseen.
+/// The error for a write that was not applied or whose outcome is unknown.
 pub(crate) const fn not_done(why: Refused) -> (ErrorCode, &'static str) {
     match why {
         Refused::NoSession(NoSession::Forbidden) => {
@@ -66,7 +66,7 @@ pub(crate) const fn not_done(why: Refused) -> (ErrorCode, &'static str) {
     }
 }
 
-/// Says whose registration it was about, and what helps.
+/// The error for a write that the directory refused, naming the registration and the fix.
 pub(crate) fn refused(refusal: Refusal, about: Option<&(Username, Device)>) -> (ErrorCode, String) {
     let whose = match about {
         Some((username, device)) if *device == Device::default() => username.to_string(),
@@ -96,7 +96,7 @@ pub(crate) fn unsupported() -> Error {
     Error::new(ErrorCode::UnknownType, "this server does not support the request")
 }
 
-/// The room of a request that this server supports only for rooms.
+/// The target's room, for a request that this server supports only for rooms.
 pub(crate) fn room_of(target: &Target) -> Result<&RoomName, Error> {
     target.room().ok_or_else(unsupported)
 }

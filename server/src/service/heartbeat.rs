@@ -93,7 +93,7 @@ impl Heartbeat {
         true
     }
 
-    /// Call this until it returns `Wait` or `Close`.
+    /// Returns the next action. Call this until it returns `Wait` or `Close`.
     pub(crate) fn poll(&mut self, now: Instant) -> Action {
         let mut next = self.closes_at();
         if now >= next {
@@ -131,7 +131,7 @@ impl Heartbeat {
     }
 }
 
-/// Stays below the idle timeouts of common proxies, which start at 30 s.
+/// The longest standby interval. It stays below the idle timeouts of common proxies, which start at 30 s.
 const LONGEST_STANDBY: Duration = Duration::from_secs(25);
 /// How late a client's heartbeat may be: a hidden tab runs its timers once a second.
 const MARGIN: Duration = Duration::from_secs(2);

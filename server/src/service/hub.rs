@@ -32,25 +32,25 @@ pub(crate) use live::Position;
 
 pub(crate) struct Hub {
     service: Arc<Service>,
-    /// The state as far as this shard has told its subscribers; nothing while there are none.
+    /// The state whose changes this shard has announced to its subscribers. Empty while there are none.
     pub(super) applied: RefCell<State>,
-    /// Whether the backend tells it of changes: not while nobody subscribes.
+    /// Whether the backend sends changes to this shard. Off while there are no subscriptions.
     pub(super) follows: Follows,
-    /// How many subscriptions its links have.
+    /// The number of subscriptions on this shard.
     subscribed: Cell<usize>,
-    /// Turns in making the parts of large answers.
+    /// Limits how many large responses are encoded at once.
     large_answers: Rc<Semaphore>,
     subscriptions: RefCell<Audience>,
     resume_index: RefCell<ResumeIndex>,
-    /// Names of inboxes whose holder may be another one now.
+    /// Inbox names whose owner may have changed.
     released: RefCell<Vec<Username>>,
-    /// Subscriptions that go on with the next state.
+    /// Subscriptions that resume catching up once the next state is applied.
     parked: RefCell<Vec<(Rc<Link>, SubscriptionId)>>,
-    /// Subscriptions that must see more than this shard has applied.
+    /// Requested subscriptions whose read point this shard has not applied yet.
     waiting: RefCell<Vec<Waiting>>,
-    /// The same for adapters.
+    /// Steps of protocol adapters that wait until this shard has applied their revision.
     deferred: RefCell<Vec<Deferred>>,
-    /// Changes that are not announced yet.
+    /// Changes that have been received but not yet announced to subscribers.
     work: RefCell<Work>,
 }
 
@@ -108,7 +108,7 @@ impl Hub {
         }
     }
 
-    /// Begins what waited for what has been applied meanwhile.
+    /// Starts the waiting subscriptions whose read point has been applied.
     fn retry_waiting(&self) {
         let revision = self.applied.borrow().users.revision();
         let mut waiting = self.waiting.borrow_mut();
@@ -162,7 +162,8 @@ impl Hub {
                 self.hears(&link, &topic, said)
             };
             let (after, most, lacks_some) = match since {
-                // It lacks more than is kept of comings and goings, or of what was said: it gets what there is.
+                // The history no longer reaches back to `since`, so send a snapshot and all retained messages after
+                // it.
                 Some(since) => (since, usize::MAX, topic.lacks_some_after(since, said)),
                 None => {
                     let most = usize::try_from(messages.unwrap_or(0)).unwrap_or(0);
@@ -197,7 +198,7 @@ impl Hub {
     }
 
     fn may_begin(&self, link: &Link, subscribe: &Subscribe, bytes: usize) -> Result<(), Error> {
-        // It may have waited, and lost its right meanwhile.
+        // Check permissions again, because they may have been revoked while the subscription waited.
         let grant = link.state().grant.clone();
         let Subscribe { filter, messages, .. } = subscribe;
         if let Some(grant) = &grant {
@@ -274,7 +275,7 @@ impl Hub {
         Ok(Response::Unsubscribed(payload))
     }
 
-    /// Ends all subscriptions of a link that has ended.
+    /// Removes all subscriptions of a closed connection.
     pub(crate) fn drop_subscriptions(&self, link: &Link) {
         let subscriptions = std::mem::take(&mut link.state().subscriptions);
         link.state().subscribed_bytes = 0;
@@ -303,21 +304,21 @@ impl Hub {
         }
     }
 
-    /// Without subscriptions, begun or waiting, changes do not matter here.
+    /// Stops receiving changes if no subscription is active or waiting.
     fn follow_less(&self) {
         let is_needed = self.subscribed.get() > 0
             || !self.waiting.borrow().is_empty()
             || !self.deferred.borrow().is_empty();
         if !is_needed && self.follows.is_on() {
             self.follows.end();
-            // An old state takes memory that the new one does not share.
+            // Drop the old state, which would hold memory that newer states no longer share.
             self.work.borrow_mut().forget_steps();
             *self.applied.borrow_mut() = State::empty(&self.service.context.config);
         }
     }
 }
 
-/// Counts a new subscription against its link's limits, and numbers it.
+/// Counts a new subscription against its connection's limits and assigns its number.
 fn account(link: &Link, topic: &Topic, bytes: usize) -> SubscriptionId {
     let mut state = link.state();
     state.last_subscription += 1;
@@ -349,5 +350,5 @@ fn memory_of(subscribe: &Subscribe) -> usize {
 const NAME_BYTES: usize = 48;
 /// An index entry with one subscriber: a hash table slot and a B-tree leaf.
 const INDEX_ENTRY_BYTES: usize = 400;
-/// Large answers of which parts are made at the same time.
+/// Maximum number of large responses that a shard encodes at the same time.
 const LARGE_ANSWERS: usize = 2;

@@ -33,7 +33,8 @@ pub(super) fn charge_writes<'a>(
                     Some(if is_update { Cost::Update(bytes) } else { Cost::Join(bytes) })
                 })?;
             }
-            // The join has paid for the leave. Only repeated and futile attempts are charged.
+            // A leave is covered by the cost of its join. Only repeated leaves and those of registrations not held
+            // are charged.
             Write::Disconnect { username, device } => {
                 charge_payer(service, link, Some(username), || {
                     let is_free = is_holder(service, link, username, device)
@@ -50,7 +51,8 @@ pub(super) fn charge_writes<'a>(
                 published += 1;
                 published_bytes += publication.data.as_str().len();
             }
-            // No request limit covers an app's signed requests.
+            // No request rate limit covers a Pusher app's signed requests, so charge a termination like a published
+            // message.
             Write::EndSession { .. } if link.state().app.is_some() => published += 1,
             _ => {}
         }
@@ -77,7 +79,8 @@ fn charge_payer(
     })
 }
 
-/// Operators are exempt: they can stop the server anyway, and need a way to run load tests.
+/// The accounts that a write is charged to. Operators are exempt: they can stop the server anyway, and need a way
+/// to run load tests.
 fn payer(link: &Link, name: Option<&Username>) -> Option<Payer> {
     let state = link.state();
     match (&state.grant, state.subject()) {
@@ -89,7 +92,7 @@ fn payer(link: &Link, name: Option<&Username>) -> Option<Payer> {
     }
 }
 
-/// Whether the link's session holds this registration.
+/// Whether the connection's session holds this registration.
 fn is_holder(service: &Service, link: &Link, username: &Username, device: &Device) -> bool {
     let (state, link) = (service.backend.state(), link.state());
     let devices = state.users.get(username).map(User::devices).unwrap_or_default();
@@ -98,7 +101,7 @@ fn is_holder(service: &Service, link: &Link, username: &Username, device: &Devic
     })
 }
 
-/// Whether the link already has a `DisconnectUser` for this registration in flight.
+/// Whether the connection already has a `DisconnectUser` for this registration in flight.
 fn is_leaving(link: &Link, username: &Username, device: &Device) -> bool {
     link.state().pending.iter().any(|Pending { ticket, about, .. }| {
         ticket.kind == RequestKind::DisconnectUser
@@ -114,9 +117,9 @@ fn charge_publish(service: &Service, link: &Link, count: u64) -> Result<(), Erro
     })
 }
 
-/// A subject has so many registrations, with those that are on their way a few more. And whoever has many client ids
-/// could take all there are: when half of them are taken, one address gets further
-/// ones slowly, so that there are some for others.
+/// Enforces the per-subject registration limit, which requests in flight can exceed slightly. Once the directory is
+/// half full, also rate-limits new registrations per address, so that one client with many client ids cannot take
+/// the rest.
 fn permit_to_register(
     service: &Service,
     link: &Link,
@@ -161,7 +164,7 @@ fn permit_to_speak(
     Ok(())
 }
 
-/// Counts what a request costs against what a link may ask.
+/// Charges a request's cost to its connection's rate limit.
 pub(crate) fn charge(service: &Service, link: &Link, cost: u64, now: Instant) -> Result<(), Error> {
     link.take(cost, now).map_err(|wait| {
         service.context.metrics.limited("requests");
@@ -169,15 +172,15 @@ pub(crate) fn charge(service: &Service, link: &Link, cost: u64, now: Instant) ->
     })
 }
 
-/// About how much more work a request is than its bytes tell, in small ones.
+/// The estimated cost of a request beyond its size, in units of one small request.
 pub(super) fn cost(request: &Request) -> u64 {
     match request {
-        // A signature may have to be looked at.
+        // A token's signature may have to be verified.
         Request::Hello(_) => 100,
         Request::GetUserAddress(lookup) => lookup.usernames.len() as u64 / 10,
         Request::Subscribe(subscribe) => match &subscribe.filter {
             Filter::Usernames(names) => names.len() as u64 / 10,
-            // All of those may be told.
+            // The snapshot may list any number of users.
             _ if subscribe.wants_presence() => 100,
             _ => u64::from(subscribe.messages.unwrap_or(0)) / 10,
         },

@@ -1,6 +1,6 @@
-//! One caller: its identity, rate accounts, subscriptions and bounded output queue.
+//! One caller's connection: its identity, rate limit accounts, subscriptions and bounded send queue.
 //!
-//! A transport drains the queue, and the link's [`Sink`] fills it with encoded output.
+//! A transport drains the queue, and the connection's [`Sink`] fills it with encoded output.
 
 mod sink;
 
@@ -35,15 +35,15 @@ use crate::service::url_choice::UrlChoice;
 pub(crate) use sink::Discard;
 pub(crate) use sink::{Parts, Sink};
 
-/// A link, shared by its driver and its shard, which are on the same thread.
+/// A client connection or a single HTTP call, shared by its driver and its shard on one thread.
 pub(crate) struct Link {
     id: LinkId,
     /// The client's address.
     pub(crate) peer: SocketAddr,
     opened: Instant,
-    /// What it may ask; everything, if it comes from this machine.
+    /// The request rate limit. `None` for loopback, which is exempt.
     rate: Option<Rate>,
-    /// How the client came to this server.
+    /// Which of the server's URLs the client connected to.
     pub(crate) way: UrlChoice,
     pub(crate) sink: Rc<dyn Sink>,
     /// A copy of [`Sink::is_adapter`], for the fan-out.
@@ -52,60 +52,60 @@ pub(crate) struct Link {
     state: RefCell<State>,
 }
 
-/// What changes about a link.
+/// The mutable state of a connection.
 #[derive(Default)]
 pub(crate) struct State {
-    /// Whether its client wants to hear of other servers.
+    /// Whether the client asked to be notified of changes to the server list.
     pub(crate) follows_members: bool,
 
-    /// Whose it is, from its first message on.
+    /// The client id, set by the first message.
     pub(crate) client: Option<ClientId>,
-    /// Who stands behind it, once that is known.
+    /// The principal that owns the session, once known.
     pub(crate) principal: Option<Principal>,
-    /// What it may do, where that is not the same for all.
+    /// The client's permissions. `None` before authentication or if authentication is off.
     pub(crate) grant: Option<Grant>,
     /// The Pusher app that signed an HTTP request, as a subject.
     pub(crate) app: Option<Subject>,
     /// Whether a `Hello` is waiting for keys or a read point.
     pub(crate) is_logging_in: bool,
-    /// Whether the grant is from a `Hello` that has not been checked at a read point. The link keeps it, so that
-    /// requests behind a failed `Hello` get an error that clients retry.
+    /// Whether the grant is from a `Hello` that has not been checked for revocation at a read point. The connection
+    /// keeps the grant, so that requests after a failed `Hello` get an error that clients retry.
     pub(crate) is_unconfirmed: bool,
     /// Whether reading pauses because an adapter's queue is full or a write waits for a read point.
     pub(crate) is_backlogged: bool,
-    /// What it has asked lately.
+    /// The account of the request rate limit.
     asked: Account,
-    /// Bytes of what it has said lately.
+    /// The account for message bytes, which throttles reading.
     said: Account,
     pub(crate) heartbeat: Heartbeat,
-    /// Recent ping and pong frames.
+    /// The rate limit account for ping and pong frames.
     control_frames: Account,
-    /// It has asked for too much, and is not read before then.
+    /// Reading is paused until this time, because the client exceeded a rate limit.
     pub(crate) paused_until: Option<Instant>,
-    /// Whether the replica knows of it.
+    /// Whether the connection has been reported to the replica.
     pub(crate) linked: bool,
-    /// Whether a message came.
+    /// Whether the client has sent any message.
     pub(crate) spoke: bool,
     /// Requests that the replica has not answered yet, oldest first.
     pub(crate) pending: VecDeque<Pending>,
     /// Boxed because the first entry allocates a node for eleven.
     pub(crate) subscriptions: BTreeMap<SubscriptionId, Box<Subscription>>,
     pub(crate) last_subscription: u64,
-    /// Usernames in the filters of the subscriptions.
+    /// The total number of usernames in the subscriptions' filters.
     pub(crate) subscribed_names: usize,
     /// Estimated memory of all subscriptions.
     pub(crate) subscribed_bytes: usize,
-    /// Subscriptions that get changes from the history.
+    /// Subscriptions that are catching up from the history.
     pub(crate) catching_up: VecDeque<SubscriptionId>,
-    /// The next revisions that the first of them reads.
+    /// The next revisions to replay for the first subscription in `catching_up`.
     pub(crate) missed: VecDeque<Revision>,
-    /// Answers of which parts are left.
+    /// Responses that still have parts to encode.
     pub(crate) answers: VecDeque<Box<dyn Parts>>,
-    /// The first of them while another thread makes its next part.
+    /// The response whose next part is being encoded on a helper thread.
     pub(crate) part: Option<JoinHandle<Part>>,
-    /// Requests that wait until this server has applied what they must see.
+    /// The number of requests that wait for their read point to be applied.
     pub(crate) waiting: usize,
-    /// Usernames in them.
+    /// The total number of usernames in the waiting requests.
     pub(crate) waiting_names: usize,
     out: VecDeque<Bytes>,
     out_bytes: usize,
@@ -115,7 +115,7 @@ pub(crate) struct State {
     pub(crate) waker: Option<Waker>,
 }
 
-/// An answer with its next parts, and whether more follow.
+/// A response, its newly encoded parts, and whether more follow.
 pub(crate) type Part = (Box<dyn Parts>, Vec<String>, bool);
 
 /// Identifies a request from its arrival to its response.
@@ -128,40 +128,40 @@ pub(crate) struct Ticket {
     pub(crate) started: Instant,
 }
 
-/// A request on its way through the replica.
+/// A request that was submitted to the replica and awaits its result.
 pub(crate) struct Pending {
     pub(crate) ticket: Ticket,
     /// The session that a `Hello` named.
     pub(crate) named: Option<SessionNumber>,
-    /// Whose registration it is about: what a refusal names.
+    /// The registration that the request concerns, for error messages.
     pub(crate) about: Option<(Username, Device)>,
 }
 
-/// A subscription of the link.
+/// One subscription of a connection.
 pub(crate) struct Subscription {
     pub(crate) topic: Topic,
     pub(crate) feed: Feed,
-    /// Its estimated memory.
+    /// The subscription's estimated memory use.
     pub(crate) bytes: usize,
 }
 
-/// Where a subscription's changes come from.
+/// Where a subscription's events currently come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Feed {
-    /// None yet: its answer is still being told. Those after the answer's revision will come.
+    /// The snapshot is still being sent. Events after its revision follow later.
     Answering,
-    /// From the history: those after this revision.
+    /// Events after this revision are being replayed from the history.
     CatchingUp(Revision),
-    /// As they happen.
+    /// Events are sent as they happen.
     Live,
 }
 
-/// That the link is to be closed.
+/// A pending close of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Closing {
-    /// At once.
+    /// Close at once, discarding queued output.
     Now(CloseCode),
-    /// When what is due has been sent, answers of the replica included.
+    /// Close after sending queued output and the responses to pending requests.
     AfterQueue(CloseCode),
 }
 
@@ -182,27 +182,27 @@ impl Link {
         Self { id, peer, opened, rate, way, sink, is_adapted, queue_bytes, state }
     }
 
-    /// Takes what a request costs, or says when there is that much.
+    /// Charges a request to the connection's rate limit, or returns how long to wait.
     pub(crate) fn take(&self, cost: u64, now: Instant) -> Result<(), Duration> {
         let Some(rate) = self.rate else { return Ok(()) };
         let mut state = self.state();
         let taken = state.asked.take(rate, cost, self.age(now));
         if taken.is_err() {
-            // To refuse is work, too.
+            // Refusing requests also costs CPU, so pause reading briefly.
             state.paused_until = state.paused_until.max(Some(now + PAUSE));
         }
         taken
     }
 
-    /// Takes what a request has cost beyond what could be known before: who asks next may have to wait.
+    /// Charges a cost that was known only after a request ran. Later requests may have to wait.
     pub(crate) fn owe(&self, cost: u64, now: Instant) {
         if let Some(rate) = self.rate {
             self.state().asked.owe(rate, cost, self.age(now));
         }
     }
 
-    /// Takes note of a message. None is refused for its size; but who says many large ones at once is read no faster
-    /// than they may come in the mean, so that others hardly notice.
+    /// Charges a message's size. Size never causes a refusal, but a burst of large messages pauses reading down to
+    /// the allowed average rate, which protects other clients.
     pub(crate) fn said(&self, bytes: usize, messages_s: u64, now: Instant) {
         let rate = Rate::new(messages_s * limits::DATA_BYTES as u64, MESSAGE_BYTES_AT_ONCE);
         let mut state = self.state();
@@ -229,13 +229,14 @@ impl Link {
         Micros::from_micros(u64::try_from(age).unwrap_or(u64::MAX))
     }
 
-    /// Whether something was said to who stands behind this link.
+    /// Whether this connection may receive a message. A direct message is only for the principals that it was sent
+    /// to.
     pub(crate) fn may_hear(&self, said: &Said) -> bool {
         let is_meant = |principal| said.heard_by.contains(principal);
         said.message.to.is_none() || self.state().principal.as_ref().is_some_and(is_meant)
     }
 
-    /// Whether the session of this link holds a device of this name.
+    /// Whether this connection's session has registered a device under this name.
     pub(crate) fn holds(&self, name: &Username, users: &Users) -> bool {
         let state = self.state();
         let devices = users.get(name).map(|user| user.devices()).unwrap_or_default();
@@ -248,12 +249,12 @@ impl Link {
         self.id
     }
 
-    /// The state; not to be held while anything else of the link is called.
+    /// Borrows the mutable state. The borrow must not be held across other calls on this connection.
     pub(crate) fn state(&self) -> RefMut<'_, State> {
         self.state.borrow_mut()
     }
 
-    /// Queues a message. A queue that is full ends the link: its client reads too slowly.
+    /// Queues a message. If the queue is full, the connection is closed as a slow reader.
     pub(crate) fn send(&self, text: impl Into<Bytes>) {
         let text = text.into();
         let mut state = self.state();
@@ -283,7 +284,7 @@ impl Link {
         grant.time_left(clock::unix_millis())
     }
 
-    /// Takes what is due, as the driver would.
+    /// Drains the send queue, as the driver would.
     #[cfg(test)]
     pub(crate) fn take_sent(&self) -> Vec<String> {
         let mut state = self.state();
@@ -291,7 +292,7 @@ impl Link {
         state.out.drain(..).map(|bytes| String::from_utf8(bytes.into()).unwrap()).collect()
     }
 
-    /// Closes the link: at once, or after what is due.
+    /// Requests a close, immediately or after queued output is sent.
     pub(crate) fn close(&self, closing: Closing) {
         let mut state = self.state();
         let waits = matches!(state.closing, Some(Closing::AfterQueue(_)));
@@ -325,14 +326,14 @@ impl State {
         self.pending.remove(at)
     }
 
-    /// Wakes the driver, once until it has looked.
+    /// Wakes the connection's driver. Further calls do nothing until it has polled again.
     pub(crate) fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
     }
 
-    /// Whether another request may be read: answers must not pile up for a client that only asks.
+    /// Whether another request may be read. Responses must not pile up for a client that sends without reading.
     pub(crate) fn may_read(&self) -> bool {
         self.closing.is_none()
             && !self.is_logging_in
@@ -345,17 +346,17 @@ impl State {
             && self.waiting_names < WAITING_NAMES
     }
 
-    /// Whether nothing more is sent on it.
+    /// Whether the connection is closing immediately, so that nothing more is sent.
     pub(crate) const fn is_given_up(&self) -> bool {
         matches!(self.closing, Some(Closing::Now(_)))
     }
 
-    /// About how many bytes are kept for the client: unread ones, and what it follows.
+    /// The approximate memory held for the client: queued output and subscriptions, in bytes.
     pub(crate) fn holds(&self) -> usize {
         self.out_bytes + self.subscribed_bytes + self.missed.capacity() * size_of::<Revision>()
     }
 
-    /// Whether nothing that was asked waits for its answer.
+    /// Whether every request has been answered.
     pub(crate) fn is_answered(&self) -> bool {
         self.pending.is_empty()
             && self.answers.is_empty()
@@ -364,20 +365,20 @@ impl State {
             && !self.is_logging_in
     }
 
-    /// Whether a subscription gets what happens later, because much is due already. What is said can be much, and is
-    /// kept anyway.
+    /// Whether a subscription should fall back to catching up because the send queue is long. This applies only to
+    /// subscriptions with messages, which can be large and are retained anyway.
     pub(crate) fn may_wait(&self, number: SubscriptionId) -> bool {
         let hears = |it: &Subscription| it.topic.hears_messages();
         self.out_bytes > HIGH_WATER_BYTES
             && self.subscriptions.get(&number).map(Box::as_ref).is_some_and(hears)
     }
 
-    /// Whether the next part of a large answer is wanted.
+    /// Whether the send queue is short enough for the next part of a large response.
     pub(crate) const fn is_low(&self) -> bool {
         self.out_bytes < LOW_WATER_BYTES
     }
 
-    /// Gives up all that is due.
+    /// Discards all queued output and catch-up work.
     pub(crate) fn clear(&mut self) {
         self.out.clear();
         self.out_bytes = 0;
@@ -397,31 +398,31 @@ fn release_if_large<T>(queue: &mut VecDeque<T>) {
 
 /// The capacity that an empty queue keeps, in messages or requests.
 const IDLE_QUEUE_SLOTS: usize = 16;
-/// Ping and pong frames per connection: twice the rate of the shortest heartbeat interval.
+/// The rate limit for ping and pong frames per connection: twice the rate of the shortest heartbeat interval.
 const CONTROL_FRAMES: Rate = Rate::new(200, Duration::from_secs(1));
-/// How long reading pauses above that rate.
+/// How long reading pauses when a client exceeds the rate limit for ping and pong frames.
 const CONTROL_PAUSE: Duration = Duration::from_millis(100);
-/// How long a time's worth of the largest messages may come together on a link: what is read later than that, clients
-/// ask for elsewhere as well.
+/// The burst of message bytes per connection, as a time at the maximum rate. Clients retry on another server if a
+/// message is read later than this.
 const MESSAGE_BYTES_AT_ONCE: Duration = Duration::from_millis(500);
-/// How long a link is not read that has asked for too much.
+/// How long reading pauses after a request exceeded the rate limit.
 const PAUSE: Duration = Duration::from_millis(10);
-/// The most requests of a link on their way through the replica; reading stops there.
+/// Reading pauses when a connection has this many requests in flight.
 const PENDING: usize = 256;
-/// The most usernames in requests that wait to be answered; reading stops there.
+/// Reading pauses when a connection's waiting requests contain this many usernames.
 const WAITING_NAMES: usize = 65_536;
-/// The most large answers told at once; reading stops there.
+/// Reading pauses when a connection has this many unfinished responses.
 const ANSWERS: usize = 4;
-/// Bytes due to a link at which its requests are not read any more.
+/// Reading pauses when a connection's send queue holds this many bytes.
 const HIGH_WATER_BYTES: usize = 256 * 1024;
-/// Bytes due to a link under which the next part of a large answer is made.
+/// The next part of a large response is encoded once the send queue is below this size.
 const LOW_WATER_BYTES: usize = 64 * 1024;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A link whose queue takes 100 bytes, with so many of one message in it.
+    /// A connection with a 100-byte send queue, to which `messages` messages of `bytes` each have been sent.
     fn link(messages: usize, bytes: usize) -> Link {
         let address = "127.0.0.1:1".parse().unwrap();
         let tuning = Tuning { link_queue_bytes: 100, ..Tuning::default() };
@@ -438,7 +439,7 @@ mod tests {
         let found = |state: &State| (state.closing, state.dropped, state.out_bytes);
         assert_eq!(found(&full.state()), (None, 0, 100));
         full.send("y");
-        // What waited is given up with what came: a part of it would be a gap.
+        // The queued messages are dropped along with the new one, because delivering only some would leave a gap.
         let state = full.state();
         assert_eq!(state.closing, Some(Closing::Now(CloseCode::SlowReader)));
         assert_eq!((state.dropped, state.out.len(), state.out_bytes), (11, 0, 0));
@@ -455,7 +456,8 @@ mod tests {
         for _ in 0..100 {
             link.said(16 * 1024, 50, at(0));
         }
-        // Two seconds' worth, and what was said before; half a second's worth may come together.
+        // The messages amount to a little over two seconds at the allowed rate, of which half a second is the
+        // burst.
         let until = link.state().paused_until.expect("that was much");
         assert!(until > at(1500) && until < at(1600), "{:?}", until - link.opened);
     }
@@ -468,7 +470,7 @@ mod tests {
         }
         assert!(link.take_sent().is_empty());
         assert_eq!(link.state().dropped, 11);
-        // Why it ends does not change any more.
+        // The first close code stays in effect.
         link.close(Closing::AfterQueue(CloseCode::Shutdown));
         assert_eq!(link.state().closing, Some(Closing::Now(CloseCode::SlowReader)));
     }

@@ -1,4 +1,4 @@
-//! The links of one thread, and the notices that go to all of them: drain, shutdown and membership.
+//! The connections of one shard, and the notices that go to all of them: drain, shutdown and membership.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -41,7 +41,7 @@ impl Links {
         }
     }
 
-    /// Adds a link, which stays until `Shard::unlink`.
+    /// Adds a connection, which stays until `Shard::unlink`.
     pub(crate) fn open(&self, peer: SocketAddr, way: UrlChoice, sink: Rc<dyn Sink>) -> Rc<Link> {
         let context = &self.service.context;
         self.last_id.update(|id| id + 1);
@@ -70,7 +70,7 @@ impl Links {
         self.open.borrow().contains_key(&link.id())
     }
 
-    /// Calls `act` unless the link has closed.
+    /// Calls `act` unless the connection has closed.
     pub(super) fn with(&self, id: LinkId, act: impl FnOnce(&Rc<Link>)) {
         let link = self.open.borrow().get(&id).map(Rc::clone);
         link.as_ref().map(act);
@@ -91,7 +91,7 @@ impl Links {
         self.sockets.subscribe()
     }
 
-    /// Waits until all links have closed; their sockets may still be open.
+    /// Waits until all connections have been removed. Their sockets may still be open.
     pub(crate) async fn emptied(&self) {
         while !self.open.borrow().is_empty() {
             self.removed.notified().await;
@@ -103,18 +103,19 @@ impl Links {
         self.sockets.closed().await;
     }
 
-    /// Sends all clients to other servers at once.
+    /// Tells all clients to move to other servers, and closes their connections.
     pub(crate) fn drain(&self) {
         for link in self.all() {
             self.send_away(&link);
         }
     }
 
-    /// Waits until this server is to be emptied and another one leads, then closes one link after the other.
+    /// Waits for a drain to start, transfers leadership, and then closes the connections one by one on the drain's
+    /// schedule.
     pub(crate) async fn empty(&self) {
         let drain = self.service.context.drain_begins().await;
         let _ = timeout(HAND_OVER, self.service.backend.hand_over()).await;
-        // None come any more.
+        // A draining server accepts no new connections, so this list is complete.
         let mut left: Vec<LinkId> = self.open.borrow().keys().copied().collect();
         let all = left.len();
         let mut ticks = interval(drain.pace(all));
@@ -127,7 +128,7 @@ impl Links {
         }
     }
 
-    /// Tells a client to move, and for how long to keep away if that is known, and closes its link.
+    /// Sends `GoingAway`, with a reconnect delay during a drain, and closes the connection.
     fn send_away(&self, link: &Link) {
         if link.state().closing.is_some() {
             return;
@@ -144,11 +145,11 @@ impl Links {
         link.close(Closing::AfterQueue(CloseCode::Shutdown));
     }
 
-    /// Tells clients of the servers whenever these are others.
+    /// Notifies clients whenever the server list changes.
     pub(crate) async fn tell_members(&self) {
         let Some(mut changes) = self.service.backend.member_changes() else { return };
         while changes.changed().await.is_ok() {
-            // A change is often told in several steps.
+            // One membership change often causes several updates, so wait to combine them.
             sleep(MOMENT).await;
             changes.mark_unchanged();
             let (node, cluster) = (self.service.context.node(), self.service.backend.cluster());
@@ -161,5 +162,5 @@ impl Links {
     }
 }
 
-/// How long is waited for more of the same.
+/// The delay for combining updates of the server list into one notification.
 const MOMENT: Duration = Duration::from_millis(100);

@@ -8,7 +8,7 @@ use rollcall_replica::{Said, User, Users};
 use rollcall_shared::id::{Revision, RoomName, SubscriptionId, Username};
 use rollcall_shared::wire::Filter;
 
-/// The items that are not encoded yet.
+/// The users and messages of a response that have not been encoded yet.
 pub(crate) struct Listing {
     pub(crate) head: Head,
     source: Source,
@@ -25,12 +25,12 @@ pub(crate) enum Head {
     UserAddress,
     Subscribed {
         recovered: Option<bool>,
-        /// Where messages are wanted: whether some are gone.
+        /// Whether some requested messages were evicted. `None` if no messages were requested.
         messages_lost: Option<bool>,
     },
 }
 
-/// Where the users come from.
+/// The source of a listing's users.
 enum Source {
     Names(std::vec::IntoIter<(Username, User)>),
     Room { users: Box<Users>, room: RoomName, after: Option<Username> },
@@ -38,7 +38,7 @@ enum Source {
 }
 
 impl Listing {
-    /// The answer to a lookup of `names`.
+    /// The response to a lookup of `names`.
     pub(crate) fn lookup(names: Vec<Username>, users: &Users) -> Self {
         let mut known = Vec::with_capacity(names.len());
         let mut unknown = Vec::new();
@@ -59,8 +59,8 @@ impl Listing {
         }
     }
 
-    /// The first answer to a subscription: who matches now, and what was said before, where that is wanted, with whether
-    /// some of it is gone.
+    /// A subscription's snapshot: the matching users and, if requested, earlier messages with a flag for whether
+    /// some were evicted.
     #[warn(clippy::wildcard_enum_match_arm)]
     pub(crate) fn subscribed(
         subscription: SubscriptionId,
@@ -97,7 +97,7 @@ impl Listing {
         }
     }
 
-    /// Whether its next part is much work.
+    /// Whether enough items are left that encoding should run on a helper thread.
     pub(crate) fn is_large(&self) -> bool {
         let users = match &self.source {
             Source::Names(names) => names.len(),
@@ -159,5 +159,5 @@ impl Source {
     }
 }
 
-/// So many users or messages take a moment to list.
+/// A listing with this many users or messages counts as large.
 const LARGE: usize = 512;

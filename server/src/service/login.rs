@@ -12,8 +12,8 @@ use crate::auth::{Cause, Grant, Rejection};
 use crate::runtime::clock;
 
 impl Service {
-    /// Returns no grant if authentication is off. A renewal (`is_known`) is exempt from the address's limit on
-    /// refused tokens. The check for revocations uses this server's state, which may be stale.
+    /// Authenticates a token. Returns no grant if authentication is off. A renewal (`is_known`) is exempt from the
+    /// address's limit on refused tokens. The check for revocations uses this server's state, which may be stale.
     ///
     /// # Errors
     /// The token is refused, and the log has the details. `overloaded` means that its key is not available yet.
@@ -91,7 +91,8 @@ pub(crate) fn check_revocation(grant: Option<&Grant>, users: &Users) -> Result<(
     grant.map_or(Ok(()), |grant| grant.check_revocation(users).map_err(|it| refusal(it.cause)))
 }
 
-/// Released clients know no other error code, so `field` tells the causes apart.
+/// The error for a rejected token. Released clients know only one error code for this, so `field` distinguishes the
+/// causes.
 pub(crate) fn refusal(cause: Cause) -> Error {
     let (field, message) = match cause {
         Cause::Expired => ("exp", "token expired; send a new one"),

@@ -1,5 +1,5 @@
-//! What `/metrics` says that is a state rather than a count: how this server stands in its cluster, who is there, and how
-//! much is used of each limit.
+//! The gauges of `/metrics` that are computed at scrape time: this server's cluster status, the directory's size,
+//! and the usage of each limit.
 
 use rollcall_replica::directory::Bounds;
 use rollcall_shared::wire::{MemberState, Role};
@@ -10,8 +10,8 @@ use crate::telemetry::metrics::Moment;
 use crate::webhooks;
 
 impl Service {
-    /// All metrics as text, in the OpenMetrics form or the older one. `answers` says whether a lookup was just answered.
-    /// It may take as long as the disk takes to say how full it is.
+    /// Renders all metrics in the OpenMetrics or Prometheus text format. The first argument says whether a lookup
+    /// has just succeeded. May block while querying the disk's free space.
     pub(crate) fn metrics_text(&self, answers: bool, open_metrics: bool) -> String {
         let mut now = self.context.metrics.moment();
         let help = "1 if this server can serve lookups and writes (probed with a 250 ms timeout), otherwise 0";
@@ -42,7 +42,7 @@ impl Service {
         let up = others.clone().map(|it| (it.node, u64::from(it.state == MemberState::Up)));
         let help = "1 while this server is connected to the member, otherwise 0";
         now.gauges("member_up", help, "member", up);
-        // A follower has it from the leader only.
+        // Only the leader measures lag; a follower would merely repeat the leader's report.
         let known = others.filter(|_| cluster.role == Role::Leader);
         let lags = known.filter_map(|it| Some((it.node, it.lag?)));
         let help = "Log entries that the member has not received yet; reported by the leader only";
@@ -67,7 +67,7 @@ impl Service {
         now.gauge("messages_limit_bytes", help, messages.bounds().bytes);
     }
 
-    /// Those of this server alone.
+    /// Adds the limits that apply to this server only.
     fn add_limits(&self, now: &mut Moment) {
         let config = &self.context.config;
         let help = "Maximum number of client WebSocket connections";

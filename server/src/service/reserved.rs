@@ -64,7 +64,7 @@ pub(super) fn is_reserved_in(users: &Users) -> bool {
     users.reserved_prefix(RESERVED_PREFIX).is_some()
 }
 
-/// The checks for one caller.
+/// The reserved-name checks for one caller.
 #[derive(Clone, Copy)]
 pub(super) struct Isolation<'a> {
     service: &'a Service,
@@ -201,7 +201,7 @@ impl Isolation<'_> {
         Err(Error::in_field(field, message).code(ErrorCode::Forbidden))
     }
 
-    /// Fails for a name that has the length of a reserved one although the prefix is not reserved.
+    /// Whether a name is reserved. Fails for a name over the normal length limit if the prefix is not reserved.
     fn is_reserved(self, field: &str, name: &str) -> Result<bool, Error> {
         if !name.starts_with(RESERVED_PREFIX) {
             return Ok(false);

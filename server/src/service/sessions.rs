@@ -1,4 +1,4 @@
-//! Ties a link to a client, a principal and a session: `Hello`, `Welcome` and token renewal.
+//! Ties a connection to a client, a principal and a session: `Hello`, `Welcome` and token renewal.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -32,7 +32,7 @@ pub(crate) struct Sessions<'a> {
 }
 
 impl Sessions<'_> {
-    /// Gives the link to the client of its first message, and refuses any other.
+    /// Binds the connection to the client id of its first message, and refuses any other id.
     pub(crate) fn bind(&self, link: &Link, origin: Option<&ClientId>) -> Result<(), Error> {
         let mut state = link.state();
         match (&state.client, origin) {
@@ -45,8 +45,8 @@ impl Sessions<'_> {
             (None, Some(client)) => {
                 state.client = Some(client.clone());
                 drop(state);
-                // A link keeps the session of its client alive as soon as it is known whose it
-                // is, even if it only looks up. With tokens that is after `Hello`.
+                // A connection keeps its client's session alive as soon as the client is known, even if it only
+                // does lookups. With authentication, that is after `Hello`.
                 if !self.service.context.wants_token() {
                     self.announce_link(link);
                 }
@@ -63,7 +63,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Which close code a link deserves that has not said what it must, if so.
+    /// The close code for a connection that has not sent its first message or not authenticated yet.
     pub(crate) fn must_speak(&self, link: &Link) -> Option<CloseCode> {
         let state = link.state();
         if !state.spoke {
@@ -85,7 +85,7 @@ impl Sessions<'_> {
     ) {
         if let Err(error) = result {
             self.service.respond(link, ticket, Err(error.clone()));
-            // A token that was good before is so still.
+            // A failed renewal leaves the connection open under its earlier token.
             if error.code == ErrorCode::Unauthenticated && link.state().grant.is_none() {
                 link.close(Closing::AfterQueue(CloseCode::Unauthenticated));
             }
@@ -102,7 +102,7 @@ impl Sessions<'_> {
         self.outbox.submit(ClientInput::Open { link: link.id(), request: ticket.id });
     }
 
-    /// Tells the replica whose link this is, once.
+    /// Reports the connection and its client to the replica, once.
     pub(super) fn announce_link(&self, link: &Link) {
         let mut state = link.state();
         if state.linked {
@@ -130,7 +130,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Checks one connection, or all of them.
+    /// Starts a standby check on one connection, or on all of them.
     pub(super) fn check_standby(&self, link: Option<LinkId>) {
         let now = clock::from_timer(Instant::now());
         let check = |link: &Rc<Link>| {
@@ -145,7 +145,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Gives the link the grant of a successful login, unless it belongs to another principal.
+    /// Gives the connection the grant of a successful login, unless it belongs to another principal.
     pub(super) fn accept(
         &self,
         link: &Link,
@@ -172,7 +172,7 @@ impl Sessions<'_> {
         Ok(())
     }
 
-    /// From now on a link has these rights; what it has lost by that it does not keep.
+    /// Replaces a connection's grant. Closes the connection if the new grant does not cover all its subscriptions.
     fn take_grant(&self, link: &Link, grant: Grant) {
         let mut state = link.state();
         let keeps = state.subscriptions.values().all(|it| covers(self.service, &grant, &it.topic));
@@ -184,7 +184,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Gives every link its current permissions, and closes those whose credentials are no longer valid.
+    /// Gives every connection its current permissions, and closes those whose credentials are no longer valid.
     pub(super) fn renew_grants(&self) {
         let access = self.service.context.access();
         for link in self.links.all() {
@@ -242,7 +242,7 @@ impl Sessions<'_> {
     }
 }
 
-/// A client id for a link that names none.
+/// A random client id for a connection that sends none.
 fn new_client_id() -> Result<ClientId, getrandom::Error> {
     let mut bytes = [0; 22];
     getrandom::fill(&mut bytes)?;

@@ -34,11 +34,11 @@ pub(crate) struct Shard {
     pub(crate) outbox: Outbox,
     pub(super) admission: Admission,
     reads: Reads,
-    /// Has a change pending until the links have been checked against the latest settings.
+    /// The access settings. A change stays pending until the connections have been checked against it.
     access: RefCell<watch::Receiver<Arc<Access>>>,
-    /// Whether a delivered state has had the reserved prefix.
+    /// Whether the last delivered state had the reserved prefix.
     is_isolated: Cell<bool>,
-    /// For the tasks that the shard spawns.
+    /// A reference to this shard for the tasks that it spawns.
     this: Weak<Self>,
     /// Whether the backend has stopped responding.
     stopped: watch::Sender<bool>,
@@ -69,7 +69,7 @@ impl Shard {
         Sessions { service, links, outbox, hub }
     }
 
-    /// Checks all links against reloaded settings, if there are any. A reload is reported as soon as it is
+    /// Checks all connections against reloaded settings, if there are any. A reload is reported as soon as it is
     /// published, so this precedes every request and event instead of waiting for the thread's turn.
     pub(crate) fn apply_reload(&self) {
         if self.access.borrow().has_changed().unwrap_or(false) {
@@ -78,14 +78,14 @@ impl Shard {
         }
     }
 
-    /// Whether a message that was just read from the link may be processed under the current settings.
+    /// Whether a message that was just read from the connection may be processed under the current settings.
     pub(crate) fn still_accepts(&self, link: &Link) -> bool {
         self.apply_reload();
         link.state().closing.is_none()
     }
 
-    /// Authorizes, limits and executes a request. The link's sink receives the result, now or later.
-    /// Returns whether the request passed the checks.
+    /// Authorizes, limits and executes a request. The connection's sink receives the result, now or later. Returns
+    /// whether the request passed the checks.
     pub(crate) fn handle(&self, link: &Rc<Link>, ticket: Ticket, request: Request) -> bool {
         let admitted = if request.kind().is_write() {
             self.write(link, ticket, request)
@@ -130,7 +130,7 @@ impl Shard {
         async { probe.await.unwrap_or(false) }
     }
 
-    /// Releases everything that a closed link holds.
+    /// Releases everything that a closed connection holds.
     pub(crate) fn unlink(&self, link: &Link) {
         self.sessions().suspect(link);
         self.links.remove(link);
@@ -209,10 +209,10 @@ impl Shard {
             ClientOutput::Readable { read } => reads.resolve(read, Some(state), links, hub),
             ClientOutput::Unreadable { read } => reads.resolve(read, None, links, hub),
             ClientOutput::CheckStandby { link } => self.sessions().check_standby(link),
-            // `take` has handled it.
+            // Revocations were already handled by `expel_revoked`.
             ClientOutput::Revoked { .. } => {}
             ClientOutput::CutOff => links.close_where(CloseCode::CutOff, |link| {
-                // Any link of a known client may have a session without requesting one (R29).
+                // Any connection of a known client may have a session without requesting one (R29).
                 let state = link.state();
                 state.linked || link.is_adapted || !state.subscriptions.is_empty()
             }),
@@ -224,7 +224,7 @@ impl Shard {
         let _ = self.stopped.subscribe().wait_for(|stopped| *stopped).await;
     }
 
-    /// Closes all links without waiting for pending requests, which clients retry elsewhere.
+    /// Closes all connections without waiting for pending requests, which clients retry elsewhere.
     fn stop(&self) {
         self.stopped.send_replace(true);
         self.links.drain();

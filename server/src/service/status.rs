@@ -1,4 +1,4 @@
-//! What clients and operators are told of this server and its cluster.
+//! The status of this server and its cluster, as reported to clients and operators.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,19 +17,18 @@ use crate::context::VERSION;
 use crate::runtime::clock;
 
 impl Service {
-    /// The state by which a lookup that has just arrived is answered, if this server may do that by
-    /// itself.
+    /// The state for answering a new lookup, if this server may do so without a read point.
     pub(crate) fn readable(&self) -> Option<Arc<State>> {
         self.backend.is_readable().then(|| self.backend.state())
     }
 
-    /// Whether new links are taken: not while this server shuts down.
+    /// Whether new connections are accepted. False while the server drains or shuts down.
     pub(crate) fn is_accepting(&self) -> bool {
         !self.context.draining.load(Ordering::Relaxed)
     }
 
-    /// The origins of this cluster's consoles, as this server was told them: what another server says of its URLs
-    /// opens no door.
+    /// The origins of the cluster's web consoles. They come only from configuration; URLs that peers report are not
+    /// trusted for this.
     pub(crate) fn console_origins(&self, local: SocketAddr) -> impl Iterator<Item = String> {
         let tls = self.context.config.tls_cert.is_some();
         let own = self.context.urls.iter().filter_map(|url| origin_of(url, url.starts_with("wss")));
@@ -44,7 +43,8 @@ impl Service {
         grant.is_some_and(Grant::sees_full_status) || self.context.config.is_local_and_open()
     }
 
-    /// What this server says of itself and the cluster, to somebody who came this way: `whole` to operators.
+    /// The status of this server and the cluster, with URLs that suit the caller. Operators also get the version
+    /// and counts.
     pub(crate) fn status(&self, way: UrlChoice, whole: bool) -> Status {
         let (metrics, state) = (&self.context.metrics, self.backend.state());
         let users = &state.users;
@@ -84,14 +84,14 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The origin of the pages that the server of this URL shows.
+/// The origin of the web pages that the server at this URL serves.
 fn origin_of(url: &str, tls: bool) -> Option<String> {
     let uri: Uri = url.parse().ok()?;
     Some(format!("{}://{}", if tls { "https" } else { "http" }, uri.authority()?))
 }
 
-/// The servers that a client keeps links to, as somebody is told of them who came this way: this one and those that
-/// follow it, so that many servers have about as many clients.
+/// The servers that a client should connect to, with URLs that suit it: this server and the next ones by id, so
+/// that clients spread evenly over many servers.
 pub(crate) fn members(cluster: &Cluster, me: NodeId, way: UrlChoice) -> Vec<Member> {
     let member =
         |member: &crate::backend::Member| Member::new(member.status.node, way.choose(&member.urls));

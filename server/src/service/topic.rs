@@ -1,4 +1,4 @@
-//! What a subscription is about: who comes and goes, what they say, and what is said to a name.
+//! What a subscription selects: presence events, room messages, deletions and direct messages.
 
 use rollcall_replica::resume::Interest;
 use rollcall_replica::{Change, Event, Messages, Said};
@@ -6,18 +6,18 @@ use rollcall_shared::id::{Revision, Username};
 use rollcall_shared::limits::RESERVED_PREFIX;
 use rollcall_shared::wire::Filter;
 
-/// What a subscription is about.
+/// The events that a subscription selects.
 #[derive(Clone, Debug)]
 pub(crate) struct Topic {
-    /// Whose coming and going.
+    /// The users whose presence events and messages are selected.
     pub(crate) filter: Filter,
     /// Whether presence events are delivered.
     pub(crate) presence: bool,
-    /// Whether deletions of its messages are delivered.
+    /// Whether message deletions are delivered.
     pub(crate) deletions: bool,
-    /// Whether what they say is wanted, too.
+    /// Whether messages from the matching users are delivered.
     pub(crate) messages: bool,
-    /// A name that the session holds, to hear what is said to it.
+    /// A name that the session holds, whose direct messages are delivered.
     pub(crate) inbox: Option<Username>,
 }
 
@@ -26,7 +26,7 @@ impl Topic {
         self.messages || self.inbox.is_some()
     }
 
-    /// Whether it is about something that was said; who may hear what is said to one is the link's to tell.
+    /// Whether the topic selects a message. The connection separately checks that it may receive a direct message.
     pub(crate) fn is_about(&self, said: &Said) -> bool {
         match &said.message.to {
             Some(to) => self.inbox.as_ref() == Some(to),
@@ -35,14 +35,14 @@ impl Topic {
         }
     }
 
-    /// Whether it selects a presence event or a deletion.
+    /// Whether the topic selects a presence event or a deletion.
     pub(crate) fn wants(&self, change: &Change) -> bool {
         let is_deletion = matches!(change.event, Event::Deleted(_));
         let is_enabled = if is_deletion { self.deletions } else { self.presence };
         is_enabled && matches(&self.filter, &change.username)
     }
 
-    /// Whether its filter can match reserved names without naming the reserved prefix.
+    /// Whether the filter is wide enough to match reserved names without naming the reserved prefix.
     pub(crate) fn omits_reserved(&self) -> bool {
         match &self.filter {
             Filter::All => true,
@@ -51,12 +51,12 @@ impl Topic {
         }
     }
 
-    /// The users in its snapshot.
+    /// The filter for the users in the subscription's snapshot.
     pub(crate) const fn members(&self) -> &Filter {
         if self.presence { &self.filter } else { NOBODY }
     }
 
-    /// Whether some of what it would hear may be gone that was said after `since`.
+    /// Whether a matching message after `since` may have been evicted.
     pub(crate) fn lacks_some_after(&self, since: Revision, messages: &Messages) -> bool {
         self.hears_messages()
             && messages.lacks_some_after(since, self.speakers(), self.inbox.as_ref())
@@ -67,7 +67,7 @@ impl Topic {
         Interest { changes, messages: self.speakers().into(), inbox: self.inbox.as_ref() }
     }
 
-    /// Whose messages it hears, those of its inbox apart.
+    /// The filter for the senders whose messages are delivered, not counting the inbox.
     pub(crate) const fn speakers(&self) -> &Filter {
         if self.messages { &self.filter } else { NOBODY }
     }
@@ -75,7 +75,7 @@ impl Topic {
 
 const NOBODY: &Filter = &Filter::Usernames(Vec::new());
 
-/// Whether a filter is about `username`. The names of a decoded request are in order.
+/// Whether a filter matches `username`. The names in a decoded request are sorted.
 fn matches(filter: &Filter, username: &Username) -> bool {
     match filter {
         Filter::Usernames(names) => names.binary_search(username).is_ok(),

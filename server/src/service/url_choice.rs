@@ -1,5 +1,5 @@
-//! By which of its URLs a server was reached, and which URLs go with that: pages come by `wss://` and
-//! through a proxy, services inside by another name, and each is told the URLs that it can use.
+//! Chooses the server URLs to give to a client, based on the URL that it connected to. Browsers may come through a
+//! proxy with `wss://` and internal services by another name, and each needs URLs that it can reach.
 
 use std::net::SocketAddr;
 
@@ -8,45 +8,46 @@ use hyper::http::uri::{Authority, Uri};
 
 use crate::context::Context;
 
-/// How somebody came to this server.
+/// How a client reached this server, which determines the URLs that it is given.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UrlChoice {
-    /// The address of this server that was reached.
+    /// The local address that the client connected to.
     local: SocketAddr,
-    /// Whether clients speak TLS there.
+    /// Whether this server uses TLS for clients.
     tls: bool,
-    /// Which of this server's URLs names the host that was asked for; the first where none does.
+    /// The index of this server's URL that matches the request's `Host` header, or 0 if none does.
     place: usize,
 }
 
 impl UrlChoice {
-    /// The way of a request with these headers, to this server.
+    /// Derives the choice from a request's `Host` header.
     pub(crate) fn new(local: SocketAddr, context: &Context, headers: &HeaderMap) -> Self {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse().ok());
         let tls = context.config.tls_cert.is_some();
         Self { local, tls, place: host.map_or(0, |host| place(&context.urls, &host)) }
     }
 
-    /// The way of somebody who asked for no host.
+    /// The choice for a request without a `Host` header.
     #[cfg(test)]
     pub(crate) const fn at(local: SocketAddr) -> Self {
         Self { local, tls: false, place: 0 }
     }
 
-    /// The URL that goes with this way of a server with these: the one at the same place, or else the first;
-    /// of this server, if it has none, the address that was reached.
+    /// Picks from a server's `urls` the one at the matching index, or else the first. If the list is empty, uses
+    /// the local address that the client connected to.
     pub(crate) fn choose(self, urls: &[String]) -> String {
         let url = urls.get(self.place).or_else(|| urls.first());
         url.cloned().unwrap_or_else(|| url_at(self.local, self.tls))
     }
 }
 
-/// The URL of a server that is told no other.
+/// The default client URL for an address.
 pub(crate) fn url_at(address: SocketAddr, tls: bool) -> String {
     format!("{}://{address}/ws", if tls { "wss" } else { "ws" })
 }
 
-/// The first URL of this host and port, or else of this host: the port outside may be another one.
+/// The index of the first URL with this host and port, or else with this host, because the external port may
+/// differ.
 fn place(urls: &[String], host: &Authority) -> usize {
     let found = |with_port: bool| {
         urls.iter().position(|url| {
@@ -90,7 +91,7 @@ mod tests {
             let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
             let way = UrlChoice::new("127.0.0.1:7101".parse().unwrap(), &context, &headers);
             assert_eq!(way.choose(&urls), urls[expected], "{host}");
-            // Another server may have fewer.
+            // Another server may advertise fewer URLs.
             assert_eq!(way.choose(&urls[..1]), urls[0]);
             assert_eq!(way.choose(&[]), "ws://127.0.0.1:7101/ws");
         }

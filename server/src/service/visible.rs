@@ -1,9 +1,9 @@
-//! Names that show what they are: no characters that nobody sees, or that turn the direction of writing.
+//! Detects invisible and bidirectional control characters in names.
 //!
-//! The list stands in `docs/reference/websocket-protocol.md`. Names that are there already stay as they are.
+//! `docs/reference/websocket-protocol.md` lists them. Names that are already registered are not affected.
 
-/// The first character of a name that a reader would not notice. Joiners and variation selectors stay where they
-/// change what is drawn: in scripts that need them, and in emoji.
+/// The first invisible character in a name. Joiners and variation selectors are allowed where they affect
+/// rendering: in scripts that need them, and in emoji.
 pub(super) fn hidden(name: &str) -> Option<char> {
     let mut before = '\0';
     let mut rest = name.chars();
@@ -18,7 +18,8 @@ pub(super) fn hidden(name: &str) -> Option<char> {
             ('\u{200c}', _) => is_virama(before) || joins_next(before) && joins_last(after),
             ('\u{200d}', _) => {
                 let in_emoji = (is_emoji(before) || before == '\u{fe0f}') && is_emoji(after);
-                // So `r` is spelt that keeps its form before `y`.
+                // In Bengali and Kannada, a joiner between `ra` and a virama keeps the letter's full form before
+                // `ya`.
                 let keeps_r =
                     matches!((before, after), ('\u{9b0}', '\u{9cd}') | ('\u{cb0}', '\u{ccd}'));
                 is_virama(before) || in_emoji || keeps_r
@@ -35,7 +36,7 @@ pub(super) fn hidden(name: &str) -> Option<char> {
     None
 }
 
-/// What is drawn as nothing or as space, and what sets a direction.
+/// Whether a character renders as nothing or as blank space, or sets the text direction.
 const fn is_invisible(c: char) -> bool {
     matches!(c,
         '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}'
@@ -45,7 +46,7 @@ const fn is_invisible(c: char) -> bool {
         | '\u{1d173}'..='\u{1d17a}' | '\u{e0000}'..='\u{e0fff}')
 }
 
-/// Whether it takes the vowel from a letter of India or Sri Lanka, which a joiner after it lets join or not.
+/// Whether a character is a virama of an Indic script, after which a joiner or non-joiner controls ligatures.
 fn is_virama(c: char) -> bool {
     "\u{94d}\u{9cd}\u{a4d}\u{acd}\u{b4d}\u{bcd}\u{c4d}\u{ccd}\u{d4d}\u{dca}".contains(c)
 }
@@ -58,7 +59,7 @@ const fn joins_next(c: char) -> bool {
         | '\u{6c2}' | '\u{6cc}' | '\u{6ce}' | '\u{6d0}' | '\u{6d1}' | '\u{6fa}'..='\u{6fc}' | '\u{6ff}')
 }
 
-/// Whether an Arabic letter joins the last one, which more of them do (`R`).
+/// Whether an Arabic letter joins the previous one (`Joining_Type` `D` or `R`).
 const fn joins_last(c: char) -> bool {
     joins_next(c)
         || matches!(c,
@@ -70,13 +71,15 @@ fn is_emoji(c: char) -> bool {
     matches!(c, '\u{1f000}'..='\u{1faff}') || HAVE_VARIANTS.contains(c)
 }
 
-/// What follows the black flag in those of England, Scotland and Wales; no other flag is spelt so.
+/// The tag sequences that follow the black flag emoji in the flags of England, Scotland and Wales. No other flag
+/// uses tags.
 const FLAGS: [&str; 3] = [
     "\u{e0067}\u{e0062}\u{e0065}\u{e006e}\u{e0067}\u{e007f}",
     "\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}",
     "\u{e0067}\u{e0062}\u{e0077}\u{e006c}\u{e0073}\u{e007f}",
 ];
-/// What a variation selector turns into an emoji or back: `emoji-variation-sequences.txt` of Unicode 17, without digits.
+/// Characters that a variation selector switches between text and emoji: `emoji-variation-sequences.txt` of Unicode
+/// 17, without digits.
 const HAVE_VARIANTS: &str = "\
     ©®‼⁉™ℹ↔↕↖↗↘↙↩↪⌚⌛⌨⏏⏩⏪⏫⏬⏭⏮⏯⏰⏱⏲⏳⏸⏹⏺Ⓜ▪▫▶◀◻◼◽◾☀☁☂☃☄☎☑☔☕☘☝☠☢☣☦☪☮☯☸\
     ☹☺♀♂♈♉♊♋♌♍♎♏♐♑♒♓♟♠♣♥♦♨♻♾♿⚒⚓⚔⚕⚖⚗⚙⚛⚜⚠⚡⚧⚪⚫⚰⚱⚽⚾⛄⛅⛈⛎⛏⛑⛓⛔⛩⛪⛰⛱⛲⛳⛴⛵⛷\
@@ -123,7 +126,7 @@ mod tests {
             "\u{3164}",
             "ann\u{e0061}",
             "علی\u{200c}",
-            // These letters do not join anyway.
+            // A non-joiner has no effect between letters that do not join anyway.
             "دار\u{200c}ا",
             "عل\u{200d}ی",
             "क\u{200d}ष",

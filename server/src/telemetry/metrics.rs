@@ -1,4 +1,4 @@
-//! What operators see at `/metrics`: names, labels and how each is counted.
+//! The metrics served at `/metrics`: their names, labels and recording methods.
 //!
 //! Each metric is documented by its help text, from which `docs/reference/metrics.md` is generated.
 
@@ -35,7 +35,8 @@ pub(crate) struct Metrics {
     closed: By<u16>,
     requests: By<&'static str, 2>,
     latency: Family<[(&'static str, &'static str); 1], Histogram>,
-    /// Both for requests that went well, by type: most do, and to find these each time costs more than to count.
+    /// Cached counter and histogram for successful requests, by type. Most requests succeed, and the label lookup
+    /// would cost more than the counting.
     well: [OnceLock<(Counter, Histogram)>; RequestKind::ALL.len()],
     pushed: Counter,
     dropped: Counter,
@@ -54,11 +55,11 @@ pub(crate) struct Metrics {
     pub(crate) store: StoreMetrics,
 }
 
-/// Counted apart by labels: each is a name and a value.
+/// A family of counters keyed by label name and value.
 type By<T, const LABELS: usize = 1> = Family<[(&'static str, T); LABELS], Counter>;
 
 impl Metrics {
-    /// Of a server of this version, built from this commit.
+    /// Creates the metrics, with `version` and `commit` as the labels of `build_info`.
     pub(crate) fn new(version: &'static str, commit: &'static str) -> Self {
         let mut metrics = Self {
             registry: Registry::with_prefix("rollcall"),
@@ -150,17 +151,17 @@ impl Metrics {
         self.store.register(to);
     }
 
-    /// Those of the disk.
+    /// A handle to the disk storage metrics.
     pub(crate) fn storage(&self) -> StorageMetrics {
         self.storage.clone()
     }
 
-    /// What is looked up now, to be rendered with all else.
+    /// Starts the set of metrics that are computed at scrape time.
     pub(crate) fn moment(&self) -> Moment {
         Moment::new(self.started)
     }
 
-    /// The text for `/metrics`, in the OpenMetrics form or Prometheus' older one.
+    /// Renders the response for `/metrics` in the OpenMetrics or Prometheus text format.
     pub(crate) fn render(&self, now: &Moment, open_metrics: bool) -> String {
         let mut text = String::new();
         let parts = [&self.registry, &now.server, &now.process];
@@ -182,7 +183,7 @@ impl Metrics {
         self.closed.get_or_create(&[("code", code)]).inc();
     }
 
-    /// A request was answered after `took`; `error` is `None` where that went well.
+    /// Records a completed request and its latency. `error` is `None` on success.
     pub(crate) fn answered(
         &self,
         kind: Option<RequestKind>,
@@ -190,7 +191,7 @@ impl Metrics {
         took: Duration,
     ) {
         let find = || {
-            // Of some nobody could read the type.
+            // The type is unknown if the request could not be parsed.
             let kind = ("type", kind.map_or("unknown", RequestKind::as_str));
             let outcome = ("outcome", error.map_or("ok", ErrorCode::as_str));
             let requests = self.requests.get_or_create_owned(&[kind, outcome]);
@@ -206,7 +207,7 @@ impl Metrics {
         }
     }
 
-    /// Somebody took more than he may, by this limit.
+    /// Counts a connection or request that this limit rejected.
     pub(crate) fn limited(&self, limit: &'static str) {
         self.limited.get_or_create(&[("limit", limit)]).inc();
     }
@@ -228,7 +229,7 @@ impl Metrics {
         self.subscriptions.inc_by(count(begun) - count(ended));
     }
 
-    /// The owner of the state handled `inputs` at once; so many sessions live now.
+    /// Records the size of a batch that the node processed, and the current number of live sessions.
     pub(crate) fn applied(&self, inputs: usize, sessions: usize) {
         if inputs > 0 {
             self.batch.observe(inputs as f64);
@@ -236,17 +237,17 @@ impl Metrics {
         self.sessions.set(sessions as u64);
     }
 
-    /// There is a leader of a new epoch.
+    /// Counts the election of a leader for a new epoch.
     pub(crate) fn elected(&self) {
         self.elections.inc();
     }
 
-    /// Clients were told to move, as no leader was heard of.
+    /// Counts an occasion on which this server was partitioned and closed its client connections.
     pub(crate) fn was_cut_off(&self) {
         self.cut_off.inc();
     }
 
-    /// So much more was passed on to a leader.
+    /// Adds to the counts of requests forwarded to the leader.
     pub(crate) fn relayed(&self, more: Relayed) {
         let Relayed { writes, sessions, reads } = more;
         for (what, count) in [("write", writes), ("session", sessions), ("read", reads)] {
@@ -254,12 +255,12 @@ impl Metrics {
         }
     }
 
-    /// A link to another server is open.
+    /// Counts a newly opened peer connection.
     pub(crate) fn peer_linked(&self, node: NodeId) {
         self.peer_links.get_or_create(&[("member", node.0)]).inc();
     }
 
-    /// A link to another server was refused, by either, or closed for cause.
+    /// Counts a peer connection that either side refused or closed with an error.
     pub(crate) fn peer_refused(&self, reason: &str) {
         self.peers_refused.get_or_create(&[("reason", reason.to_owned())]).inc();
     }
@@ -285,7 +286,8 @@ impl Metrics {
     }
 }
 
-/// The two forms differ in where the suffix of a counter stands, and in how the text ends.
+/// Converts OpenMetrics text to the Prometheus format, which declares counters with their `_total` suffix and has
+/// no `# EOF`.
 fn prometheus_form(open_metrics: &str) -> String {
     let counters: Vec<&str> = open_metrics
         .lines()

@@ -1,5 +1,5 @@
-//! Warnings that a stranger, or a misconfigured server, could repeat as often as it likes: the same
-//! one is logged once in a while.
+//! Rate-limited logging for warnings that an unauthenticated client or a misconfigured peer could trigger without
+//! limit.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -24,31 +24,31 @@ macro_rules! throttled_warn {
 }
 pub(crate) use throttled_warn;
 
-/// What was complained of lately, by kind.
+/// Recently logged warnings, by kind.
 #[derive(Debug, Default)]
 pub(crate) struct ThrottledLog(Mutex<HashMap<&'static str, Complaints>>);
 
-/// Those of one kind.
+/// The recent warnings of one kind.
 #[derive(Debug, Default)]
 struct Complaints {
     said: HashMap<String, Instant>,
-    /// How many others there was no room for, since that was last said.
+    /// How many distinct warnings were suppressed since the last summary.
     left_out: u64,
 }
 
 impl ThrottledLog {
-    /// Logs what an operator must know, the same again only after [`AGAIN`]. Many different ones of
-    /// one kind leave room for those of others, and are counted.
+    /// Logs a warning, at most once per [`AGAIN`] for the same text. Distinct warnings are capped per kind, so one
+    /// kind cannot crowd out others, and the excess is counted.
     pub(crate) fn warn(&self, kind: &'static str, text: &str) {
         throttled_warn!(self, kind, text, "{text}");
     }
 
-    /// Whether the warning that `key` identifies is due. See [`throttled_warn`].
+    /// Whether the warning that `key` identifies should be logged now. See [`throttled_warn`].
     pub(crate) fn is_due(&self, kind: &'static str, key: &str) -> bool {
         self.is_news(clock::now(), kind, key)
     }
 
-    /// Says now and then how many were left out.
+    /// Periodically logs how many warnings were suppressed.
     pub(crate) async fn sum_up(&self) -> Infallible {
         loop {
             tokio::time::sleep(AGAIN).await;
@@ -85,9 +85,9 @@ impl ThrottledLog {
     }
 }
 
-/// How long the same complaint is not logged again.
+/// How long a repeated warning is suppressed.
 const AGAIN: Duration = Duration::from_secs(60);
-/// So many different complaints of one kind are logged in that time.
+/// Maximum number of distinct warnings of one kind per interval.
 const MOST: usize = 16;
 
 #[cfg(test)]

@@ -52,16 +52,16 @@ use events::Takeover;
 use exchange::Exchange;
 pub(crate) use exchange::Host;
 
-/// Serves one TCP connection until it ends or becomes a link, of this shard or the first.
+/// Serves one TCP connection until it closes or is upgraded and handed to this shard or the first.
 pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     let shard = &host.shard;
     let Connection { stream, peer, is_inside, slot } = connection;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     let Ok(local) = stream.local_addr() else { return };
-    // Replies must not wait for more of them.
+    // Disable Nagle's algorithm so that small responses are sent at once.
     let _ = stream.set_nodelay(true);
     let config = &shard.context().config;
-    // Whom a proxy speaks for is known when it has said so.
+    // A trusted proxy's connection is counted later, once a request names the client's address.
     let visit = if config.trust_proxies.iter().any(|net| net.contains(&peer.ip().to_canonical())) {
         Ok(None)
     } else {
@@ -69,7 +69,7 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     };
     let Ok(visit) = visit.map(Arc::new) else {
         shard.context().metrics.limited("address_connections");
-        // As much as fits: whoever comes too often is not waited for.
+        // Best effort: do not wait for a client that is over its limit.
         let _ = stream.try_write(TOO_MANY);
         return;
     };
@@ -168,18 +168,19 @@ fn log_end(end: Option<hyper::Result<()>>, peer: SocketAddr, context: &Context) 
     }
 }
 
-/// What somebody is told whose address has too many connections.
+/// The response to a client whose address has too many connections.
 const TOO_MANY: &[u8] =
     b"HTTP/1.1 429 Too Many Requests\r\nretry-after: 1\r\nconnection: close\r\n\
     content-type: text/plain\r\n\r\ntoo many connections from your address\n";
-/// So long before its end a connection that is no link takes no further requests, so that the last answer still gets out.
+/// An HTTP connection stops accepting requests this long before its lifetime ends, so that the last response can
+/// still be sent.
 const LAST_ANSWER: Duration = Duration::from_secs(10);
 /// How long, and how much, of a refused request body is discarded before the socket closes.
 const LINGER: Duration = Duration::from_secs(2);
 const LINGER_BYTES: u64 = 32 << 20;
 /// Response bytes that may wait in the kernel for a client that does not read.
 const UNSENT_BYTES: u32 = 16 * 1024;
-/// The most bytes of a request's head.
+/// Maximum size of a request's line and headers.
 const MAX_HEADER_BYTES: usize = 16 * 1024 + rollcall_shared::limits::TOKEN_BYTES;
 
 #[cfg(test)]
@@ -206,7 +207,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         client.set_nonblocking(true).unwrap();
-        // As many as the system takes: the answers have no room.
+        // Send as many requests as the socket accepts, so that the unread responses fill the buffers.
         let requests = b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(1000);
         while client.write(&requests).is_ok() {}
         let (stream, peer) = listener.accept().unwrap();

@@ -1,4 +1,4 @@
-//! Which shard a new link belongs to, and how it gets there.
+//! Assigns an upgraded connection to a shard and moves it there.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -21,31 +21,31 @@ use crate::service::url_choice::UrlChoice;
 use crate::transport::sse::EventStream;
 use crate::transport::websocket;
 
-/// A TCP connection, and the room it takes until it ends or becomes a link.
+/// An accepted TCP connection, with the slot that it holds until it closes or is upgraded.
 pub(crate) struct Connection {
     pub(crate) stream: std::net::TcpStream,
     pub(crate) peer: SocketAddr,
-    /// Whether it came to the address for other servers and operators.
+    /// Whether the connection arrived at `listen_inside`, the address for peers and operators.
     pub(crate) is_inside: bool,
     pub(crate) slot: Slot,
 }
 
-/// Whoever comes to a shard.
+/// A connection that is handed to a shard.
 pub(crate) enum Newcomer {
-    /// It has asked for nothing yet.
+    /// A new TCP connection that has sent no request yet.
     Connection(Connection),
-    /// It is a link already.
+    /// A connection that another shard has already upgraded.
     Link(Upgraded),
 }
 
-/// A connection that has become a link, which any shard can serve.
+/// A WebSocket or event stream after its handshake, which any shard can serve.
 pub(crate) struct Upgraded {
     stream: Stream,
     /// Bytes that were read with the HTTP request.
     ahead: Bytes,
     purpose: Purpose,
     admission: Admission,
-    /// Its place on the first shard, if it is there.
+    /// Counts the connection as one of the first shard's, if it is served there.
     seat: Option<Seat>,
 }
 
@@ -73,7 +73,7 @@ impl Upgraded {
         Self { stream, ahead, purpose, admission, seat: None }
     }
 
-    /// Starts serving it on this shard or the first.
+    /// Starts serving the connection on this shard, or moves it to the first.
     pub(super) async fn place(self, shard: &Rc<Shard>, first: Option<&FirstShard>) {
         match first {
             Some(first) if first.is_next(shard) => first.send(self).await,
@@ -82,7 +82,7 @@ impl Upgraded {
         }
     }
 
-    /// Serves it until it ends.
+    /// Serves the connection until it closes.
     pub(crate) async fn serve(self, shard: Rc<Shard>) {
         let Self { stream, ahead, purpose, admission, seat: _seat } = self;
         let Ok(stream) = stream.arrive() else { return };
@@ -105,18 +105,18 @@ impl Upgraded {
     }
 }
 
-/// The way to the first shard. It runs beside the cluster's own work, and gets its links from the others when
-/// all is done that takes long.
+/// The channel to the first shard. That shard shares the node's thread, so it receives connections from the other
+/// shards only after their slow handshakes.
 #[derive(Clone)]
 pub(crate) struct FirstShard {
     to: mpsc::Sender<Newcomer>,
-    /// How many links it has.
+    /// The number of connections on the first shard.
     links: Arc<AtomicUsize>,
-    /// How many shards there are.
+    /// The total number of shards.
     shards: usize,
 }
 
-/// A place on the first shard, until it is dropped.
+/// Counts one connection as being on the first shard until dropped.
 pub(crate) struct Seat(Arc<AtomicUsize>);
 
 impl FirstShard {
@@ -124,19 +124,19 @@ impl FirstShard {
         Self { to, links: Arc::default(), shards }
     }
 
-    /// Whether it has less than its share of all links, which is smaller than that of others: the cluster's work is one,
-    /// too. A few clients are best served there.
+    /// Whether the first shard has less than its share of the connections. Its share is smaller because it also
+    /// runs the node, but a few clients get the lowest latency there.
     fn is_next(&self, shard: &Shard) -> bool {
         let links = shard.context().metrics.connections();
         (self.links.load(Ordering::Relaxed) * (self.shards + 1)) as u64 <= links
     }
 
-    /// Gives it a link.
+    /// Moves a connection to the first shard.
     async fn send(&self, link: Upgraded) {
         self.links.fetch_add(1, Ordering::Relaxed);
         let seat = Some(Seat(Arc::clone(&self.links)));
         let Ok(stream) = link.stream.leave() else { return };
-        // Where it has ended, so does the server.
+        // Sending fails only if the server is stopping.
         let _ = self.to.send(Newcomer::Link(Upgraded { stream, seat, ..link })).await;
     }
 }

@@ -35,14 +35,14 @@ pub(super) struct EventStream {
 }
 
 impl EventStream {
-    /// Sends the response until the client leaves or the link is closed.
+    /// Sends the response until the client disconnects or the server closes the stream.
     pub(super) async fn serve(self, mut stream: Metered, shard: Rc<Shard>) {
         let Self { caller, subscribe, protocol, headers, is_chunked } = self;
         let _open = shard.links.open_socket();
         if poll_fn(|cx| Poll::Ready(stream.send(cx, &head(&headers, is_chunked)))).await.is_err() {
             return;
         }
-        // A header value may share the buffer of the whole request.
+        // Free the headers, because a value may keep the buffer of the whole request alive.
         drop(headers);
         let mut share = shard.service.quotas.share(caller.address.ip());
         if let Some(subject) = caller.grant.as_ref().and_then(|grant| grant.subject.as_ref()) {

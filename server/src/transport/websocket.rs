@@ -1,8 +1,8 @@
-//! The driver of one link's socket: reads requests while the link may have more, and writes all
-//! that is due in one go.
+//! The driver of one client WebSocket: reads requests while flow control allows it, and writes queued output in
+//! batches.
 //!
-//! Owns timers (pings, idleness, the first message), flow control and the closing handshake; it
-//! looks into no message.
+//! It handles timers (pings, idleness, the first message) and the closing handshake, and does not interpret
+//! messages.
 
 use std::future::{Future as _, poll_fn};
 use std::pin::Pin;
@@ -35,27 +35,27 @@ use crate::service::limits::charge;
 use crate::service::link::{Closing, Link};
 use crate::service::shard::Shard;
 
-/// How a link ends.
+/// Why a connection ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     /// The connection is lost.
     Gone,
-    /// The peer sent a close frame.
+    /// The client sent a close frame.
     Left,
-    /// The server closes it.
+    /// The server closes the connection with this code.
     Close(CloseCode),
 }
 
-/// Where reading stopped.
+/// Why reading stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Read {
-    /// The socket has no more.
+    /// The socket has no more input.
     Blocked,
-    /// The link must not have more yet.
+    /// Flow control or a rate limit has paused reading.
     Paused,
-    /// The budget is used up; there may be more.
+    /// The read budget is used up, and more input may be waiting.
     Again,
-    /// The link ends.
+    /// The connection is ending.
     Ended(End),
 }
 
@@ -69,16 +69,16 @@ struct Driver {
     received: u64,
     sent: u64,
     writes: u64,
-    /// What had come when a message was whole last.
+    /// The count of received bytes at the end of the last complete message.
     whole: u64,
-    /// So much of the work that has come was counted as requests.
+    /// How much of the stream's input cost has been charged to the request rate limit.
     counted: u64,
     share: Share,
-    /// Since when it is to be closed when all was said.
+    /// When a graceful close began.
     closing: Option<Instant>,
 }
 
-/// Serves a link until it ends.
+/// Serves a WebSocket until it closes.
 pub(crate) async fn serve(
     stream: Metered,
     link: Rc<Link>,
@@ -112,7 +112,7 @@ pub(crate) async fn serve(
     } else {
         tracing::debug!(%peer, "connection closed by the client");
     }
-    // On the heap: as a part of this future it would cost every link, for all its life.
+    // Boxed, because inlining this future would enlarge every connection's task for its whole lifetime.
     Box::pin(driver.finish(end)).await;
 }
 
@@ -143,7 +143,7 @@ impl Driver {
                 }
                 _ => {}
             }
-            // What was written may have made room for more requests.
+            // Writing may have freed enough of the queue to resume reading.
             if read == Read::Again || read == Read::Paused && state.may_read() {
                 cx.waker().wake_by_ref();
             }
@@ -182,7 +182,7 @@ impl Driver {
         }
     }
 
-    /// What has come of a message that is not whole.
+    /// The bytes received of an incomplete message.
     fn unfinished(&self) -> usize {
         bytes_between(self.whole, self.socket.get_ref().received)
     }
@@ -196,7 +196,7 @@ impl Driver {
     fn read(&mut self, cx: &mut Context<'_>) -> Read {
         let mut bytes = 0;
         self.count_unfinished();
-        // A message may consist of any number of frames that have nothing in them.
+        // Limit the input as well, because a message can consist of any number of empty frames.
         self.socket.get_mut().turn = Some(READ_BUDGET_BYTES);
         for _ in 0..READ_BUDGET {
             if bytes >= READ_BUDGET_BYTES {
@@ -236,8 +236,7 @@ impl Driver {
         Read::Again
     }
 
-    /// Counts what has come of a message that is not whole as if it was, and reads no more of it before there is room
-    /// for that.
+    /// Charges the input of an incomplete message to the rate limit, which pauses reading if the limit is exceeded.
     fn count_unfinished(&mut self) {
         let kib = (self.socket.get_ref().work - self.counted) / KIB;
         if kib > 0
@@ -247,7 +246,7 @@ impl Driver {
         }
     }
 
-    /// Writes what is due; ready when all of it has left.
+    /// Writes queued output. Ready once the socket has accepted all of it.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ()>> {
         // The library writes control frames, and a partly written one must be finished first.
         std::task::ready!(self.socket.poll_flush_unpin(cx)).map_err(drop)?;
@@ -309,7 +308,7 @@ impl Driver {
         }
     }
 
-    /// Skips the ping if the socket is blocked: the client must read first.
+    /// Sends a ping, unless the socket is blocked because the client is not reading.
     fn ping(&mut self, cx: &mut Context<'_>) {
         let ready =
             self.unsent() == 0 && matches!(self.socket.poll_ready_unpin(cx), Poll::Ready(Ok(())));
@@ -318,15 +317,15 @@ impl Driver {
         }
     }
 
-    /// Takes note of bytes that passed since the last look.
+    /// Updates the heartbeat state and metrics with the traffic since the last call.
     fn note_life(&mut self, now: Micros) {
         let stream = self.socket.get_ref();
         let (received, sent, writes) = (stream.received, stream.sent, stream.writes);
         if writes > self.writes {
             self.shard.context().metrics.wrote(writes - self.writes);
         }
-        // While this side does not read, it cannot see the peer's bytes; what the peer takes shows
-        // that it lives.
+        // While reading is paused, the client's input is not visible, so accepted output counts as proof that it is
+        // alive.
         let mut state = self.link.state();
         if received > self.received || sent > self.sent && !state.may_read() {
             state.heartbeat.handle_received(now);
@@ -337,15 +336,15 @@ impl Driver {
         (self.received, self.sent, self.writes) = (received, sent, writes);
     }
 
-    /// A peer that leaves its answers unread is slow; one that says nothing is idle.
+    /// The close code for a heartbeat timeout: slow reader if reading is paused, and otherwise idle.
     fn end_of_silence(&self) -> CloseCode {
         if self.link.state().may_read() { CloseCode::Idle } else { CloseCode::SlowReader }
     }
 
-    /// The closing handshake, within bounds.
+    /// Performs the closing handshake, with limits on time and input.
     async fn finish(mut self, end: End) {
         if end == End::Close(CloseCode::TryLater) && self.unsent() > 0 {
-            // Its peer does not read, and others need the memory.
+            // Drop the socket at once: the client is not reading, and other connections need the memory.
             return;
         }
         self.count_memory();
@@ -372,8 +371,7 @@ impl Driver {
         }
         let mut stream = self.socket.into_inner();
         drop(self.share);
-        // Unread bytes would make the system answer with a reset, which can overtake the close
-        // frame on its way to the peer.
+        // Closing with unread input causes a TCP reset, which can overtake the close frame.
         let drain = async {
             let mut buffer = [0; 4096];
             let mut left = DRAIN_BYTES;
@@ -422,8 +420,8 @@ fn protocol_end(fault: &tokio_tungstenite::tungstenite::error::ProtocolError) ->
     }
 }
 
-/// Set on purpose: small buffers for many links, limits of the contract, and a bounded queue in
-/// the library behind the bounded queue of the link.
+/// WebSocket settings for clients: small buffers because there are many connections, the size limits of
+/// `docs/reference/limits.md`, and a bounded library queue behind the connection's own.
 fn config() -> WebSocketConfig {
     WebSocketConfig::default()
         .read_buffer_size(READ_BUFFER_BYTES)
@@ -433,25 +431,25 @@ fn config() -> WebSocketConfig {
         .max_frame_size(Some(limits::MESSAGE_BYTES))
 }
 
-/// Messages read in one wake-up, so that one busy link does not hold up the others.
+/// Maximum messages read per wake-up, so that one busy connection does not delay the others.
 const READ_BUDGET: usize = 64;
-/// The same in bytes: a large message is as much work as many small ones.
+/// Maximum bytes read per wake-up, because a large message is as much work as many small ones.
 const READ_BUDGET_BYTES: usize = 16 * 1024;
-/// As much work as so many bytes are counts as a request.
+/// This many bytes of input cost as much as one request.
 const KIB: u64 = 1024;
-/// What may come from a peer until a message is whole: the largest one, in rather small parts.
+/// Maximum input for one incomplete message: enough for the largest message in fairly small fragments.
 const UNFINISHED_BYTES: usize = 4 * limits::MESSAGE_BYTES;
-/// The bytes of a short frame of a client besides what it carries.
+/// The header size of a client's short frame, including its mask.
 const CONTROL_HEADER: u64 = 6;
 /// Control frames that may wait in the library for a blocked socket. Of further pongs it keeps the latest.
 const CONTROL_BUFFER_BYTES: usize = 1024;
-/// How long a client may take to read what was due when its link was to be closed.
+/// How long a client may take to read the remaining output during a graceful close.
 const LAST_WORDS: Duration = Duration::from_secs(5);
-/// A little later.
+/// A margin that makes a timer fire just after its deadline.
 const MOMENT: Duration = Duration::from_millis(1);
 /// How long the closing handshake may take.
 const LINGER: Duration = Duration::from_secs(2);
-/// The same for a peer that was too slow: it has unread messages before the close frame.
+/// Timeout for the closing handshake with a slow reader, which has unread messages ahead of the close frame.
 const SLOW_LINGER: Duration = Duration::from_secs(30);
-/// How much of what a peer still sends is read after the close frame.
+/// Maximum input that is read and discarded after the close frame.
 const DRAIN_BYTES: usize = 4 * 1024 * 1024;

@@ -1,7 +1,7 @@
-//! Writes a link's queue to its socket in few system calls.
+//! Writes a connection's send queue to its socket in few system calls.
 //!
-//! Frames are gathered in one buffer per thread. A connection holds only the bytes that the kernel
-//! refused, so its memory does not depend on the largest response it has ever sent.
+//! Frames are gathered in one buffer per thread. A connection holds only the bytes that the kernel refused, so its
+//! memory does not depend on the largest response it has ever sent.
 
 use std::cell::RefCell;
 use std::io;
@@ -15,7 +15,7 @@ use crate::net::metered_stream::Metered;
 use crate::service::hub::Hub;
 use crate::service::link::Link;
 
-/// Writes queued messages, which `frame` appends to the buffer. Ready once the link has no output left.
+/// Writes queued messages, which `frame` appends to the buffer. Ready once the connection has no output left.
 pub(super) fn poll_write(
     stream: &mut Metered,
     link: &Rc<Link>,
@@ -41,7 +41,7 @@ pub(super) fn poll_write(
         })?;
     }
     if hub.has_more(link) {
-        // The rest is encoded after the other links have had a turn.
+        // The rest is encoded after the other connections have had a turn.
         cx.waker().wake_by_ref();
         return Poll::Pending;
     }

@@ -95,7 +95,7 @@ fn webhook(
     Some(Webhook { endpoint, url: url?, encoding: Encoding::Standard(secrets?) })
 }
 
-/// Names appear in logs and metric labels, so their characters are restricted.
+/// Validates an endpoint's name. Names appear in logs and metric labels, so their characters are restricted.
 fn name(value: &DeValue<'_>, taken: &[String]) -> Result<String, String> {
     let name = string(value)?.to_owned();
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
@@ -111,7 +111,7 @@ fn name(value: &DeValue<'_>, taken: &[String]) -> Result<String, String> {
 fn events(value: &DeValue<'_>) -> Result<EventTypes, String> {
     let valid = EventType::ALL.iter().map(|it| it.as_str()).collect::<Vec<_>>().join(", ");
     let mut words = strings(value).unwrap_or_default();
-    // `gap` is always on.
+    // `gap` events are always delivered, so listing them has no effect.
     words.retain(|word| *word != "gap");
     if words.is_empty() {
         return Err(format!("must be an array with at least one of: {valid}"));

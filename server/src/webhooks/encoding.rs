@@ -11,7 +11,8 @@ use super::standard::{Payload, Secret};
 use crate::protocol::pusher::apps::App;
 use crate::protocol::pusher::webhook as pusher;
 
-/// A format with its credentials. An endpoint never changes format, because their names cannot collide.
+/// A webhook format with its credentials. An endpoint never changes format, because native and Pusher endpoint
+/// names cannot collide.
 #[derive(Clone)]
 pub(super) enum Encoding {
     /// Standard Webhooks, with two secrets during a rotation.
@@ -29,7 +30,7 @@ impl Encoding {
         }
     }
 
-    /// The request for one attempt.
+    /// The signed headers and body for one delivery attempt.
     pub(super) fn sign(&self, payload: &Payload, now_ms: u64) -> (HeaderMap, Bytes) {
         match self {
             Self::Standard(secrets) => payload.sign(secrets, now_ms),
@@ -38,7 +39,7 @@ impl Encoding {
     }
 }
 
-/// Each attempt has the current time, because SDKs reject an old `time_ms`.
+/// Signs a Pusher webhook. Each attempt has the current time, because SDKs reject an old `time_ms`.
 fn sign_for_app(app: &App, events: &[String], now_ms: u64) -> (HeaderMap, Bytes) {
     let body = format!(r#"{{"time_ms":{now_ms},"events":[{}]}}"#, events.join(","));
     let mut headers = HeaderMap::new();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rollcall_shared::id::Revision;
 use rollcall_shared::time::Instant;
 
-/// The last revision and the first sighting of consecutive ranges of events, oldest first.
+/// Consecutive ranges of undelivered events, oldest first: each range's last revision and when it was first seen.
 #[derive(Default)]
 pub(super) struct Lag(VecDeque<(Revision, Instant)>);
 

@@ -38,7 +38,7 @@ impl Monitor {
         }
     }
 
-    /// Counts one attempt.
+    /// Counts one delivery attempt.
     pub(super) fn record(&self, name: &str, result: Result<(), String>) {
         let mut all = self.lock();
         let observed = all.entry(name.to_owned()).or_default();

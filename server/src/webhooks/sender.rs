@@ -1,6 +1,6 @@
 //! Delivery to one endpoint: one request at a time, in revision order, retried until it succeeds.
 //!
-//! The body and the headers of a request are [`super::encoding`]'s.
+//! [`super::encoding`] builds each request's body and headers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,14 +50,14 @@ struct Sender<'a> {
 struct Pending {
     payload: Payload,
     through: Revision,
-    /// The backlog's gap when the batch was taken.
+    /// The range of dropped events in the backlog when the batch was taken.
     gap: Option<(Revision, Revision)>,
     /// Whether the batch reached the end of the backlog.
     is_last: bool,
 }
 
 impl Sender<'_> {
-    /// Returns `None` if the server is stopping.
+    /// Delivers one batch, retrying until it is accepted. Returns `None` if the server is stopping.
     async fn deliver_batch(&mut self) -> Option<()> {
         let (endpoint, mut failures) = (self.name, 0);
         let mut pending = self.next_batch(None).await?;
@@ -96,7 +96,7 @@ impl Sender<'_> {
     }
 
     fn take_batch(&mut self, webhook: &Webhook, failed: Option<Pending>) -> Option<Pending> {
-        // Encoding under the borrow would block the thread that commits.
+        // Clone the view, because encoding under the borrow would block the thread that commits.
         let view = self.view.borrow_and_update().clone();
         let backlog = view.webhooks.get(self.name).filter(|_| view.is_sender)?;
         let after = *self.delivered.borrow();

@@ -11,7 +11,7 @@ use ring::hmac;
 pub(super) struct Secret(hmac::Key);
 
 impl Secret {
-    /// The error completes the sentence "secret ..." and never quotes the input.
+    /// Parses a `whsec_` secret. The error completes the sentence "secret ..." and never quotes the input.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let key = text.trim().strip_prefix("whsec_").map(|key| BASE64_STANDARD.decode(key));
         let cause = match key {
@@ -70,5 +70,5 @@ impl Payload {
     }
 }
 
-/// The minimum of the specification.
+/// The minimum key length in the Standard Webhooks specification.
 const KEY_BYTES_MIN: usize = 24;

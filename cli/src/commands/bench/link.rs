@@ -1,4 +1,4 @@
-//! How links are opened, and asked one thing at a time before load is made on them.
+//! Opens benchmark connections and sends their setup requests.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use tokio_tungstenite::tungstenite::http::{HeaderValue, header};
 
 use crate::output::failure::Failure;
 
-/// A link to a server.
+/// A connection to a server.
 pub(super) type Socket = Link<MaybeTlsStream<TcpStream>>;
 
-/// How links are opened.
+/// The CA certificates, token and timeout for opening connections.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entry {
     pub(super) roots: Roots,
@@ -27,7 +27,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Connects and says `Hello`.
+    /// Connects and completes the `Hello`, within the timeout.
     pub(super) async fn open(&self, url: &str) -> Result<Socket, Failure> {
         let late = |_| Failure::Unreachable(format!("connection to {url} timed out"));
         tokio::time::timeout(self.timeout, self.open_untimed(url)).await.map_err(late)?
@@ -52,7 +52,7 @@ impl Entry {
         Ok(link)
     }
 
-    /// Asks for one thing that has to be before load is made.
+    /// Sends one setup request and waits for its response, within the timeout.
     pub(super) async fn prepare(
         &self,
         link: &mut Socket,
@@ -78,7 +78,7 @@ async fn call(link: &mut Socket, kind: RequestKind, payload: &Value) -> Result<(
     }
 }
 
-/// What load means by a link that ends.
+/// Converts a connection error during the benchmark into a command failure.
 pub(super) fn lost(error: std::io::Error) -> Failure {
     Failure::Refused(format!("connection lost: {error}"))
 }

@@ -1,4 +1,4 @@
-//! What is told of a run, to people and to programs.
+//! The report of a benchmark run, as text or JSON.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,13 +18,13 @@ pub(super) struct Report {
     connections: usize,
     in_flight: usize,
     seconds: f64,
-    /// Requests answered well, or changes delivered.
+    /// The number of successful requests or delivered events.
     done: u64,
     per_second: f64,
     latency_us: Latency,
-    /// Work of processors for each of them.
+    /// CPU time per request or delivery.
     cpu_us: Work,
-    /// How often each error came.
+    /// The number of errors with each code.
     pub(super) errors: BTreeMap<String, u64>,
 }
 
@@ -38,9 +38,9 @@ struct Latency {
 
 #[derive(Debug, Serialize)]
 struct Work {
-    /// Here, to make the load.
+    /// CPU time in the load generator.
     bench: Option<f64>,
-    /// In all servers, where they run on this machine.
+    /// CPU time in all servers, if they run on this machine.
     servers: Option<f64>,
 }
 
@@ -70,7 +70,7 @@ impl Report {
         }
     }
 
-    /// The report for people.
+    /// Formats the report as a text table.
     pub(super) fn lines(&self) -> Vec<String> {
         let what = match self.workload {
             Workload::Fanout | Workload::Chat => "deliveries",
@@ -102,7 +102,7 @@ impl Report {
     }
 }
 
-/// A run in which the servers said no has failed.
+/// Fails the run if any request got an error response.
 pub(super) fn verdict(errors: &BTreeMap<String, u64>) -> Result<(), Failure> {
     let Some((code, _)) = errors.first_key_value() else { return Ok(()) };
     let count: u64 = errors.values().sum();

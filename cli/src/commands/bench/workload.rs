@@ -1,5 +1,6 @@
-//! What a link asks, request by request: deterministic for its number, but for the names' prefix; and how answers are
-//! told from all else.
+//! Generates each connection's requests, and distinguishes responses from pushed events.
+//!
+//! Apart from the username prefix, the requests are determined by the connection's number.
 
 use std::io::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -35,18 +36,18 @@ impl Workload {
         }
     }
 
-    /// Whether it asks for users that must be there first.
+    /// Whether the workload looks up users, which must be registered first.
     pub(super) const fn looks_up(self) -> bool {
         matches!(self, Self::Lookup | Self::Mixed)
     }
 
-    /// Whether one link has something to say and all others listen.
+    /// Whether one connection publishes and all others subscribe.
     pub(super) const fn fans_out(self) -> bool {
         matches!(self, Self::Fanout | Self::Chat)
     }
 }
 
-/// The requests of one link.
+/// The request generator of one connection.
 #[derive(Debug)]
 pub(super) struct Source {
     wants: Wants,
@@ -54,7 +55,7 @@ pub(super) struct Source {
     users: u64,
     names: u64,
     prefix: String,
-    /// This link's own users, which come and go.
+    /// The prefix of the usernames that this connection registers and unregisters.
     own: String,
     slots: u64,
     made: u64,
@@ -62,14 +63,14 @@ pub(super) struct Source {
 
 #[derive(Clone, Copy, Debug)]
 enum Wants {
-    /// What the workload says, without end.
+    /// Generate this workload's requests indefinitely.
     Load(Workload),
-    /// That every so manieth user is there: this link's share of those that are looked up later.
+    /// Register every `step`th user, as this connection's share of the users to look up later.
     Users { step: u64 },
 }
 
 impl Source {
-    /// Endless requests.
+    /// A generator that produces the plan's workload indefinitely.
     pub(super) fn new(plan: &Plan, link: usize) -> Self {
         Self {
             wants: Wants::Load(plan.workload),
@@ -83,7 +84,7 @@ impl Source {
         }
     }
 
-    /// One link's share of the users that are looked up later.
+    /// A generator that registers one connection's share of the users to look up later.
     pub(super) fn preload(plan: &Plan, link: usize) -> Self {
         let step = plan.connections as u64;
         Self { wants: Wants::Users { step }, made: link as u64, ..Self::new(plan, link) }
@@ -116,7 +117,8 @@ impl Source {
         };
         match share {
             0 => request(to, RequestKind::GetSequenceNumber, id, format_args!("")),
-            // Each of the link's users in turn comes, then each goes: writes of a link apply in order.
+            // Register each of the connection's users, then unregister each. This can be pipelined because a
+            // connection's writes apply in order.
             1 => {
                 self.made += 1;
                 let (round, slot) = (made / self.slots, made % self.slots);
@@ -148,7 +150,7 @@ impl Protocol for Source {
         true
     }
 
-    /// Servers begin all messages alike, with type, origin and, in answers, the id: to look no further makes load
+    /// Parses only `type`, `origin` and `id`, which the server always writes first, to keep the load generator
     /// cheap.
     fn hear(&mut self, text: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>> {
         let mut members = text.splitn(4, |byte| *byte == b',');
@@ -183,7 +185,7 @@ fn connect(to: &mut Vec<u8>, id: u64, name: std::fmt::Arguments<'_>, more: &str)
     request(to, RequestKind::ConnectUser, id, who)
 }
 
-/// Writes a request with these members of its payload. Names of a run need no escaping.
+/// Writes a request whose payload object has these members. Generated usernames need no JSON escaping.
 fn request(
     to: &mut Vec<u8>,
     kind: RequestKind,
@@ -193,7 +195,7 @@ fn request(
     write!(to, r#"{{"type":"{}","id":{id},"payload":{{{payload}}}}}"#, kind.as_str())
 }
 
-/// `SplitMix64`: good enough to pick names, and the same on every run.
+/// A `SplitMix64` generator, which is deterministic and good enough for picking usernames.
 #[derive(Debug)]
 struct Random(u64);
 
@@ -207,7 +209,7 @@ impl Random {
     }
 }
 
-/// A number that no other run has at the same time.
+/// A number that is unique among concurrent runs, derived from the time and the process id.
 pub(super) fn seed() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);

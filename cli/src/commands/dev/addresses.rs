@@ -1,4 +1,5 @@
-//! Where the servers of `rollcall dev` are reached: by each other, by this machine and by others.
+//! The addresses at which the servers of `rollcall dev` are reached by each other, by local clients and from other
+//! machines.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
@@ -9,15 +10,15 @@ use crate::output::failure::Failure;
 
 /// The addresses of a local cluster.
 pub(super) struct Addresses {
-    /// What its servers listen on.
+    /// The IP address that the servers listen on.
     listen: IpAddr,
-    /// By which this machine reaches them.
+    /// The IP address at which this machine reaches the servers.
     here: IpAddr,
-    /// By which others do; none where they cannot.
+    /// The IP address at which other machines reach the servers, if they can.
     elsewhere: Option<IpAddr>,
-    /// Of servers 1, 2, ….
+    /// The servers' ports, in the order of their ids.
     ports: Vec<u16>,
-    /// Whether clients speak TLS.
+    /// Whether clients connect with TLS.
     pub(super) tls: bool,
 }
 
@@ -43,23 +44,23 @@ impl Addresses {
         Ok(Self { listen, here, elsewhere, ports, tls })
     }
 
-    /// The servers with the addresses by which this machine reaches them.
+    /// Each server's id and its address for connections from this machine.
     pub(super) fn servers(&self) -> impl Iterator<Item = (u64, SocketAddr)> + '_ {
         (1..).zip(self.ports.iter().map(|port| SocketAddr::new(self.here, *port)))
     }
 
-    /// Where clients reach the server at this address.
+    /// The WebSocket URL of the server at this address.
     pub(super) fn url(&self, address: SocketAddr) -> String {
         format!("{}://{address}/ws", if self.tls { "wss" } else { "ws" })
     }
 
-    /// By what names and addresses they are reached.
+    /// The host names and IP addresses for the servers' certificate.
     pub(super) fn names(&self) -> Vec<String> {
         let ips = [Some(self.here), self.elsewhere].into_iter().flatten();
         std::iter::once("localhost".to_owned()).chain(ips.map(|ip| ip.to_string())).collect()
     }
 
-    /// What a server has to be told of them.
+    /// The listen, member, advertise and origin flags for server `id`.
     pub(super) fn flags(&self, id: u64) -> Vec<OsString> {
         let mut flags = Vec::new();
         for (server, address) in self.servers() {
@@ -69,8 +70,8 @@ impl Addresses {
             }
             let port = address.port();
             flags.push(format!("--listen={}", SocketAddr::new(self.listen, port)));
-            // The pages that are tried with it come from this machine, whoever looks at them. On loopback
-            // they may connect anyway.
+            // Allow pages served by this machine, even if a browser elsewhere loads them. A server on loopback
+            // allows local origins by default.
             let mut hosts = Vec::new();
             if !self.listen.is_loopback() {
                 hosts.extend(["localhost".to_owned(), "127.0.0.1".to_owned()]);
@@ -79,7 +80,7 @@ impl Addresses {
                 let host = if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() };
                 flags.push(format!("--advertise={}", self.url(SocketAddr::new(ip, port))));
                 if address.ip() != ip {
-                    flags.push(format!("--advertise={}", self.url(address))); // for who came by it
+                    flags.push(format!("--advertise={}", self.url(address))); // for local clients
                 }
                 hosts.push(host);
             }
@@ -89,7 +90,7 @@ impl Addresses {
         flags.into_iter().map(OsString::from).collect()
     }
 
-    /// What people have to know beside the console's address, a line each.
+    /// Hints to print along with the console's URL, one per line.
     pub(super) fn hints(&self) -> Vec<String> {
         let mut hints = Vec::new();
         if self.tls || self.here != config::LISTEN.ip() || self.ports[0] != config::BASE_PORT {
@@ -108,16 +109,16 @@ impl Addresses {
     }
 }
 
-/// The address of this machine in its network, if it is in one.
+/// This machine's IP address on its network, if it has one.
 fn in_network() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    // It sends nothing, and finds out from where it would.
+    // Connecting a UDP socket sends nothing, but selects the source address.
     socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// Ports in a row that nobody listens on. They are below those that the system gives out by itself,
-/// so that no other program gets one by chance before a server does.
+/// Finds `count` consecutive free ports. They are below the ephemeral range, so the system does not assign one to
+/// another program before a server binds it.
 fn free_ports(ip: IpAddr, count: u16) -> std::io::Result<Vec<u16>> {
     let mut fault = None;
     for _ in 0..TRIES {
@@ -133,7 +134,7 @@ fn free_ports(ip: IpAddr, count: u16) -> std::io::Result<Vec<u16>> {
     Err(fault.unwrap_or_else(|| std::io::Error::other("no port was tried")))
 }
 
-/// Where free ports are looked for.
+/// The range to search for free ports.
 const FREE_PORTS: std::ops::Range<u16> = 20_000..32_000;
-/// How many rows of ports are tried.
+/// The number of random port ranges to try.
 const TRIES: usize = 100;

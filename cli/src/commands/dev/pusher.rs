@@ -1,4 +1,4 @@
-//! The app of `rollcall dev --pusher`.
+//! The Pusher app that `rollcall dev --pusher` creates.
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -10,7 +10,7 @@ use super::PREFIX;
 use crate::output::failure::Failure;
 
 pub(super) struct DevApp {
-    /// Kept for as long as the servers may reload it.
+    /// The app's configuration file, kept for as long as the servers may reload it.
     file: NamedTempFile,
     secret: String,
 }

@@ -1,4 +1,4 @@
-//! The state as a backup, which clients cannot tell from one that a stopped server left.
+//! Encodes the state of a running server as a backup, in the same form as one taken from a stopped server.
 
 use rollcall_replica::Directory;
 use rollcall_replica::consensus::ids::{ClusterId, Index};
@@ -8,21 +8,20 @@ use tokio::sync::{mpsc, oneshot};
 use crate::backend::Backup;
 use crate::runtime::clock;
 
-/// All of the state as it was at a moment.
+/// A point-in-time copy of the replicated state.
 #[derive(Debug)]
 pub(crate) struct Copied {
-    /// The life of the cluster, once known.
+    /// The cluster incarnation, once known.
     pub(crate) cluster: Option<ClusterId>,
-    /// The last entry in it.
+    /// The last log entry applied to this copy.
     pub(crate) applied: Index,
-    /// The state.
     pub(crate) directory: Directory,
 }
 
-/// A backup of the state as the node has it now, once it belongs to a cluster.
+/// Takes a backup of the node's current state. Returns `None` until the server belongs to a cluster.
 pub(super) async fn take(copies: &mpsc::Sender<oneshot::Sender<Copied>>) -> Option<Backup> {
     let (to, copied) = oneshot::channel();
-    // An error of either means that this server ends.
+    // Sending or receiving fails only if the server is stopping.
     let _ = copies.send(to).await;
     let Copied { cluster, applied, directory } = copied.await.ok()?;
     let no_salt = |fault| tracing::error!("system random number generator failed: {fault}");

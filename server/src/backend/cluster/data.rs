@@ -1,6 +1,6 @@
-//! What is done to a data folder while no server uses it.
+//! Offline operations on a data directory and on backup files: restoring, and setting damaged data aside.
 //!
-//! Owns none of its format, which is `rollcall-storage`'s.
+//! The file formats belong to `rollcall-storage`.
 
 use std::fmt;
 use std::fs;
@@ -17,28 +17,28 @@ use tempfile::NamedTempFile;
 use crate::backend::folder::{DiskFolder, FolderError, lock_folder};
 use crate::runtime::clock;
 
-/// Why nothing was done to a folder.
+/// Why an operation on a data directory or backup failed.
 #[derive(Debug)]
 pub enum DataError {
-    /// The folder cannot be used.
+    /// The data directory cannot be opened or locked.
     Folder(FolderError),
-    /// There is none, or nothing of a server is in it.
+    /// The data directory is missing or holds no server data.
     Empty(PathBuf),
-    /// Its server has not copied any state yet.
+    /// The server has not received any cluster state yet.
     Blank(PathBuf),
-    /// Nothing is wrong with it.
+    /// The data directory is not damaged.
     Sound(PathBuf),
-    /// It is not for this server, or of a newer version.
+    /// The data directory belongs to another server or was written by a newer version.
     Refused(PathBuf, OpenError),
-    /// It holds the data of a server already.
+    /// The data directory already holds server data.
     Taken(PathBuf),
-    /// The sequence would go back to this number.
+    /// The requested next sequence number is below this one, the backup's.
     Back(u64),
-    /// There are more numbers than there can be.
+    /// The sequence would exceed its maximum.
     NumbersEnd,
-    /// A backup cannot be used.
+    /// The backup is invalid or unreadable.
     Backup(OpenError),
-    /// The system refuses.
+    /// An I/O error on this path.
     Io(PathBuf, io::Error),
 }
 
@@ -86,12 +86,12 @@ impl fmt::Display for DataError {
 
 impl std::error::Error for DataError {}
 
-/// Moves what a damaged folder holds aside, so that its server starts blank and copies its state from
-/// the others. Returns what was wrong, and where the files are now.
+/// Moves the files of a damaged data directory aside, so that its server starts blank and copies the state from its
+/// peers. Returns the damage and the files' new location.
 ///
 /// # Errors
-/// [`DataError`] says why nothing was moved; a folder that is sound, or cannot be read for another
-/// reason, is left as it is.
+/// [`DataError`] says why nothing was moved. A directory that is intact, or unreadable for another reason, is left
+/// unchanged.
 pub fn set_aside(path: &Path, node: NodeId) -> Result<(OpenError, PathBuf), DataError> {
     let (folder, damage) = inspect(path, node)?;
     let why = damage.ok_or_else(|| DataError::Sound(path.to_owned()))?;
@@ -139,7 +139,7 @@ fn move_aside(folder: &DiskFolder, path: &Path, reason: &str) -> Result<PathBuf,
     Ok(aside)
 }
 
-/// Whether the disk gives back something else than was written, or nothing at all.
+/// Whether the error means corrupt data or an unreadable disk.
 fn is_damage(why: &OpenError) -> bool {
     match why {
         OpenError::Damage(_) => true,
@@ -148,21 +148,22 @@ fn is_damage(why: &OpenError) -> bool {
     }
 }
 
-/// The number by which the system says that a disk cannot be read.
+/// The OS error number for a hardware I/O error.
 const EIO: i32 = 5;
 
-/// What a backup holds in short.
+/// A summary of a completed backup.
 #[derive(Clone, Debug)]
 pub struct Taken {
-    /// What it is of.
+    /// The backup's header.
     pub head: Backup,
-    /// How many users are online in it.
+    /// The number of online users in the backup.
     pub users: usize,
-    /// Its length.
+    /// The size of the backup file.
     pub bytes: u64,
 }
 
-/// A backup that is being written, beside the file that it will be. It is gone where it is not finished.
+/// A backup being written to a temporary file next to its target. The file is deleted unless the backup is
+/// finished.
 #[derive(Debug)]
 pub struct Unfinished {
     file: NamedTempFile,
@@ -170,25 +171,25 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// Begins a backup that is to be at `target`.
+    /// Starts a backup that will be saved as `target`.
     ///
     /// # Errors
-    /// No file can be made there.
+    /// The temporary file cannot be created.
     pub fn create(target: &Path) -> io::Result<Self> {
         let mut name = target
             .file_name()
             .ok_or_else(|| io::Error::other("the path has no file name"))?
             .to_owned();
         name.push(".unfinished-");
-        // Only its owner may read it: the ids by which clients are known are in it.
+        // The temporary file is readable only by its owner, because it contains secret client ids.
         let file = tempfile::Builder::new().prefix(&name).tempfile_in(folder_of(target))?;
         Ok(Self { file, target: target.to_owned() })
     }
 
-    /// Gives it its name, if it is whole and on disk.
+    /// Syncs and verifies the backup, then renames it to its target.
     ///
     /// # Errors
-    /// It is not.
+    /// The backup is incomplete or cannot be written.
     pub fn finish(self) -> Result<Taken, DataError> {
         let io = |why| DataError::Io(self.target.clone(), why);
         self.file.as_file().sync_all().map_err(io)?;
@@ -215,22 +216,22 @@ fn folder_of(file: &Path) -> &Path {
     file.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
-/// What a folder was given to begin with.
+/// A summary of a restored state.
 #[derive(Clone, Copy, Debug)]
 pub struct Restored {
-    /// How many users are online in it.
+    /// The number of online users in the restored state.
     pub users: usize,
-    /// The revision of the backup; the cluster goes on above it.
+    /// The backup's revision. The cluster continues with higher ones.
     pub revision: Revision,
-    /// The first number that will be handed out.
+    /// The first sequence number that will be issued.
     pub next_number: u64,
 }
 
-/// Puts a backup into a folder that holds nothing of a server, which is made where there is none. A
-/// cluster that begins with it hands out numbers from `next_number` on, or from one far enough ahead.
+/// Restores a backup into an empty data directory, which is created if missing. The new cluster issues sequence
+/// numbers from `next_number`, or by default from a safe margin above the backup's.
 ///
 /// # Errors
-/// [`DataError`] says why nothing was done.
+/// [`DataError`] says why nothing was restored.
 pub fn restore(
     file: &Path,
     folder: &Path,
@@ -257,19 +258,19 @@ pub fn restore(
     Ok(Restored { users, revision, next_number })
 }
 
-/// The number to go on from, where `next` was the next one so many milliseconds ago.
+/// A safe next sequence number, given that `next` was the next one `age` milliseconds ago. `None` on overflow.
 pub(crate) fn ahead(next: u64, age: u64) -> Option<u64> {
     let since = age.checked_mul(NUMBERS_PER_MILLISECOND)?;
     let number = next.checked_add(NUMBERS_AHEAD)?.checked_add(since)?;
     (number <= NUMBERS_END).then_some(number)
 }
 
-/// More numbers than a cluster hands out in a millisecond: twice as many as were ever seen, by clients
-/// that took 10,000 with each request.
+/// An upper bound on the sequence numbers issued per millisecond: twice the highest rate measured, with clients
+/// taking 10,000 per request.
 const NUMBERS_PER_MILLISECOND: u64 = 1_000_000;
-/// How many numbers are left out at least: clocks may be off.
+/// The minimum gap in the sequence after a restore, to allow for clock errors.
 const NUMBERS_AHEAD: u64 = 1_000_000_000;
-/// The highest number that every client can tell from the next one.
+/// The highest sequence number. Larger integers are not exact in JavaScript.
 pub const NUMBERS_END: u64 = (1 << 53) - 1;
 
 fn read(file: &Path) -> Result<(Backup, Directory, u64), DataError> {

@@ -1,10 +1,9 @@
-//! The sole owner of the [`Replica`]: a thread that feeds it what the shards and the links to other
-//! servers bring, and hands out what is due to them.
+//! The node: the task that owns the [`Replica`], feeds it input from shards and peers, and routes its output.
 //!
-//! Owns no decision: feed, store, publish, send, arm the timer. What arrived while one round was handled
-//! is the next round, and each shard and each link hears of a round in one message. The other servers and
-//! the time come first in it, and of the clients' work no more is taken than is done in a moment: so
-//! heartbeats and acknowledgements do not wait for it, however many clients come at once.
+//! It makes no protocol decisions; each round feeds, stores, publishes, sends and sets the timer. Input that
+//! arrives during one round forms the next, and each shard and peer connection gets one message per round. Peer
+//! input and timeouts come first and client input is taken in bounded portions, so client load does not delay
+//! heartbeats or acknowledgements.
 
 mod round;
 mod stalls;
@@ -32,60 +31,60 @@ use crate::runtime::timer::Timer;
 use round::Round;
 use stalls::Stalls;
 
-/// What the node hears.
+/// The node's input channels.
 pub(crate) struct Inbox {
-    /// From the shards. When all of them have ended, so does the node.
+    /// Client inputs from the shards. The node exits once all shards have dropped their senders.
     pub(crate) shards: mpsc::Receiver<Batch>,
-    /// From the links to other servers; closed when this server takes no part any more.
+    /// Events from peer connections. Closed when this server stops taking part in the cluster.
     pub(crate) peers: mpsc::Receiver<FromPeer>,
-    /// Ends when the clients of a server that shuts down have been told and answered.
+    /// Closes during shutdown, once all clients have been notified and their requests answered.
     pub(crate) clients: mpsc::Receiver<Infallible>,
-    /// From those who want a copy of the state.
+    /// Requests for a copy of the state.
     pub(crate) copies: mpsc::Receiver<oneshot::Sender<Copied>>,
-    /// From those who want another server to lead.
+    /// Requests for a leadership transfer.
     pub(crate) successions: mpsc::Receiver<oneshot::Sender<()>>,
-    /// From those who want the members changed.
+    /// Requests for a membership change.
     pub(crate) changes: mpsc::Receiver<AskedChange>,
 }
 
-/// A change of the members, and who waits for what becomes of it: whether all is so already.
+/// A membership change and the channel for its result. `Ok(true)` means that the change is already in effect.
 pub(crate) type AskedChange = (MemberChange, oneshot::Sender<Result<bool, Unchanged>>);
 
-/// The most requests of operators of one kind on their way to the node.
+/// Capacity of each channel for operator requests to the node.
 pub(crate) const COPIES: usize = 4;
 
-/// The replica and those it speaks to.
+/// The replica with its storage, shards and peer connections.
 pub(crate) struct Node {
     published: Arc<Published>,
     replica: Replica,
-    /// What was published last.
+    /// The last published state.
     state: Arc<State>,
     storage: Box<dyn Storage>,
     shards: Shards,
     calls: CallPort,
     peers: BTreeMap<NodeId, Peer>,
-    /// What came from the shards and had no turn yet.
+    /// Client inputs that have been received but not yet fed to the replica.
     waiting: VecDeque<ClientInput>,
-    /// Whether a link was given up since the last round.
+    /// Whether a peer connection was dropped since the last round.
     gave_up: bool,
-    /// Whether the storage has failed: it is asked nothing any more.
+    /// Whether the storage has failed. It is not polled after that.
     storage_failed: bool,
-    /// What the replica had passed on at the last round.
+    /// The replica's counts of forwarded requests at the last round, for computing metric increments.
     relayed: Relayed,
     stalls: Stalls,
-    /// Told when another server leads, or none took over.
+    /// Callers waiting for a leadership transfer to succeed or fail.
     successions: Vec<oneshot::Sender<()>>,
-    /// Told why the server ends, once.
+    /// Reports why the node stopped. `None` once it has.
     over: Option<oneshot::Sender<Over>>,
 }
 
-/// The link to another server.
+/// The node's end of a peer connection.
 struct Peer {
     link: PeerLink,
     outbox: Outbox,
 }
 
-/// What happened.
+/// The reason for a wake-up of the node.
 enum Event {
     Peers(Vec<FromPeer>),
     Batches(Vec<Batch>),
@@ -94,9 +93,8 @@ enum Event {
     Copy(oneshot::Sender<Copied>),
     HandOver(oneshot::Sender<()>),
     Change(AskedChange),
-    /// Time passed, or a shard has room.
+    /// A timer fired, a call arrived, or a shard's queue has space again.
     Nothing,
-    /// All shards have ended.
     Over,
 }
 
@@ -127,7 +125,7 @@ impl Node {
         }
     }
 
-    /// Runs until every shard has ended.
+    /// Runs until all shards have exited.
     pub(crate) async fn run(mut self, mut inbox: Inbox) {
         self.finish_rounds(0);
         let mut clients_gone = false;
@@ -136,8 +134,7 @@ impl Node {
             let event = self.next(&mut inbox, &mut timer, clients_gone).await;
             self.stalls.handle_wakeup(clock::now(), self.replica.poll_timeout());
             if self.is_overdue() {
-                // The links to other servers, on the same thread, read what has come: before a deadline is
-                // judged that it would have met.
+                // Let the peer connections on this thread read their input first, because it may meet the deadline.
                 tokio::task::yield_now().await;
             }
             self.replica.set_date(clock::unix_millis());
@@ -150,7 +147,7 @@ impl Node {
                     self.replica.handle(clock::now(), Input::Shutdown);
                 }
                 Event::Copy(to) => {
-                    // Whoever asked may have gone.
+                    // The requester may have stopped waiting.
                     let _ = to.send(self.copy());
                 }
                 Event::HandOver(to) => {
@@ -162,7 +159,7 @@ impl Node {
                     if done == Err(Unchanged::HandsOver) {
                         self.replica.handle(clock::now(), Input::HandOver);
                     }
-                    // Whoever asked may have gone.
+                    // The requester may have stopped waiting.
                     let _ = to.send(done);
                 }
                 Event::Nothing => {}
@@ -174,14 +171,14 @@ impl Node {
                 self.replica.handle_timeout(clock::now());
             }
             if self.waiting.len() > FEW {
-                // Others hear from this server before it works for its clients.
+                // Send pending output to peers before starting on a large amount of client work.
                 self.finish_rounds(0);
                 tokio::task::yield_now().await;
             }
             let inputs = self.feed_clients(&mut inbox.shards);
             self.finish_rounds(inputs);
             if !self.successions.is_empty() && self.has_handed_over() {
-                // Whoever asked may have gone.
+                // The requester may have stopped waiting.
                 for to in self.successions.drain(..) {
                     let _ = to.send(());
                 }
@@ -192,8 +189,8 @@ impl Node {
         }
     }
 
-    /// Waits until something happens. While a shard is behind, no more of the clients is taken in;
-    /// the other servers and the time go on.
+    /// Waits for the next event. While a shard's queue is full, client input is paused, but peer input and timers
+    /// are not.
     async fn next(&mut self, inbox: &mut Inbox, timer: &mut Timer, clients_gone: bool) -> Event {
         self.stalls.handle_round_end(clock::now());
         self.stalls.log(&self.published.context.throttled_log, &self.replica);
@@ -227,12 +224,12 @@ impl Node {
         }
     }
 
-    /// Feeds what came from other servers.
+    /// Feeds peer events to the replica.
     ///
-    /// The clock is read when all of it is there, and not before, as for clients: a process can be
-    /// stopped at any point, and what arrived meanwhile must not be taken for as old as what the clock
-    /// showed then. A read would be answered under a lease that has ended (R19), and a heartbeat
-    /// acknowledged for too short a time (R16).
+    /// The clock is read after the events were received, as for client input. The process can be paused at any
+    /// point, and an earlier timestamp would make input that arrived during the pause look older than it is. A read
+    /// could then be answered under an expired lease (R19), and a heartbeat acknowledged for too short a time
+    /// (R16).
     fn feed_peers(&mut self, events: Vec<FromPeer>) {
         let now = clock::now();
         for event in events {
@@ -244,7 +241,7 @@ impl Node {
         self.replica.poll_timeout().is_some_and(|deadline| deadline <= clock::now())
     }
 
-    /// Feeds what came from clients, as much as is done in a moment; how many inputs that was.
+    /// Feeds a bounded portion of client input to the replica. Returns the number of inputs fed.
     fn feed_clients(&mut self, shards: &mut mpsc::Receiver<Batch>) -> usize {
         if self.shards.is_behind() {
             return 0;
@@ -282,7 +279,7 @@ impl Node {
         }
     }
 
-    /// Whether another server leads, or none took over.
+    /// Whether a leadership transfer has finished, successfully or not.
     fn has_handed_over(&self) -> bool {
         let consensus = self.replica.consensus();
         match consensus.leader() {
@@ -315,14 +312,14 @@ impl Node {
 
     fn finish_rounds(&mut self, inputs: usize) {
         self.finish_round(inputs);
-        // A link that was given up meanwhile may mean more.
+        // Dropping a peer connection can produce more output.
         while std::mem::take(&mut self.gave_up) {
             self.finish_round(0);
         }
     }
 
-    /// Takes all that is due, shows the state to everybody, and only then lets anything leave: no
-    /// lookup, on any shard, is behind what anybody was told (R19).
+    /// Collects the replica's output, publishes the state, and only then sends anything. No lookup on any shard is
+    /// therefore older than what a client or peer has received (R19).
     fn finish_round(&mut self, inputs: usize) {
         let mut round = Round::new(self.shards.due());
         loop {
@@ -379,8 +376,8 @@ impl Node {
         }
     }
 
-    /// Sends each link what is due to it. One that takes nothing any more is given up: whatever it
-    /// carried is asked for anew on the next.
+    /// Queues output on the peer connections. A connection whose queue is full is dropped; the protocol requests
+    /// the lost data again on the next one.
     fn send(&mut self, due: Vec<(NodeId, PeerLink, ToPeer)>) {
         for (node, link, message) in due {
             let Some(peer) = self.peers.get(&node).filter(|peer| peer.link == link) else {
@@ -402,7 +399,7 @@ impl Node {
         if let Some(why) = round.stop {
             self.peers.clear();
             if let Some(over) = self.over.take() {
-                // Whoever waits for it has ended by itself.
+                // The receiver may already have exited.
                 let _ = over.send(match why {
                     StopReason::Shutdown => Ok(()),
                     StopReason::Superseded => Err(RunError::Superseded),
@@ -419,11 +416,11 @@ impl Node {
     }
 }
 
-/// The most inputs of clients in one round: a millisecond's work or two.
+/// Maximum client inputs per round, about 1 to 2 ms of work.
 const OF_CLIENTS: usize = 1_024;
-/// So few inputs of clients hold up nobody.
+/// Up to this many client inputs are handled without first flushing output to peers.
 const FEW: usize = 64;
-/// The most batches of other servers in one round.
+/// Maximum peer events taken from the channel at once.
 const FROM_PEERS: usize = 64;
 
 #[cfg(test)]

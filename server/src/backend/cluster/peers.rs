@@ -1,9 +1,8 @@
-//! The links to the other servers: one WebSocket for each pair, kept open for as long as both run.
+//! Peer connections: one WebSocket per pair of servers, kept open while both run.
 //!
-//! Of two servers the one with the higher id dials ([`dial`]), the other is knocked at over HTTP
-//! (`transport/http.rs`); either way a [`link`] carries frames to and from the node. All of it runs on
-//! the node's thread, in turn with it. What the frames say, and who may link, is decided by the replica; beside them each
-//! server tells the others what its operators want to see (`backend/cluster/report.rs`).
+//! The server with the higher id dials ([`dial`]) and the other accepts an HTTP upgrade (`transport/http.rs`). A
+//! [`link`] then carries frames to and from the node, on the node's thread. The replica interprets the frames and
+//! decides which servers may connect. The connections also carry status reports (`backend/cluster/report.rs`).
 
 mod dial;
 pub(crate) mod headers;
@@ -37,28 +36,28 @@ use crate::net::stream::Stream;
 use crate::runtime::clock;
 use link::End;
 
-/// What links tell the node.
+/// An event from a peer connection to the node.
 #[derive(Debug)]
 pub(crate) enum FromPeer {
-    /// There is a link; what is due to it goes to `outbox`.
+    /// The connection is open. The node sends on it through `outbox`.
     Up { peer: NodeId, link: PeerLink, format: Format, outbox: Outbox },
-    /// Messages came, in order.
+    /// Frames received from the peer, in order.
     Frames { peer: NodeId, link: PeerLink, frames: Vec<Frame> },
-    /// The link has ended.
+    /// The connection has closed.
     Down { peer: NodeId, link: PeerLink },
 }
 
-/// The node's end of a link. When it is dropped, the link ends: at once where nothing is due, and
-/// soon where the other server takes nothing.
+/// The node's sending end of a peer connection. Dropping it closes the connection: at once if nothing is queued,
+/// and after a short timeout if the peer is not reading.
 #[derive(Debug)]
 pub(crate) struct Outbox {
-    /// What is due.
+    /// The queue of outgoing messages.
     pub(crate) due: mpsc::Sender<ToPeer>,
-    /// Dropped with it, so that the link knows even while it waits for the other server.
+    /// Signals the drop of the outbox to the connection's task, even while that task is blocked on the peer.
     _held: oneshot::Sender<Infallible>,
 }
 
-/// An outbox for so many messages, and the link's end of it.
+/// Creates an outbox with the given capacity, and the receivers for the connection's task.
 pub(crate) fn outbox(
     room: usize,
 ) -> (Outbox, mpsc::Receiver<ToPeer>, oneshot::Receiver<Infallible>) {
@@ -67,80 +66,79 @@ pub(crate) fn outbox(
     (Outbox { due: to_link, _held: held }, due, given_up)
 }
 
-/// What the node tells a link.
+/// A command from the node to a peer connection.
 #[derive(Debug)]
 pub(crate) enum ToPeer {
-    /// Messages to send, in order.
+    /// Frames to send, in order.
     Frames(Vec<Frame>),
-    /// The link is to be closed after what is due.
+    /// Close the connection after sending the queued frames.
     Close(CloseReason),
 }
 
-/// A server that dialled this one, on its way from the HTTP service.
+/// An incoming peer connection, passed on by the HTTP server.
 #[derive(Debug)]
 pub(crate) enum Arrival {
-    /// It asks whether it may link.
+    /// A peer requests permission to connect.
     AsksToLink {
-        /// Who it says it is.
+        /// The identity that the peer claims.
         from: Introduction,
-        /// Who it looks for.
+        /// The server that the peer wants to reach.
         wanted: NodeId,
-        /// Told whether it may, and who this is.
+        /// Receives this server's identity, or the reason for refusing.
         answer: oneshot::Sender<Result<Introduction, Refusal>>,
     },
-    /// It may, and its connection is a WebSocket now.
+    /// An admitted peer has completed the WebSocket upgrade.
     Link {
-        /// Who it says it is.
+        /// The identity that the peer claims.
         from: Introduction,
-        /// What both speak.
+        /// The negotiated format.
         format: Format,
-        /// The connection.
         stream: Stream,
-        /// What was read of it already.
+        /// Bytes already read from the stream.
         ahead: Bytes,
-        /// Where it is.
+        /// The peer's address.
         address: SocketAddr,
     },
 }
 
-/// Batches of frames on their way to the node; links stop reading when there are more.
+/// Capacity of the channel from peer connections to the node. Connections stop reading when it is full.
 pub(crate) const FROM_PEERS: usize = 64;
-/// Batches of frames on their way to a link, one for each time the node said something. Entries are
-/// bounded by the replica, which sends no more than a window ahead of what is acknowledged.
+/// Capacity of a peer connection's queue, in rounds. The replica bounds the size, because it sends only a window of
+/// entries beyond the last acknowledged one.
 const TO_PEER: usize = 1024;
-/// Arrivals on their way to the thread of the links.
+/// Capacity of the channel for incoming peer connections.
 pub(crate) const ARRIVALS: usize = 16;
 
-/// All links to other servers.
+/// The state of all peer connections.
 struct Peers {
     published: Arc<Published>,
-    /// For how long a link may be silent.
+    /// How long a peer connection may be silent before it is considered dead.
     suspect: Duration,
     process: ProcessId,
     to_node: mpsc::Sender<FromPeer>,
     /// The servers for which a dialing task runs.
     dialled: RefCell<BTreeSet<NodeId>>,
-    /// The newest link to each server.
+    /// The newest connection to each peer.
     table: RefCell<BTreeMap<NodeId, Rc<Current>>>,
-    /// Those that the log says are lost: it tells their return as well, and no more of them until then.
+    /// Peers whose loss has been logged. Further failures are logged at debug level until they reconnect.
     lost: RefCell<BTreeSet<NodeId>>,
     last_link: Cell<u64>,
 }
 
-/// A link that is open.
+/// An open peer connection.
 struct Current {
     link: PeerLink,
     process: ProcessId,
     format: Format,
-    /// When something came last.
+    /// When the last message was received.
     heard: Cell<Instant>,
-    /// Whether a frame came: whoever only claims to be a server is no news.
+    /// Whether a protocol frame was received. Otherwise the connection's loss is logged only at debug level.
     spoke: Cell<bool>,
-    /// Told when a newer link takes its place.
+    /// Notified when a newer connection to the same peer replaces this one.
     replaced: Notify,
 }
 
-/// Keeps the links until the node takes nothing any more.
+/// Dials and accepts peer connections until the node closes its channel.
 pub(crate) async fn run(
     published: Arc<Published>,
     suspect: Duration,
@@ -186,11 +184,11 @@ impl Peers {
         known.filter(|(id, url)| policy.dials(*id) && !url.is_empty()).cloned().collect()
     }
 
-    /// Whether a connection to this server is missing. One that only `--member` names was removed,
-    /// or was added in a change that this server missed; that matters only without a leader.
+    /// Whether this peer must be dialled. A peer named only by `--member` was either removed, or added in a change
+    /// that this server missed, so it is dialled only while there is no leader.
     fn needs_link(&self, id: NodeId) -> bool {
         let is_listed = self.published.servers().listed().any(|(listed, _)| *listed == id);
-        // Both may dial while one of them joins.
+        // A connection may already exist, because both servers can dial while one of them joins.
         self.linked(id).is_none() && (is_listed || !self.published.has_leader())
     }
 
@@ -207,7 +205,7 @@ impl Peers {
                     let text = format!("refused a connection from server {}: {refusal}", from.node);
                     self.refused(refusal.kind(), &text);
                 }
-                // Who does not wait for the answer any more does not need it.
+                // The requester may have stopped waiting.
                 let _ = answer.send(admitted.map(|()| self.introduction()));
             }
             Arrival::Link { from, format, stream, ahead, address } => {
@@ -227,7 +225,7 @@ impl Peers {
         self.policy().introduce(self.process)
     }
 
-    /// The link there is to a server, as far as another one depends on it.
+    /// The current connection to a peer, as needed to decide whether a new one may replace it.
     fn linked(&self, node: NodeId) -> Option<Linked> {
         let table = self.table.borrow();
         let current = table.get(&node)?;
@@ -235,7 +233,7 @@ impl Peers {
         Some(Linked { process: current.process, silence })
     }
 
-    /// Serves a link to the server that introduced itself, until it ends.
+    /// Serves a peer connection until it closes.
     async fn serve(
         &self,
         other: Introduction,
@@ -260,7 +258,7 @@ impl Peers {
         self.context().metrics.peer_linked(peer);
         tracing::debug!(%peer, %address, "peer connected");
         let (outbox, due, given_up) = outbox(TO_PEER);
-        // An error means that the node has ended, and so does the link at once.
+        // Sending fails if the node has stopped. That drops the outbox, which closes the connection.
         let _ = self.to_node.send(FromPeer::Up { peer, link, format, outbox }).await;
         let end = link::drive(self, peer, &current, socket, due, given_up).await;
         let is_current = self.table.borrow().get(&peer).is_some_and(|it| it.link == link);
@@ -310,14 +308,14 @@ impl Peers {
         }
     }
 
-    /// A server has spoken on a new link.
+    /// Logs that a lost peer has reconnected. Called for the first frame on a new connection.
     fn tell_back(&self, peer: NodeId) {
         if self.lost.borrow_mut().remove(&peer) {
             tracing::info!(%peer, "server {peer} reconnected");
         }
     }
 
-    /// Counts a refusal, and tells of it.
+    /// Counts and logs a refused peer connection.
     fn refused(&self, reason: &'static str, text: &str) {
         self.context().metrics.peer_refused(reason);
         self.context().throttled_log.warn(reason, text);

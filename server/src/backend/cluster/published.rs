@@ -1,7 +1,6 @@
-//! What a server of the cluster shows to those who serve clients: the applied state, and where the cluster
-//! stands.
+//! The state that a cluster server's node publishes to the shards: the applied state and the cluster's status.
 //!
-//! Everything here is read without a lock that anybody could hold for long.
+//! Readers never wait for a lock that can be held for long.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,34 +24,34 @@ use crate::config::{MAX_URLS, websocket_url};
 use crate::context::{Context, VERSION};
 use crate::runtime::clock;
 
-/// Shared by the node, the links to other servers and the front.
+/// The published state, shared by the node, the peer connections and the shards.
 pub(crate) struct Published {
     pub(super) context: Arc<Context>,
-    /// The applied state. The node stores it before anybody hears of what is in it.
+    /// The applied state. The node stores it before sending any output that depends on it.
     view: ArcSwap<State>,
-    /// Until when lookups are answered from `view`, in microseconds of the clock; 0 for not at all.
+    /// Lookups may be answered from `view` until this monotonic time, in microseconds. 0 means not at all.
     readable_until: AtomicU64,
-    /// What this server is within the cluster, as the node saw it last.
+    /// This server's role, leader and epoch as of the node's last round.
     leadership: ArcSwap<Leadership>,
     commit: AtomicU64,
-    /// The epoch after the last one whose leader was known.
+    /// One more than the last epoch with a known leader. Used to count each election once.
     led: AtomicU64,
-    /// The servers of the cluster, which may be changed while they run.
+    /// The cluster's member list, which can change at run time.
     servers: ArcSwap<Servers>,
-    /// Told when they are others.
+    /// Notified when the member list or the invited server changes.
     pub(super) changed: Notify,
-    /// Told when clients are to hear of them anew.
+    /// Signals that clients must be sent the server list again.
     pub(super) news: watch::Sender<()>,
-    /// Whether it was said that a backup is not used.
+    /// Whether the error about an ignored restored backup has been logged.
     ignores_restored: AtomicBool,
 }
 
 /// The servers of a cluster.
 pub(super) struct Servers {
     pub(super) members: Members,
-    /// One that is to join, and is dialled for that.
+    /// A server that is being added, and is dialled so that it can join.
     pub(super) invited: Option<(NodeId, String)>,
-    /// All but this one, by id.
+    /// All members except this server, by id.
     others: BTreeMap<NodeId, Arc<Other>>,
 }
 
@@ -72,53 +71,53 @@ impl Servers {
     }
 }
 
-/// What a server is within its cluster.
+/// A server's role and its view of the cluster's leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Leadership {
     role: Role,
-    /// The leader, while known.
+    /// The current leader, if known.
     leader: Option<NodeId>,
     epoch: u64,
-    /// This life of the cluster, once known.
+    /// The cluster incarnation, once known.
     cluster: Option<ClusterId>,
-    /// What its log may say.
+    /// The format currently allowed in the replicated log.
     format: Format,
     settings: Settings,
 }
 
-/// The settings that count in the whole cluster: those that its leader was told.
+/// The cluster-wide settings, taken from the leader's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Settings {
     session_grace_ms: u64,
     bounds: Bounds,
 }
 
-/// Another server, as far as this one knows.
+/// What this server knows about a peer.
 struct Other {
-    /// Where servers reach it.
+    /// The peer's URL for server connections.
     at: String,
-    /// Where clients reach it if it does not say otherwise.
+    /// The peer's client URL, derived from its peer URL. Used until it advertises one.
     url: String,
-    /// Whether it is linked and heard from.
+    /// Whether the peer is connected and responding.
     linked: AtomicBool,
-    /// How many entries it has not received, while this server leads; else [`UNKNOWN`].
+    /// How many entries the peer has not received, or [`UNKNOWN`] if this server is not the leader.
     lag: AtomicU64,
-    /// What was said of it; held for no longer than to copy it.
+    /// Reported data about the peer. The lock is held only to copy it.
     told: Mutex<Told>,
 }
 
-/// What was said of another server.
+/// Data about a peer from status reports.
 #[derive(Default)]
 struct Told {
-    /// What it said last of itself.
+    /// The peer's latest status report.
     report: Option<Report>,
-    /// Where clients reach it, as it says.
+    /// The client URLs that the peer advertises.
     urls: Vec<String>,
-    /// The same as a third server has it from itself.
+    /// The peer's client URLs as relayed by a third server.
     urls_by_others: Vec<String>,
 }
 
-/// A number that nobody has said.
+/// Marks a lag as unknown.
 const UNKNOWN: u64 = u64::MAX;
 
 impl Other {
@@ -141,7 +140,8 @@ impl Other {
         self.told().report.clone()
     }
 
-    /// Where clients reach it: as it says, as others say, or else where servers do.
+    /// The peer's client URLs: those it advertises, else those relayed by others, else one derived from its peer
+    /// URL.
     fn urls(&self) -> Vec<String> {
         let Told { urls, urls_by_others, .. } = &*self.told();
         let known = [urls, urls_by_others].into_iter().find(|urls| !urls.is_empty());
@@ -186,7 +186,7 @@ impl Published {
         }
     }
 
-    /// These are the servers of the cluster from now on.
+    /// Publishes a new member list.
     pub(crate) fn set_members(&self, members: &Members) {
         let me = self.context.config.id;
         let servers = Servers::new(members.clone(), me, Some(&self.servers.load()));
@@ -203,7 +203,7 @@ impl Published {
         self.news.send_replace(());
     }
 
-    /// A new server is to join, if it is not there already.
+    /// Marks a server as invited so that it is dialled, unless it is already a member.
     pub(crate) fn invite(&self, id: NodeId, url: String) {
         let now = self.servers.load();
         if !now.members.contains(id) {
@@ -213,14 +213,12 @@ impl Published {
         }
     }
 
-    /// The servers of the cluster.
     pub(super) fn servers(&self) -> Arc<Servers> {
         self.servers.load_full()
     }
 
-    /// Shows everybody the replica's state, where it has changed, until when lookups are answered
-    /// from it, and what this server is. To be called before anything leaves that the replica said
-    /// since the last time.
+    /// Publishes the replica's state if it changed, the read lease and this server's role. Must be called before
+    /// any of the replica's new output is sent.
     pub(crate) fn publish(&self, replica: &Replica, now: Instant, changed: Option<Arc<State>>) {
         if let Some(state) = changed {
             self.view.store(state);
@@ -229,7 +227,7 @@ impl Published {
         self.readable_until.store(until.as_micros(), Ordering::Release);
         let (mut known, before) = (Leadership::of(replica), **self.leadership.load());
         if until == Instant::default() {
-            // What it has applied may be long over.
+            // Without a read lease the applied settings may be stale, so keep the previous ones.
             known.settings = before.settings;
         }
         if known != before {
@@ -247,12 +245,12 @@ impl Published {
             if known.leader.is_some()
                 && (known.leader, known.epoch) != (before.leader, before.epoch)
             {
-                // One that was only not heard for a while is no new one.
+                // Regaining contact with the same leader does not count as an election.
                 let next = known.epoch + 1;
                 if self.led.fetch_max(next, Ordering::Relaxed) < next {
                     self.context.metrics.elected();
                 }
-                // Of a server alone that is no news.
+                // A single server always leads, which is not worth logging.
                 if !self.servers.load().others.is_empty() {
                     tracing::info!(epoch = known.epoch, "{}", said(known, self.context.node()));
                 }
@@ -279,7 +277,7 @@ impl Published {
         }
     }
 
-    /// What this server tells the others of itself.
+    /// This server's status report for its peers.
     pub(crate) fn report(&self) -> Report {
         let Leadership { role, epoch, .. } = **self.leadership.load();
         let mut report = Report {
@@ -306,7 +304,7 @@ impl Published {
         report
     }
 
-    /// Another server said this of itself.
+    /// Records a peer's status report.
     pub(crate) fn take_report(&self, node: NodeId, mut report: Report) {
         let servers = self.servers.load();
         let Some(other) = servers.others.get(&node) else {
@@ -315,7 +313,7 @@ impl Published {
         let own = report.url.take().map(|url| (node, url));
         let of_others = report.urls.drain(..).filter(|(of, _)| *of != node);
         let named = own.into_iter().chain(of_others).chain(report.further.drain(..));
-        // Clients are sent there.
+        // Validate the URLs, because they are passed on to clients.
         let named: Vec<_> = named.filter(|(_, url)| websocket_url(url).is_ok()).collect();
         for (id, member) in &servers.others {
             let urls = named.iter().filter(|(of, _)| of == id).map(|(_, url)| url.clone());
@@ -328,7 +326,7 @@ impl Published {
                     );
                     self.context.throttled_log.warn("urls", &why);
                 }
-                // Where a new one is reached, clients hear when it has said so.
+                // After a membership change, clients learn a new server's URL once that server has reported it.
                 let is_news = member.told().urls != urls && servers.members.number() > 0;
                 member.told().urls = urls;
                 if is_news {
@@ -341,7 +339,7 @@ impl Published {
         other.told().report = Some(report);
     }
 
-    /// How far each follower is behind, as far as this server knows as its leader.
+    /// Each follower's lag in entries. Empty unless this server is the leader.
     fn lags(&self) -> Vec<(NodeId, u64)> {
         let known = |(node, other): (&NodeId, &Arc<Other>)| {
             let lag = other.lag.load(Ordering::Relaxed);
@@ -350,8 +348,8 @@ impl Published {
         self.servers.load().others.iter().filter_map(known).collect()
     }
 
-    /// How far each server is behind, as far as that is known: by this one as the leader, or else by what the
-    /// leader said.
+    /// Each server's lag in entries: measured here if this server leads, and otherwise taken from the leader's
+    /// report.
     fn known_lags(&self, leader: Option<NodeId>) -> BTreeMap<NodeId, u64> {
         let Some(leader) = leader else { return BTreeMap::new() };
         let lags: Vec<_> = if leader == self.context.node() {
@@ -370,17 +368,17 @@ impl Published {
         self.leadership.load().leader.is_some()
     }
 
-    /// The newest state that was shown.
+    /// The latest published state.
     pub(crate) fn state(&self) -> Arc<State> {
         self.view.load_full()
     }
 
-    /// Whether it answers lookups that have just arrived.
+    /// Whether this server holds a read lease, so that new lookups can be answered from the published state.
     pub(crate) fn is_readable(&self) -> bool {
         clock::now().as_micros() < self.readable_until.load(Ordering::Acquire)
     }
 
-    /// Where the cluster stands.
+    /// The cluster's status as seen by this server.
     pub(crate) fn cluster(&self) -> Cluster {
         let Leadership { role, leader, epoch, cluster, settings, .. } = **self.leadership.load();
         let lags = self.known_lags(leader);
@@ -428,7 +426,7 @@ impl Published {
     }
 }
 
-/// Who leads, in words.
+/// A log message that names the leader.
 fn said(leadership: Leadership, me: NodeId) -> String {
     match leadership.leader {
         Some(leader) if leader == me => "this server leads".to_owned(),
@@ -444,7 +442,7 @@ mod tests {
     use crate::backend::cluster::storage::Memory;
     use crate::config::Config;
 
-    /// What a server with these other members shows that has just started.
+    /// The published state of a newly started server with these peers.
     fn published(others: &[u32]) -> (Published, Replica) {
         let member = |id: &u32| (NodeId(*id), format!("ws://127.0.0.1:710{id}/peer"));
         let members = others.iter().map(member).collect();
@@ -464,7 +462,7 @@ mod tests {
         assert_eq!(alone.epoch, replica.consensus().epoch().0);
         assert_eq!((alone.role, alone.leader), (Role::Leader, Some(NodeId(1))));
         assert!(published.is_readable() && alone.id.len() == 16, "{alone:?}");
-        // One of three that has heard nothing of the others neither leads nor knows who does.
+        // A server in a cluster of three that has not reached its peers knows no leader.
         let (published, _) = self::published(&[2, 3]);
         let one_of_three = published.cluster();
         assert_ne!(one_of_three.role, Role::Leader);
@@ -488,10 +486,10 @@ mod tests {
             let others = published.cluster().members.into_iter().skip(1);
             others.map(|member| member.urls.join(" ")).collect::<Vec<_>>()
         };
-        // Who is none of the members says nothing that counts.
+        // Reports from non-members are ignored.
         published.take_report(NodeId(9), report.clone());
         assert_eq!(urls(), ["ws://127.0.0.1:7102/ws", "ws://127.0.0.1:7103/ws"], "it is guessed");
-        // What each says of itself counts most, then what another one has from it.
+        // A server's own report takes precedence over URLs relayed by another server.
         published.take_report(NodeId(2), report.clone());
         let said = ["ws://two.example/ws", "ws://three.example/ws"];
         assert_eq!(urls(), said);
@@ -499,7 +497,7 @@ mod tests {
         let bad = Report { urls: vec![(NodeId(3), "nonsense".to_owned())], ..report.clone() };
         published.take_report(NodeId(2), bad);
         assert_eq!(urls(), said);
-        // Further ones go on with the first, to those who came by the second of this server.
+        // Additional URLs are relayed too, for clients that connected through this server's second URL.
         let further =
             vec![(NodeId(2), "ws://2/ws".to_owned()), (NodeId(3), "ws://3/ws".to_owned())];
         published.take_report(NodeId(2), Report { further: further.clone(), ..report });

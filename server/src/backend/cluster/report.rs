@@ -1,5 +1,5 @@
-//! What a server tells the others of itself, for those who look at a cluster and for clients that are to
-//! reach it: nothing of the replication depends on it.
+//! The status report that a server sends to its peers, for operators and for the URLs given to clients. Replication
+//! does not depend on it.
 
 use rollcall_replica::consensus::config::MAX_MEMBERS;
 use rollcall_shared::id::NodeId;
@@ -8,32 +8,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{MAX_URLS, URL_BYTES};
 
-/// A server as it saw itself lately. Unknown fields are ignored, so that old and new can talk.
+/// A server's recent status. Unknown fields are ignored, so that different versions interoperate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
-    /// Where clients reach it, if it knows.
+    /// The server's first client URL, if known.
     pub(crate) url: Option<String>,
     pub(crate) role: Role,
-    /// The highest epoch it knows of.
+    /// The highest epoch that the server knows of.
     pub(crate) epoch: u64,
-    /// Client links.
+    /// The number of client connections.
     pub(crate) links: u64,
-    /// As the leader: how many entries each follower has not received.
+    /// Set by the leader: how many entries each follower has not received.
     #[serde(default)]
     pub(crate) lags: Vec<(NodeId, u64)>,
-    /// Where other servers are reached, as they have said themselves: one that has just begun anew may
-    /// hear of them before it hears from them.
+    /// The first client URL of each other server, as that server reported it. A restarted server may receive these
+    /// before it reaches those servers itself.
     #[serde(default)]
     pub(crate) urls: Vec<(NodeId, String)>,
-    /// What follows these in the lists of the servers, its own included.
+    /// The second and later client URLs of all servers, including the sender.
     #[serde(default)]
     pub(crate) further: Vec<(NodeId, String)>,
-    /// The version of its software.
+    /// The server's software version.
     #[serde(default)]
     pub(crate) version: Option<String>,
 }
 
-/// The most bytes of a report.
+/// Maximum size of an encoded report.
 const MAX_BYTES: usize = 64 * 1024;
 
 const _: () = assert!(
@@ -46,7 +46,7 @@ impl Report {
         serde_json::to_string(self).expect("a report has string keys and no failing parts")
     }
 
-    /// The report that a text says, if it does.
+    /// Parses a report. Returns `None` if it is too large or invalid.
     pub(super) fn decode(text: &str) -> Option<Self> {
         if text.len() > MAX_BYTES {
             return None;

@@ -1,6 +1,6 @@
-//! What one folder still has of a cluster that has lost too many servers for ever.
+//! Recovers the state from one data directory of a cluster that has permanently lost its quorum.
 //!
-//! Owns how far ahead a new cluster counts; the format of what is saved is `rollcall-storage`'s.
+//! This module decides how far the sequence advances; the backup format belongs to `rollcall-storage`.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -17,7 +17,7 @@ use super::storage::{self, Read};
 use crate::backend::folder::lock_folder;
 use crate::runtime::clock;
 
-/// What a server left behind. Its folder is locked for as long as this lives.
+/// The data of a stopped server. Its data directory stays locked while this value exists.
 pub struct Remains {
     read: Read,
     members: Members,
@@ -26,10 +26,10 @@ pub struct Remains {
 }
 
 impl Remains {
-    /// Reads the folder of server `node`, which does not run, and changes nothing in it.
+    /// Reads the data directory of the stopped server `node` without modifying it.
     ///
     /// # Errors
-    /// [`DataError`] says why it is of no use.
+    /// [`DataError`] says why the directory cannot be used.
     pub fn read(path: &Path, node: NodeId) -> Result<Self, DataError> {
         if !path.is_dir() {
             return Err(DataError::Empty(path.to_owned()));
@@ -44,19 +44,20 @@ impl Remains {
         Ok(Self { read, members, cluster, directory })
     }
 
-    /// The epoch that the log is of, and its last entry: of several folders the one where these are highest has most.
+    /// The log's epoch and last index. Among several data directories, the highest pair marks the most complete
+    /// one.
     #[must_use]
     pub fn newest(&self) -> (Epoch, Index) {
         (self.stored().established, self.stored().log.last())
     }
 
-    /// The life of the cluster, as [`Status`](rollcall_shared::wire::Status) says it.
+    /// The id of the cluster incarnation, as reported in [`Status`](rollcall_shared::wire::Status).
     #[must_use]
     pub fn cluster(&self) -> String {
         format!("{:016x}", self.cluster.0)
     }
 
-    /// The other servers, and where each is reached: nothing where neither the log nor `told` says it.
+    /// The other servers and their peer URLs. A URL is empty if neither the log nor the given member list has it.
     #[must_use]
     pub fn others(&self, told: &[(NodeId, String)]) -> Vec<(NodeId, String)> {
         let mut members = self.members.clone();
@@ -67,16 +68,17 @@ impl Remains {
         others.rev().cloned().collect()
     }
 
-    /// Whether the cluster goes on without these servers when all others run.
+    /// Whether the cluster stays available without the `lost` servers, provided that all others run.
     #[must_use]
     pub fn goes_on_without(&self, lost: &[NodeId]) -> bool {
         self.stored().goes_on_without(lost)
     }
 
-    /// Writes all that the log leads to as a backup, its end included: that may have been acknowledged.
+    /// Saves the state after the whole log as a backup. Uncommitted entries are included, because they may have
+    /// been acknowledged.
     ///
     /// # Errors
-    /// Nothing was saved.
+    /// The backup could not be written.
     pub fn save(self, file: &Path) -> Result<Taken, DataError> {
         let failed = |why| DataError::Io(file.to_owned(), why);
         let (_, index) = self.newest();
@@ -96,9 +98,9 @@ impl Remains {
     }
 }
 
-/// The number to go on from. Nobody knows for how long the others went on without the server whose folder this is, and
-/// the times of files change when they are copied. So a part of all numbers that are left is left out: at a million
-/// each second the first such part lasts for 17 years.
+/// The sequence number to resume from. It is unknown how long the other servers ran without this one, and file
+/// times change when files are copied. So a sixteenth of the remaining numbers is skipped; the first such gap
+/// covers 17 years at a million per second.
 const fn beyond_all(next: u64) -> u64 {
     next + NUMBERS_END.saturating_sub(next) / 16
 }

@@ -1,8 +1,7 @@
-//! Where a server's records go, so that it finds them when it starts again.
+//! The interface to durable storage for the replica's records.
 //!
-//! A storage takes records in their order and says, later or at once, up to which they are durable;
-//! what that allows to be said to others is decided by the replica. Owns the interface; [`disk`]
-//! keeps records in a folder, [`memory`] forgets them.
+//! A storage accepts records in order and reports up to which one they are durable. The replica decides which
+//! output that releases. [`disk`] writes records to the data directory, and [`memory`] discards them.
 
 mod disk;
 mod memory;
@@ -17,17 +16,17 @@ pub(crate) use memory::Memory;
 
 /// Takes records and makes them durable.
 pub(crate) trait Storage: Send {
-    /// Takes the next record. It must not block: what takes long is done elsewhere, and what waits
-    /// for that is done together.
+    /// Queues the next record. Must not block: slow work belongs on another thread, which batches the waiting
+    /// records.
     fn store(&mut self, record: Record);
 
-    /// Up to which record all are durable, each time there are more; records are numbered 1, 2, …
+    /// Ready with the number of the last durable record whenever that advances. Records are numbered from 1.
     ///
     /// # Errors
-    /// Ready with [`StorageFailed`] where a record could not be stored; nothing is asked after that.
+    /// Ready with [`StorageFailed`] if a record could not be stored. The storage must not be polled after that.
     fn poll_stored(&mut self, cx: &mut Context<'_>) -> Poll<Result<Lsn, StorageFailed>>;
 }
 
-/// A record could not be stored, and what the disk has now is not known. The log says why.
+/// A record could not be stored, so the disk's contents are unknown. The cause has been logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StorageFailed;

@@ -1,4 +1,4 @@
-//! What a directory begins with, which its log says first, and what one gateway begins with.
+//! Gateway startup: the base record that defines a log's initial state, and the state that one gateway starts from.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,25 +22,26 @@ use crate::config::{Config, Log};
 use crate::error::{LogError, StartError};
 use crate::runtime::clock;
 
-/// The first word of a log: of which directory it is.
+/// The first record of a log. It identifies the directory and defines its initial state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Base {
     directory: u64,
-    /// What a gateway shows to another one to get a copy of the state: that it may read the log.
+    /// A bearer token for requesting snapshots from other gateways. It proves that the requester can read the log.
     pub(super) key: String,
     /// The revision before the first change.
     revision: u64,
-    /// What the log may say from the beginning.
+    /// The log's initial format.
     format: u32,
-    /// Settings of whoever came first.
+    /// This and `max_registrations` come from the gateway that created the directory.
     session_grace_ms: u64,
     max_registrations: usize,
-    /// Which backup it begins with, if it does. Whoever has not restored that gets the state from another gateway.
+    /// Identifies the backup that the directory starts from, if any. Gateways without that backup must load a
+    /// snapshot.
     restored: Option<String>,
     /// The ids of the incarnations that `rollcall resume` has replaced, starting with the first.
     #[serde(default)]
     replaced: Vec<u64>,
-    /// The sequence number at which it resumed.
+    /// The sequence number at which this incarnation resumed.
     #[serde(default)]
     first_number: u64,
     /// When this incarnation began, in Unix milliseconds. Releases before 0.3.0 omit it.
@@ -49,15 +50,17 @@ pub(super) struct Base {
 }
 
 impl Base {
-    /// Of a directory that may have to be made, with what was restored to the folder of this gateway.
+    /// The base to use if the directory does not exist yet. `restored` is the backup in this gateway's data
+    /// directory.
     pub(super) fn new(config: &Config, restored: Option<&Directory>) -> Result<Self, StartError> {
         let (directory, key) = random_identity().map_err(StartError::Randomness)?;
         let now_ms = clock::unix_millis();
         Ok(Self {
             directory,
             key,
-            // Above every revision of an earlier life: none made a million changes a second.
-            // A backup can be ahead of this clock, as every recently restored cluster is.
+            // Start above every revision of an earlier incarnation, assuming fewer than a million changes per
+            // second. A backup's revision can be ahead of this clock, as that of every recently restored cluster
+            // is.
             revision: (now_ms << 10).max(restored.map_or(0, |state| state.revision().0 + 1)),
             format: Format::NEWEST.0,
             session_grace_ms: u64::try_from(config.tuning.session_grace.as_millis())
@@ -70,7 +73,7 @@ impl Base {
         })
     }
 
-    /// Reads the base of a log.
+    /// Reads the base record of a log.
     pub(super) fn of(log: &rollcall_log_store::Log) -> Result<Self, LogError> {
         let base = serde_json::from_slice::<Self>(&log.base).ok();
         base.filter(|base| Format(base.format) <= Format::NEWEST).ok_or(LogError::Unreadable)
@@ -110,7 +113,7 @@ impl Base {
         replaced.dedup();
         let renewed = self.renewed()?;
         Ok(Self {
-            // This machine's clock may be behind.
+            // Never go below the old state's revision, even if this machine's clock is behind.
             revision: renewed.revision.max(state.revision().0 + 1),
             format: state.format().0,
             session_grace_ms: u64::try_from(state.grace().as_millis()).unwrap_or(u64::MAX),
@@ -142,7 +145,7 @@ impl Base {
         self.created_ms.unwrap_or(self.revision >> 10)
     }
 
-    /// Whose log it is.
+    /// The id of the directory that this log belongs to.
     pub(super) const fn directory(&self) -> ClusterId {
         ClusterId(self.directory)
     }
@@ -152,7 +155,7 @@ impl Base {
         self.restored.is_some()
     }
 
-    /// The state before the first entry, with what was restored.
+    /// The state before the first log entry, including a restored backup if there is one.
     pub(super) fn state(&self, begins_at: u64, restored: Option<&Directory>) -> Agreed {
         let bounds = Bounds { registrations: self.max_registrations, ..Bounds::default() };
         let first = Revision(self.revision);
@@ -171,7 +174,7 @@ impl Base {
     }
 }
 
-/// What it takes to open a log, for a gateway with this folder.
+/// The settings for opening the log store, for a gateway with this data directory.
 pub(super) fn settings(log: &Log, folder: Option<&DiskFolder>) -> Result<Settings, LogError> {
     let Log { address, user, password_file, ca, cert, key } = log.clone();
     let read =
@@ -182,24 +185,24 @@ pub(super) fn settings(log: &Log, folder: Option<&DiskFolder>) -> Result<Setting
     Ok(Settings { user, ca, client_cert: cert.zip(key), place_file, ..Settings::new(address) })
 }
 
-/// What a gateway begins with.
+/// The state that a gateway starts from, and how it catches up.
 pub(super) struct Beginning {
     pub(super) state: Agreed,
     pub(super) source: CatchUp,
 }
 
-/// From where a gateway gets what it lacks at its start.
+/// Where a starting gateway gets the changes that it is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CatchUp {
     Log,
-    /// Another gateway has what the log does not say.
+    /// From a snapshot, because the log does not have the initial state.
     Copy,
-    /// The log says it, but another gateway has it at once.
+    /// Preferably from a snapshot, which is faster, and otherwise from the log.
     CopyOrLog,
 }
 
 impl Beginning {
-    /// Finds what this gateway had when it ended, what was restored, or nothing yet.
+    /// Picks the gateway's local snapshot, or else the restored backup, or else an empty state.
     pub(super) fn find(
         base: &Base,
         begins_at: u64,
@@ -219,26 +222,26 @@ impl Beginning {
             return Err(LogError::ThereBefore.into());
         }
         let is_missing = base.restored.is_some() && !is_restored;
-        // Then whatever another gateway has is newer.
+        // Position 0 makes any available snapshot count as newer.
         let position = if is_missing { 0 } else { begins_at };
         let source = if is_missing { CatchUp::Copy } else { CatchUp::Log };
         Ok(Self { state: base.state(position, restored), source })
     }
 }
 
-/// A directory id and a key.
+/// Generates a random directory id and gateway key.
 fn random_identity() -> Result<(u64, String), getrandom::Error> {
     let mut key = [0; 32];
     getrandom::fill(&mut key)?;
     Ok((getrandom::u64()?, URL_SAFE_NO_PAD.encode(key)))
 }
 
-/// Tells a backup from others.
+/// A name that distinguishes a backup from others.
 fn name_of(restored: &Directory) -> String {
     format!("{}-{}-{}", restored.revision(), restored.applied(), restored.next_number())
 }
 
-/// What was restored to a folder.
+/// The backup that was restored into a data directory, if any.
 pub(super) fn restored(folder: &DiskFolder) -> Result<Option<Directory>, StartError> {
     stored::restored(folder).map_err(|fault| StartError::Storage(folder.path().to_owned(), fault))
 }

@@ -28,7 +28,7 @@ pub(super) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// What a state proves by itself. Data directories of version 0.1 hold no more than this.
+    /// A checkpoint derived from a state alone. Data directories of version 0.1 hold no other evidence.
     pub(super) fn of_state(log: &Log, base: &Base, state: &Agreed) -> Self {
         Self {
             directory: base.directory().0,
@@ -59,8 +59,8 @@ impl Checkpoint {
     }
 }
 
-/// Overwritten in place before clients see a change. The write is not synced: it survives the process, but a power
-/// failure can leave an older checkpoint.
+/// The checkpoint file, overwritten in place before clients see a change. The write is not synced: it survives the
+/// process, but a power failure can leave an older checkpoint.
 pub(super) struct CheckpointFile {
     file: File,
     length: usize,
@@ -77,7 +77,7 @@ impl CheckpointFile {
 
     pub(super) fn write(&mut self, checkpoint: &Checkpoint) -> io::Result<()> {
         let mut bytes = checkpoint.encode();
-        // Padding replaces the old content in a single call.
+        // Padding lets a single write replace all of the old content.
         self.length = self.length.max(bytes.len()).next_multiple_of(SECTOR_BYTES);
         bytes.resize(self.length, b' ');
         self.file.write_all_at(&bytes, 0)

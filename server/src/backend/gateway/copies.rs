@@ -1,7 +1,8 @@
-//! Copies of a gateway's state: for another gateway that begins, and for operators.
+//! Transfers of a gateway's state: snapshots for other gateways, and backups for operators.
 //!
-//! Another gateway asks as servers of the built-in cluster do, at `/peer`, and has proved the secret before. It is told
-//! all of the state, with every client's secret id. A `HEAD` request returns only the checkpoint.
+//! A gateway requests a snapshot at `/peer` after proving the cluster secret, like a server of the built-in
+//! cluster. The response holds the whole state, including the secret client ids. A `HEAD` request returns only the
+//! checkpoint.
 
 use std::convert::Infallible;
 use std::io;
@@ -41,22 +42,22 @@ use crate::net::reply::{Reply, text};
 use crate::net::stream::{Socket, Stream};
 use crate::runtime::clock;
 
-/// Where to ask for a copy.
+/// Serves snapshots and backups of the node's state.
 pub(super) struct Copies {
     pub(super) to_node: mpsc::Sender<oneshot::Sender<Agreed>>,
-    /// What another gateway has to show.
+    /// The bearer token that other gateways must present.
     pub(super) key: String,
 }
 
 impl Copies {
     async fn take(&self) -> Option<Agreed> {
         let (to, copied) = oneshot::channel();
-        // An error of either means that there is none.
+        // Sending or receiving fails only if the node has no state to give.
         let _ = self.to_node.send(to).await;
         copied.await.ok()
     }
 
-    /// What `rollcall backup` gets: the same as from a server of the built-in cluster.
+    /// A backup for `rollcall backup`, in the same format as from the built-in cluster.
     pub(super) async fn backup(&self, directory: ClusterId) -> Option<Backup> {
         let Agreed { directory: state, .. } = self.take().await?;
         let index = Index(state.applied().0);
@@ -64,7 +65,8 @@ impl Copies {
         Some(Box::new(backup::encode(salt().ok()?, &head, state)))
     }
 
-    /// Answers another gateway. It has to have read the log, and to prove the secret if there is one.
+    /// Responds to another gateway, which must present the key from the log and prove the cluster secret if one is
+    /// set.
     pub(super) async fn serve(
         &self,
         request: Request<Body>,
@@ -106,7 +108,7 @@ fn bearer(key: &str) -> String {
     format!("Bearer {key}")
 }
 
-/// The time it takes tells nothing of what is compared.
+/// Compares digests, so that timing reveals nothing about the inputs.
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     let digest = |text| ring::digest::digest(&ring::digest::SHA256, text);
     digest(one).as_ref() == digest(other).as_ref()
@@ -239,7 +241,7 @@ async fn ask(
         let header = answer.headers().get(CHECKPOINT).and_then(|value| STANDARD.decode(value).ok());
         Ok((header.and_then(|json| serde_json::from_slice(&json).ok()), bytes))
     };
-    // The connection ends when nothing more is asked on it; if it breaks, so does the answer.
+    // The connection closes once the request is done. A connection error also fails the response.
     tokio::join!(asking, connection).0
 }
 
@@ -249,9 +251,9 @@ const NO_SNAPSHOT: &str = "the log is trimmed and no snapshot is available yet; 
 const CHECKPOINT: &str = "rollcall-checkpoint";
 /// How long an unreachable gateway can delay the start of another.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long another gateway may say nothing.
+/// Timeout for connecting to another gateway, and for each part of its response.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How often it is told how far a copy is.
+/// The interval between progress logs of a snapshot download.
 const TELLING: Duration = Duration::from_secs(2);
-/// How long to wait where nobody has it.
+/// Delay before retrying when no snapshot is available.
 const PAUSE: Duration = Duration::from_millis(500);

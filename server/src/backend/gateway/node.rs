@@ -1,7 +1,7 @@
-//! The sole owner of a gateway's state machine: feeds it what the shards and the log say, shows the state, and hands
-//! out what is due.
+//! The gateway's node: the task that owns the state machine, feeds it input from the shards and the log store,
+//! publishes the state and routes the output.
 //!
-//! Owns no decision. What takes long, to load a state or to write one down, has a thread of its own.
+//! It makes no protocol decisions. Slow work, such as loading or saving a snapshot, runs on other threads.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -36,21 +36,21 @@ use crate::runtime::timer::Timer;
 pub(super) struct Node {
     shown: Arc<Shown>,
     gateway: Gateway,
-    /// Until later nothing proves that the state is the newest.
+    /// The start time. Only a confirmation from the store after this time shows that the state is current.
     began: Instant,
-    /// What was shown last.
+    /// The last published state.
     state: Arc<State>,
     shards: Shards,
     calls: CallPort,
     log: Log,
-    /// None when this gateway has left.
+    /// Requests to the log store. `None` once this gateway has left.
     to_log: Option<mpsc::Sender<ToLog>>,
     events: mpsc::Receiver<Event>,
     log_ended: oneshot::Receiver<()>,
     base: Base,
     folder: Option<DiskFolder>,
     checkpoint_file: Option<CheckpointFile>,
-    /// How far the state was at the last checkpoint, and when that was taken.
+    /// The log position and applied index at the last checkpoint, and when it was taken.
     checkpointed: Option<((Position, Index), Instant)>,
     trimmer: Trimmer,
     /// The queue of the maintenance thread, which starts with the first task.
@@ -59,26 +59,27 @@ pub(super) struct Node {
     maintenance: Pending<Finished>,
     /// Runs while the gateway is halted by a rollback, and completes when the store is usable again.
     halt: Pending<()>,
-    /// A state on its way from the store or another gateway.
+    /// A snapshot being loaded from the store or another gateway.
     loading: Pending<Box<Agreed>>,
-    /// From where the log is followed if no other gateway has a state, and the log has all that is needed.
+    /// The position from which to follow the log if no snapshot is available. Set only if the log has all missing
+    /// entries.
     else_after: Option<u64>,
-    /// The place up to which the state is being written down.
+    /// The local snapshot being written, which yields its log position.
     keeping: Pending<Position>,
-    /// How many commands the state had that was written down last, and how much the log had said by then; none where
-    /// another one is to be, at once.
+    /// The applied commands and the log bytes read at the last local snapshot. `None` if a new snapshot is due at
+    /// once.
     kept_at: Option<(u64, u64)>,
     /// After a failed save, the earliest time for one that an erasure needs.
     retry_save_at: Instant,
-    /// Told when nothing is answered any more, once.
+    /// Reports why the node stopped. `None` once it has.
     over: Option<oneshot::Sender<Over>>,
 }
 
-/// Something that another thread brings.
+/// The pending result of work on another thread.
 struct Pending<T>(Option<oneshot::Receiver<T>>);
 
 impl<T: Send + 'static> Pending<T> {
-    /// Does the work on a thread of its own.
+    /// Runs `work` on a new thread.
     fn begin<F: Future<Output = Option<T>>>(
         &mut self,
         name: &str,
@@ -88,15 +89,15 @@ impl<T: Send + 'static> Pending<T> {
         let run = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let done = runtime.ok().and_then(|runtime| runtime.block_on(work()));
-            // Whoever wanted it may have ended.
+            // The receiver may already have exited.
             done.map(|done| to.send(done));
         };
-        // Without a thread nothing comes, and it is begun again.
+        // If the thread cannot be spawned, nothing is pending and the work can be started again.
         let begun = thread::Builder::new().name(name.to_owned()).spawn(run);
         self.0 = begun.is_ok().then_some(from);
     }
 
-    /// Waits until it is there, or is known not to come.
+    /// Waits for the result. Returns `None` if the work failed, and never completes if nothing is pending.
     async fn next(&mut self) -> Option<T> {
         let Some(from) = &mut self.0 else { return std::future::pending().await };
         let came = from.await.ok();
@@ -105,7 +106,7 @@ impl<T: Send + 'static> Pending<T> {
     }
 }
 
-/// What happened.
+/// The reason for a wake-up of the node.
 enum Happened {
     Log(Option<Event>),
     Batches(Vec<Batch>),
@@ -116,9 +117,8 @@ enum Happened {
     Resumed,
     ClientsToldToGo,
     Copy(oneshot::Sender<Agreed>),
-    /// Time passed, or a shard has room.
+    /// A timer fired, a call arrived, or a shard's queue has space again.
     Nothing,
-    /// All shards have ended.
     Over,
 }
 
@@ -196,7 +196,7 @@ impl Node {
         node
     }
 
-    /// Runs until every shard has ended.
+    /// Runs until all shards have exited.
     pub(super) async fn run(
         mut self,
         mut requests: mpsc::Receiver<Batch>,
@@ -261,18 +261,18 @@ impl Node {
             self.finish_round(inputs);
             if self.gateway.is_between_entries() {
                 if let Some(to) = copy.take() {
-                    // Whoever asked may have gone.
+                    // The requester may have stopped waiting.
                     let _ = to.send(self.gateway.state().clone());
                 }
                 self.keep();
                 self.maintain();
             }
-            // Others on this thread have their turn.
+            // Let the other tasks on this thread run.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Feeds the waiting calls, the events of the log and an expired timer.
+    /// Feeds waiting calls, log store events and an expired timer to the state machine.
     fn feed_due(&mut self) {
         if !self.shards.is_behind() {
             self.calls.feed(|id, call, token| self.gateway.call(clock::now(), id, call, token));
@@ -292,7 +292,7 @@ impl Node {
         self.gateway.handle(clock::now(), input);
     }
 
-    /// Takes in what the log says.
+    /// Handles an event from the log store.
     fn hear(&mut self, event: Event) {
         let input = match event {
             Event::Joined { node, at } if node == self.shown.context.node() => {
@@ -313,7 +313,7 @@ impl Node {
         self.feed(input);
     }
 
-    /// Takes all that is due and shows the state; only then anybody hears of it.
+    /// Collects the state machine's output and publishes the state before delivering anything to the shards.
     fn finish_round(&mut self, inputs: usize) {
         let mut due = self.shards.due();
         while let Some(output) = self.gateway.poll_output() {
@@ -426,14 +426,14 @@ impl Node {
         self.trimmer.handle(&mut self.gateway, finished.unwrap_or(Finished::Failed));
     }
 
-    /// What this gateway says of itself.
+    /// The description that this gateway publishes on joining.
     fn about(&self) -> Vec<u8> {
         super::about(&self.shown.context.urls)
     }
 
     fn ask_log(&self, request: ToLog) {
         let Some(to_log) = &self.to_log else { return };
-        // There is room for one of each kind.
+        // The channel has space for one request of each kind.
         let is_full = matches!(to_log.try_send(request), Err(mpsc::error::TrySendError::Full(_)));
         assert!(!is_full, "only one request of each kind is in flight");
     }
@@ -455,22 +455,23 @@ impl Node {
         }
     }
 
-    /// Goes on from a state that another gateway had.
+    /// Installs a loaded snapshot and follows the log from its position.
     fn install(&mut self, state: Agreed) {
         let follow = ToLog::Follow { after: state.position.0 };
         if self.gateway.install(state) {
-            // The log may have nothing of what led to it: without the others it would be lost.
+            // Save the state locally at once. The log may no longer have its entries, so it would be lost with the
+            // other gateways.
             self.kept_at = None;
             self.ask_log(follow);
         }
     }
 
-    /// Writes the state down when much has happened since the last time.
+    /// Writes a local snapshot if enough has been applied since the last one.
     fn keep(&mut self) {
         let state = self.gateway.state();
         let (applied, told) = (state.directory.applied().0, self.gateway.told());
         if self.folder.is_none() {
-            // It lives as long as this process.
+            // Without a data directory the state only has to last as long as the process, so it counts as saved.
             let position = state.position;
             return self.feed(Input::Kept(position));
         }
@@ -502,13 +503,13 @@ impl Node {
         });
     }
 
-    /// Gives the place back, so that others need not wait until it is missed.
+    /// Releases the lease, so that other gateways need not wait for it to expire, and saves the state.
     async fn leave(&mut self) {
-        // The log may have forgotten what this gateway lacks when it starts again.
+        // Catch up first, because the missing entries may be trimmed before this gateway restarts.
         let _ = timeout(GOODBYE, self.catch_up()).await;
         self.to_log = None;
         let _ = timeout(GOODBYE, &mut self.log_ended).await;
-        // Where another state is on its way this one is none to go on from.
+        // Finish the current entry, unless a snapshot is being loaded and this state is obsolete.
         while !self.gateway.is_between_entries() && self.loading.0.is_none() {
             self.finish_round(0);
         }
@@ -520,7 +521,7 @@ impl Node {
         self.end(Ok(()));
     }
 
-    /// Waits until the state is written down, if it is being so.
+    /// Waits for the local snapshot that is being written, if any.
     async fn is_kept(&mut self) {
         if self.keeping.0.is_some()
             && let Some(at) = self.keeping.next().await
@@ -529,7 +530,7 @@ impl Node {
         }
     }
 
-    /// Reads all that the log has by now.
+    /// Reads and applies all entries that are currently in the log.
     async fn catch_up(&mut self) {
         let began = clock::now();
         while self.gateway.heard() <= began || !self.gateway.is_settled() {
@@ -553,7 +554,7 @@ impl Node {
     fn end(&mut self, how: Over) {
         self.to_log = None;
         if let Some(over) = self.over.take() {
-            // Whoever waits for it has ended by itself.
+            // The receiver may already have exited.
             let _ = over.send(how);
         }
     }
@@ -561,17 +562,17 @@ impl Node {
 
 /// How often an idle gateway updates the time in its checkpoint.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(60);
-/// So many entries wait to be applied before the log is heard further.
+/// Reading from the log store pauses while this many entries wait to be applied.
 const BACKLOG: usize = 16;
-/// After so many commands the state is written down.
+/// A local snapshot is written after this many commands.
 const KEEP_EVERY: u64 = 32_768;
-/// Or after so many bytes of the log, which has to keep them until then.
+/// A local snapshot is also written after this many log bytes, because the store must retain them until then.
 const KEEP_EVERY_BYTES: u64 = 128 << 20;
 /// The pause after a failed save.
 const RETRY_SAVE: Duration = Duration::from_secs(10);
-/// How long ago the state may have been the newest, for a gateway that counts as up to date.
+/// A gateway counts as up to date for this long after its state was last confirmed as current.
 const UP_TO_DATE: Duration = Duration::from_secs(2);
-/// How often the time is looked at meanwhile.
+/// How often timeouts are handled while catching up during shutdown.
 const TICK: Duration = Duration::from_millis(50);
-/// How long it may take to read what is left, and to give the place back.
+/// Shutdown timeout for catching up with the log, and again for releasing the lease.
 const GOODBYE: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! What a gateway shows to those who serve clients: the applied state, and where the directory stands.
+//! The state that a gateway's node publishes to the shards: the applied state and the directory's status.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,29 +17,29 @@ use crate::backend::{Cluster, Member, State};
 use crate::context::Context;
 use crate::runtime::clock;
 
-/// Shared by the node and the front.
+/// The published state, shared by the node and the shards.
 pub(super) struct Shown {
     pub(super) context: Arc<Context>,
     directory: ClusterId,
     checkpoint: Mutex<Checkpoint>,
-    /// The applied state. The node stores it before anybody hears of what is in it.
+    /// The applied state. The node stores it before sending any output that depends on it.
     view: ArcSwap<State>,
     position: AtomicU64,
-    /// When nothing more was in the log, in microseconds.
+    /// When the state was last confirmed to include the whole log, in microseconds of the monotonic clock.
     heard: AtomicU64,
     standing: ArcSwap<Standing>,
 }
 
-/// What changes seldom.
+/// The part of a gateway's status that rarely changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Standing {
-    /// Whether the log is heard, and the state is the newest.
+    /// Whether the store is reachable and the state is current.
     is_up_to_date: bool,
-    /// The gateway that sees to what one has to do for all.
+    /// The coordinator: the gateway that expires sessions and trims the log.
     keeper: Option<NodeId>,
     grace_ms: u64,
     bounds: Bounds,
-    /// Each gateway with the place at which it joined, and what it says of itself.
+    /// Each gateway with the log position at which it joined and its description.
     gateways: Vec<(NodeId, Position, About)>,
 }
 
@@ -75,7 +75,7 @@ impl Shown {
         self.directory
     }
 
-    /// Covers everything that clients and other gateways have received from this one.
+    /// The checkpoint, which covers everything that clients and other gateways have received from this gateway.
     pub(super) fn checkpoint(&self) -> MutexGuard<'_, Checkpoint> {
         self.checkpoint.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -84,7 +84,7 @@ impl Shown {
         self.view.load_full()
     }
 
-    /// Shows what has changed. To be called before anybody is told of it.
+    /// Publishes the new state. Must be called before any output that depends on it is sent.
     pub(super) fn show(&self, state: Option<Arc<State>>, position: Position, heard: Instant) {
         if let Some(state) = state {
             self.view.store(state);
@@ -93,7 +93,7 @@ impl Shown {
         self.heard.store(heard.as_micros(), Ordering::Relaxed);
     }
 
-    /// Shows where the directory stands, and says in the log what operators want to know of that.
+    /// Publishes the status, and logs changes that matter to operators.
     pub(super) fn stands(&self, standing: Standing) {
         let before = self.standing.load();
         if **before == standing {
@@ -122,7 +122,7 @@ impl Shown {
     pub(super) fn cluster(&self) -> Cluster {
         let standing = self.standing.load();
         let (me, links) = (self.context.node(), self.context.metrics.connections());
-        // Who does not hear the log knows of nobody who sees to it.
+        // A gateway that is not up to date cannot know the current coordinator.
         let keeper = standing.keeper.filter(|_| standing.is_up_to_date);
         let role = |node| if keeper == Some(node) { Role::Leader } else { Role::Follower };
         let member = |(node, joined, about): &(NodeId, Position, About)| {
@@ -150,5 +150,5 @@ impl Shown {
     }
 }
 
-/// To how many gateways a client keeps links: so that it bears the loss of any two.
+/// How many gateways a client connects to, so that it tolerates the loss of any two.
 const LINKED: usize = 3;

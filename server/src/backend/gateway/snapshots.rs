@@ -25,7 +25,7 @@ pub(super) struct Manifest {
     pub(super) position: Position,
     chunks: u32,
     bytes: u64,
-    /// Covers all entries in the snapshot.
+    /// Rollback evidence that covers all entries in the snapshot.
     pub(super) evidence: Evidence,
 }
 

@@ -1,20 +1,19 @@
 //! A monotonic clock for Linux that is never slewed and counts suspended time.
 //!
-//! Leases rest on the *rates* of clocks. What keeps the time of a machine right changes the rate of
-//! `CLOCK_MONOTONIC` and `CLOCK_BOOTTIME`, chrony by up to a twelfth; `CLOCK_MONOTONIC_RAW` it leaves
-//! alone. The timers of tokio run by the corrected clock: they only wake, and who is woken looks here.
+//! Leases depend on clock *rates*. Time synchronization changes the rate of `CLOCK_MONOTONIC` and `CLOCK_BOOTTIME`,
+//! chrony by up to a twelfth, but not that of `CLOCK_MONOTONIC_RAW`. Tokio's timers use the slewed clock, which is
+//! safe because they only wake a task that then reads this one.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use rollcall_shared::time::Instant;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Now. No thread sees it go back, whichever looked before.
+/// The current time. It never goes backwards, even across threads.
 pub(crate) fn now() -> Instant {
     static CLOCK: Clock = Clock::new();
-    // A thread may have to wait between two readings. In this order that makes the time that the machine
-    // seems to have been suspended shorter, never longer, and the last reading later by as much: so the
-    // result is never from before the call.
+    // The thread may be preempted between readings. In this order, that can only shorten the apparent suspended
+    // time, and it delays the raw reading by as much, so the result is never earlier than the call.
     let boot = micros(ClockId::Boottime);
     let monotonic = micros(ClockId::Monotonic);
     CLOCK.at(boot, monotonic, micros(ClockId::MonotonicRaw))
@@ -25,9 +24,9 @@ fn micros(clock: ClockId) -> i64 {
     time.tv_sec * 1_000_000 + time.tv_nsec / 1_000
 }
 
-/// The raw clock, and how long the machine was suspended besides, in microseconds.
+/// The raw monotonic clock plus the time that the machine was suspended, in microseconds.
 struct Clock {
-    /// The most that any thread has seen.
+    /// The longest total suspended time that any thread has observed.
     suspended: AtomicI64,
 }
 
@@ -36,12 +35,13 @@ impl Clock {
         Self { suspended: AtomicI64::new(i64::MIN) }
     }
 
-    /// The time, of readings in this order. The first two run alike, but for suspensions.
+    /// Computes the time from three clock readings, taken in this order. `boot` and `monotonic` differ only by
+    /// suspended time.
     fn at(&self, boot: i64, monotonic: i64, raw: i64) -> Instant {
         let seen = boot - monotonic;
         let mut suspended = self.suspended.load(Ordering::Relaxed);
-        // What is within the blur comes from reading: so the rate is that of the raw clock alone, and
-        // threads write here only after a suspension.
+        // Small differences are jitter between the readings. Ignoring them keeps the raw clock's rate, and means
+        // that threads write here only after a suspension.
         if seen > suspended.saturating_add(BLUR) {
             suspended = self.suspended.fetch_max(seen, Ordering::Relaxed).max(seen);
         }
@@ -49,7 +49,7 @@ impl Clock {
     }
 }
 
-/// Longer than it takes to read two clocks, shorter than any suspension, in microseconds.
+/// The tolerated jitter, in microseconds: longer than reading two clocks, and shorter than any suspension.
 const BLUR: i64 = 100;
 
 #[cfg(test)]
@@ -61,7 +61,7 @@ mod tests {
         let clock = Clock::new();
         let show = |boot, monotonic, raw| clock.at(boot, monotonic, raw).as_micros();
         assert_eq!(show(5_000_000, 5_000_000, 5_000_000), 5_000_000);
-        // The corrected clocks are slower by a twelfth.
+        // The slewed clocks run slower by a twelfth.
         assert_eq!(show(16_000_000, 16_000_000, 17_000_000), 17_000_000);
         // A suspension of 30 s.
         assert_eq!(show(46_000_010, 16_000_010, 17_000_010), 47_000_010);

@@ -14,12 +14,12 @@ pub(super) static CACHE: LazyLock<RwLock<Cache>> = LazyLock::new(RwLock::default
 
 #[derive(Default)]
 pub(super) struct Cache {
-    /// By the memory address of the registration.
+    /// Cached encodings, keyed by the memory address of the registration.
     entries: HashMap<usize, Entry>,
     pub(super) bytes: usize,
 }
 
-/// The weak pointer keeps the memory address from being reused.
+/// A cached encoding. The weak pointer keeps the registration's memory address from being reused.
 type Entry = (Weak<Registration>, Box<str>);
 
 /// Encodes the addresses of one response part. It never waits for the cache: a busy one is skipped.

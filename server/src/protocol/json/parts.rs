@@ -21,11 +21,12 @@ pub(crate) trait Envelope: Send {
 /// A partly encoded response.
 pub(crate) struct Answer<E> {
     listing: Listing,
-    /// Present until the first part is encoded.
+    /// The response's leading fields. `None` once the first part is encoded.
     head: Option<Head>,
     /// How many addresses of the next user are in earlier parts.
     listed: usize,
-    /// Present for a large subscription snapshot, which other clients are likely to request too.
+    /// The cache of encoded addresses. Used for a large subscription snapshot, which other clients are likely to
+    /// request too.
     cache: Option<&'static RwLock<Cache>>,
     encoded_bytes: usize,
     envelope: E,
@@ -125,7 +126,7 @@ impl<E: Envelope> Answer<E> {
         (text, !is_whole)
     }
 
-    /// Lists users until the part is full; whether all are listed.
+    /// Appends users until the part is full. Returns whether all users have been listed.
     fn list_users(&mut self, text: &mut String, space: &mut Space) -> bool {
         text.push('[');
         let mut separator = "";
@@ -176,7 +177,8 @@ impl Space {
     }
 }
 
-/// Lists items until the part is full, if all before them are listed; whether these are, too.
+/// Appends items until the part is full, provided that the earlier lists are complete. Returns whether this list is
+/// complete too.
 fn list<T>(
     text: &mut String,
     space: &mut Space,
@@ -202,9 +204,9 @@ fn list<T>(
     is_whole && items.len() == 0
 }
 
-/// What a part may have before the fields that follow its lists.
+/// The size limit for a part's lists, which leaves space for the fields that follow them.
 const PART_BYTES: usize = limits::MESSAGE_BYTES - 1024;
-/// The room for a short answer.
+/// The initial capacity of a part's buffer, enough for a short response.
 const SHORT: usize = 256;
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ pub(crate) type Close = (u16, &'static str);
 
 pub(super) const fn translate(code: CloseCode) -> Close {
     match code {
-        // RFC 6455 defines these.
+        // Codes defined by RFC 6455 are passed through unchanged.
         CloseCode::Protocol | CloseCode::Binary | CloseCode::NotUtf8 | CloseCode::TooLarge => {
             (code.code(), code.reason())
         }

@@ -11,7 +11,8 @@ use rollcall_shared::wire::Message;
 
 use super::names::delivered_event;
 
-/// Stores an object or array as that value, because escaping could double its size.
+/// Converts Pusher event data to a JSON value. An object or array is stored as is, because escaping could double
+/// its size.
 pub(crate) fn from_string(text: &str) -> Result<Data, String> {
     if text.trim_start().starts_with(['{', '['])
         && let Ok(data) = Data::new(text)

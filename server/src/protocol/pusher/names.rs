@@ -145,7 +145,8 @@ pub(crate) fn user_id(username: &Username) -> Cow<'_, str> {
     percent_decode_str(username.as_str().rsplit('/').next().unwrap_or_default()).decode_utf8_lossy()
 }
 
-/// `random` must be unpredictable: signatures are bound to the socket id and never expire.
+/// Formats a Pusher socket id. `random` must be unpredictable: signatures are bound to the socket id and never
+/// expire.
 pub(crate) fn socket_id(random: [u8; 16]) -> Device {
     let (random, bound) = (u128::from_le_bytes(random), 10_u128.pow(15));
     Device::new(&format!("{}.{}", random % bound, random / bound % bound))
@@ -195,7 +196,7 @@ fn is_reserved(event: &str) -> bool {
     event.starts_with("pusher:") || event.starts_with("pusher_internal:")
 }
 
-/// The prefix of the names of all apps.
+/// The prefix of all usernames and rooms that belong to Pusher apps.
 pub(crate) const PREFIX: &str = RESERVED_PREFIX;
 pub(crate) const APP_ID_BYTES: usize = 20;
 const CHANNEL_BYTES: usize = 200;

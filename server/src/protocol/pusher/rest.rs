@@ -41,7 +41,7 @@ impl<'a> Route<'a> {
         Some((Some(app), route))
     }
 
-    /// The native request as which the route is counted.
+    /// The native request type under which this route is counted in metrics.
     pub(crate) const fn kind(self) -> RequestKind {
         match self {
             Self::Events | Self::BatchEvents => RequestKind::Publish,

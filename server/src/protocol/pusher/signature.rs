@@ -19,7 +19,7 @@ impl Secret {
         hex(hmac::sign(&self.key, text.as_bytes()).as_ref())
     }
 
-    /// Compares in constant time.
+    /// Verifies a hex signature of `text` in constant time.
     pub(crate) fn verify(&self, text: &str, signature: &str) -> bool {
         let digit = |byte: u8| char::from(byte).to_digit(16);
         let byte = |pair: &[u8]| Some((digit(pair[0])? * 16 + digit(*pair.get(1)?)?) as u8);

@@ -37,11 +37,11 @@ pub(crate) struct Socket {
     id: Device,
     app: RefCell<Arc<App>>,
     requests: Requests,
-    /// Present while a worker runs.
+    /// The pending commands. `Some` while a worker runs.
     queue: RefCell<Option<VecDeque<Command>>>,
     is_established: Cell<bool>,
     is_closed: Cell<bool>,
-    /// Sorted by channel.
+    /// The subscribed channels, sorted by name.
     channels: RefCell<Vec<Joined>>,
     user: RefCell<Option<Box<Member>>>,
 }
@@ -61,7 +61,7 @@ enum Command {
 }
 
 impl Socket {
-    /// Fails if the system has no randomness for the socket id.
+    /// Creates a socket with a random id. Returns `None` if the system's random number generator fails.
     pub(crate) fn new(app: Arc<App>) -> Option<Rc<Self>> {
         let mut random = [0; 16];
         getrandom::fill(&mut random)

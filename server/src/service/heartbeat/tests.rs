@@ -35,7 +35,7 @@ impl Connection {
         self.exchange();
     }
 
-    /// The actions of the next `ms`, with their times.
+    /// Advances time by `ms` and returns the resulting actions with their times.
     fn pass(&mut self, ms: u64) -> Vec<(u64, Action)> {
         let (end, mut actions) = (self.now + Duration::from_millis(ms), Vec::new());
         loop {

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use crate::backend::{State, Step};
 
-/// What was delivered and is not done.
+/// The steps and states that a shard has received but not yet processed.
 #[derive(Default)]
 pub(super) struct Work {
     items: VecDeque<Item>,
-    /// The weight of the steps among them.
+    /// The total weight of the queued steps.
     weight: usize,
 }
 
 enum Item {
-    /// Steps, of which those before the number are done.
+    /// One round's steps, and the index of the next one to process.
     Steps(Arc<[Step]>, usize),
-    /// The state after all steps before.
+    /// The state that results from all earlier steps in the queue.
     State(Arc<State>),
 }
 
@@ -25,14 +25,14 @@ impl Work {
         self.items.is_empty()
     }
 
-    /// Forgets all steps and states: nobody wants to hear of them.
+    /// Discards all queued steps and states. Used when there are no subscribers.
     pub(super) fn forget_steps(&mut self) {
         self.items.clear();
         self.weight = 0;
     }
 
-    /// Adds a delivery's steps. Where more than `most` wait, all of them become one: the state is
-    /// another one now.
+    /// Adds a delivery's steps and state. If the queued weight exceeds `most`, all steps are replaced by a single
+    /// `Installed` step.
     pub(super) fn push(&mut self, steps: Vec<Arc<[Step]>>, state: Arc<State>, most: usize) {
         for part in steps.into_iter().filter(|part| !part.is_empty()) {
             self.weight += part.iter().map(Step::weight).sum::<usize>();
@@ -47,7 +47,7 @@ impl Work {
         self.items.push_back(Item::State(state));
     }
 
-    /// The next step; nothing where a state is next, or nothing is.
+    /// Takes the next step. Returns `None` if a state is next or the queue is empty.
     pub(super) fn pop_step(&mut self) -> Option<Step> {
         let Some(Item::Steps(part, next)) = self.items.front_mut() else { return None };
         let step = part.get(*next).cloned();

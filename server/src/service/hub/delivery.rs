@@ -1,7 +1,7 @@
 //! Feeds subscriptions: first the snapshot, then the history, then live events.
 //!
-//! Work is done in small portions so that sockets can write in between. A link that had no chance to
-//! write must not count as a slow reader.
+//! Work is done in small portions so that sockets can write in between. A connection that had no chance to write
+//! must not count as a slow reader.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -36,16 +36,16 @@ impl Hub {
         !self.work.borrow().is_empty()
     }
 
-    /// Announces changes until a link may have got [`ANNOUNCED_BYTES`] of them. What begins in the
-    /// pauses waits for the whole (its read point is ahead of `users`); what catches up in them joins
-    /// where the history ends, which is where the announcements are.
+    /// Announces changes until a connection may have been sent [`ANNOUNCED_BYTES`]. A subscription that starts
+    /// between two calls waits for the whole delivery, because its read point is ahead of `users`. One that catches
+    /// up between calls goes live at the end of the history, which is the last announced change.
     pub(crate) fn announce_some(&self, links: &Links) {
         let mut due = 0;
         while due < ANNOUNCED_BYTES {
             let step = self.work.borrow_mut().pop_step();
             let announced = self.applied.borrow().history.newest();
             match step {
-                // It was in the state with which this shard began to follow.
+                // The step is already part of the state from which this shard started receiving changes.
                 Some(step) if step.revision() <= announced => {}
                 Some(Step::Changed(announcement)) => {
                     self.note_release(announcement.change());
@@ -72,15 +72,15 @@ impl Hub {
         }
     }
 
-    /// The state is another one at `revision`, and how it came to that is not known, or too much to
-    /// tell: whoever was subscribed has a gap, and resumes elsewhere or gets it all (R37).
+    /// Handles a jump to the state at `revision` whose changes are unknown or too many. Subscribers have a gap, so
+    /// their connections are closed, and they resume elsewhere or get a snapshot (R37).
     fn begin_anew(&self, revision: Revision, links: &Links) {
         self.applied.borrow_mut().history.begin_anew(revision);
         links.close_where(CloseCode::CutOff, |link| !link.state().subscriptions.is_empty());
     }
 
-    /// Pushes a change to the live subscriptions it matches: how many there are, and the most bytes
-    /// that any one link may have got.
+    /// Sends a change to the matching live subscriptions. Returns their number, and the most bytes that any one
+    /// connection can have been sent.
     fn announce(&self, announcement: &Announcement) -> (u64, usize) {
         let (mut pushed, mut bytes) = (0, 0);
         let (mut frames, mut behind) = (Vec::new(), Vec::new());
@@ -104,7 +104,8 @@ impl Hub {
                 let frame = if let Some((_, frame)) = known {
                     Bytes::clone(frame)
                 } else {
-                    // A link gets a frame of each number at most once.
+                    // A connection gets at most one frame per subscription number, so counting each encoding once
+                    // gives an upper bound.
                     let Some(frame) = link.sink.encode_event(announcement, number) else { return };
                     bytes += frame.len();
                     if frames.len() < FRAMES {
@@ -135,8 +136,8 @@ impl Hub {
         }
     }
 
-    /// Makes the next parts of large answers and the next changes of those that catch up, while
-    /// little is due to the link, and as far as one link may hold up the others.
+    /// Refills a connection's send queue with response parts and catch-up events. Stops when the queue is no longer
+    /// low, or after a bounded amount of work so that other connections are not delayed.
     pub(crate) fn refill(&self, link: &Rc<Link>) {
         self.tell(link);
         let mut work = 0;
@@ -151,7 +152,7 @@ impl Hub {
         }
     }
 
-    /// Makes the next parts of answers while little is due to the link.
+    /// Encodes and queues the next response parts while the connection's send queue is low.
     pub(crate) fn tell(&self, link: &Link) {
         loop {
             let mut state = link.state();
@@ -160,7 +161,7 @@ impl Hub {
             }
             let Some(mut answer) = state.answers.pop_front() else { return };
             if answer.is_large() {
-                // Others of this thread do not wait for it.
+                // Encode on a helper thread, so that this shard's other connections do not wait.
                 let turns = Rc::clone(&self.large_answers);
                 state.part = Some(spawn_local(async move {
                     let _turn = turns.acquire().await;
@@ -179,7 +180,8 @@ impl Hub {
         }
     }
 
-    /// Tells a part of an answer, the next one of the link.
+    /// Queues encoded parts of the connection's current response. After a snapshot's last part, its subscription
+    /// starts catching up.
     fn tell_part(&self, link: &Link, (answer, texts, more): Part) {
         let mut state = link.state();
         if more {
@@ -203,8 +205,8 @@ impl Hub {
         !state.is_given_up() && (has_answers || !state.catching_up.is_empty())
     }
 
-    /// Pushes to a subscription what has happened until much is due, `most` steps were looked at, or it is live; how
-    /// much work that was.
+    /// Replays missed events to a subscription until the send queue fills, the work limit is reached, or it is
+    /// live. Returns the amount of work done.
     fn catch_up(&self, link: &Rc<Link>, number: SubscriptionId, most: usize) -> usize {
         let applied = self.applied.borrow();
         let State { users, history } = &*applied;
@@ -219,7 +221,8 @@ impl Hub {
             (topic.clone(), *after)
         };
         if topic.hears_messages() && history.newest() > users.revision() {
-            // What was said is in the state, which comes behind the changes that are being announced.
+            // Stored messages are read from the state, which lags behind the changes being announced. Wait for the
+            // next state.
             self.parked.borrow_mut().push((Rc::clone(link), number));
             return 1;
         }
@@ -230,7 +233,7 @@ impl Hub {
             }
         }
         if after < history.floor() || topic.lacks_some_after(after, users.messages()) {
-            // It was overtaken by what is kept: its client reads more slowly than things change.
+            // The missed events were evicted, so the client reads more slowly than changes arrive.
             link.close(Closing::Now(CloseCode::SlowReader));
             return 0;
         }
@@ -267,7 +270,8 @@ impl Hub {
         looked_at
     }
 
-    /// Sends the matching events among the first `most` revisions while the queue has room. Returns how many it read.
+    /// Sends the matching events among a limited number of `revisions` while the send queue is low. Returns how
+    /// many it read.
     fn replay(
         &self,
         link: &Link,
@@ -299,7 +303,7 @@ impl Hub {
         read
     }
 
-    /// Lets those go on that waited for the state.
+    /// Resumes the subscriptions that waited for the next state.
     fn wake_parked(&self) {
         for (link, number) in std::mem::take(&mut *self.parked.borrow_mut()) {
             let mut state = link.state();
@@ -308,7 +312,7 @@ impl Hub {
         }
     }
 
-    /// A live subscription is fed from what is kept again, from the change at `revision` on.
+    /// Switches a live subscription back to catching up from the history, starting at `revision`.
     fn fall_behind(&self, link: &Link, number: SubscriptionId, revision: Revision) {
         let mut state = link.state();
         let Some(subscription) = state.subscriptions.get_mut(&number) else { return };
@@ -317,7 +321,7 @@ impl Hub {
         state.catching_up.push_back(number);
     }
 
-    /// Notes a name with inboxes that a session may have lost.
+    /// Records a name with inbox subscriptions if this change may have taken it from its session.
     fn note_release(&self, change: &Change) {
         let is_kept = matches!(change.event, Event::Connected(_) | Event::Said(_));
         let mut has_inbox = false;
@@ -327,7 +331,7 @@ impl Hub {
         }
     }
 
-    /// An inbox ends with the name that its session held.
+    /// Removes the inbox from subscriptions whose session no longer holds the inbox's name.
     fn end_lost_inboxes(&self) {
         for name in std::mem::take(&mut *self.released.borrow_mut()) {
             let mut lost = Vec::new();
@@ -348,14 +352,14 @@ impl Hub {
     }
 }
 
-/// Changes looked at, and entries of the index made, before another link has its turn.
+/// The catch-up work per connection before others get a turn, in changes examined and index entries added.
 const CATCH_UP: usize = 1024;
-/// Different subscription numbers whose frame of one change is kept while it is pushed; beyond, a
-/// frame is made again.
+/// How many distinct frames of one change are cached during fan-out. Further ones are encoded each time.
 const FRAMES: usize = 64;
-/// Bytes pushed to a link before the links write: little of its queue, and many changes.
+/// The bytes announced per connection before sockets get to write: a small part of the send queue, but many
+/// changes.
 const ANNOUNCED_BYTES: usize = 64 * 1024;
-/// What a change counts that nobody hears: it is work all the same.
+/// The fixed cost of announcing a change, in bytes. It counts even if the change has no subscribers.
 const CHANGE_BYTES: usize = 64;
-/// The least number of steps that a shard may be behind; else as many as are kept for subscribers.
+/// The minimum for how many steps a shard may fall behind. `history_changes` applies if it is larger.
 const BEHIND: usize = 4096;

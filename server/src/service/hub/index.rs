@@ -1,5 +1,5 @@
-//! The index of a shard's live subscriptions: who must hear of a change, found at a cost that grows
-//! with who must hear, not with all who listen.
+//! The index of a shard's live subscriptions. The cost of a lookup grows with the number of matches, not with the
+//! number of subscriptions.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -16,7 +16,7 @@ use crate::service::topic::Topic;
 type Key = (LinkId, SubscriptionId);
 type Subscribers = BTreeMap<Key, Rc<Link>>;
 
-/// Live subscriptions by what they hear.
+/// Live subscriptions, indexed by the kind of event that they receive.
 #[derive(Default)]
 pub(crate) struct Audience {
     presence: Index,
@@ -56,7 +56,7 @@ impl Audience {
         }
     }
 
-    /// Calls `hears` for each live subscription that must hear of a change.
+    /// Calls the callback for each live subscription that must receive a change.
     pub(crate) fn for_each_listener(
         &self,
         change: &Change,
@@ -84,7 +84,7 @@ impl Audience {
         }
     }
 
-    /// Calls `each` for the inboxes of a name.
+    /// Calls `each` for every subscription that has this name as its inbox.
     pub(crate) fn for_each_inbox(
         &self,
         name: &Username,
@@ -94,7 +94,7 @@ impl Audience {
     }
 }
 
-/// Live subscriptions by the names they are about.
+/// Live subscriptions, indexed by their filter.
 #[derive(Default)]
 pub(crate) struct Index {
     all: Subscribers,
@@ -170,7 +170,7 @@ impl Index {
         }
     }
 
-    /// Calls `hears` for each live subscription that `username` matches, except by a prefix of fewer than
+    /// Calls the callback for each live subscription that `username` matches, except by a prefix of fewer than
     /// `shortest` bytes.
     pub(crate) fn for_each_match(
         &self,
@@ -183,8 +183,8 @@ impl Index {
         }
     }
 
-    /// Everywhere somebody could be who hears of `username`: one place for its name, one for its room, one for each
-    /// length a prefix has, one for all. Whoever is in them matches, so this is the whole cost.
+    /// The buckets that can hold subscribers of `username`: one for the name, one for its room, one per prefix
+    /// length in use, and one for all users. Every subscription in them matches, so this is the whole cost.
     fn places<'a>(
         &'a self,
         username: &'a str,
@@ -253,8 +253,8 @@ mod tests {
         insert(20_000, name("ann"));
         insert(20_001, prefix("an"));
         insert(20_002, Filter::All);
-        // Of 10,003 subscriptions, three match, and four places are looked at: the name, prefixes
-        // of two bytes, of nine, and all.
+        // Of 10,003 subscriptions, three match, and four buckets are examined: the name, two-byte prefixes,
+        // nine-byte prefixes, and all users.
         for (username, places, matches) in [("ann", 4, 3), ("user-0007", 4, 2), ("nobody", 4, 1)] {
             let seen: Vec<_> = index.places(username, 0).collect();
             assert_eq!(seen.len(), places, "{username}");
@@ -264,7 +264,7 @@ mod tests {
     }
 
     proptest! {
-        /// The index finds exactly the subscriptions whose filter matches, and forgets all.
+        /// The index finds exactly the subscriptions whose filter matches, and is empty once all are removed.
         #[test]
         fn finds_who_must_hear(
             steps in proptest::collection::vec((filter(), 0_usize..3, any::<bool>()), 1..40),

@@ -48,7 +48,7 @@ impl Hub {
         self.follow_less();
     }
 
-    /// Checks that the link's limits allow another subscription.
+    /// Checks that the connection's limits allow another subscription.
     pub(crate) fn admit(&self, link: &Link, subscribe: &Subscribe) -> Result<(), Error> {
         self.check_limits(link, subscribe, memory_of(subscribe))
     }

@@ -12,14 +12,14 @@ use crate::access::Access;
 use crate::backend::Announcement;
 use crate::service::output::{Notice, Response};
 
-/// Encodes the output for one link. Its methods must not call back into the shard.
+/// Encodes the output for one connection. Its methods must not call back into the shard.
 pub(crate) trait Sink: Any {
     fn respond(&self, link: &Link, id: RequestId, result: Result<Response, Error>);
 
     fn notify(&self, _: &Link, _: Notice) {}
 
-    /// Encodes an event, unless the protocol cannot express it. The frame is shared by all links with
-    /// the same sink type and subscription number.
+    /// Encodes an event, unless the protocol cannot express it. The frame is shared by all connections with the
+    /// same sink type and subscription number.
     fn encode_event(&self, _: &Announcement, _: SubscriptionId) -> Option<Bytes> {
         None
     }
@@ -30,7 +30,7 @@ pub(crate) trait Sink: Any {
         false
     }
 
-    /// Whether this link is excluded from an event that it subscribes to. Only adapters are asked.
+    /// Whether this connection is excluded from an event that it subscribes to. Called only for adapters.
     fn skips(&self, _: &Change) -> bool {
         false
     }
@@ -38,7 +38,7 @@ pub(crate) trait Sink: Any {
     /// Applies a reloaded configuration.
     fn reload(&self, _: &Link, _: &Access) {}
 
-    /// False for a link that carries a single call.
+    /// False if the link carries a single HTTP call instead of a long-lived connection.
     fn is_connection(&self) -> bool {
         true
     }

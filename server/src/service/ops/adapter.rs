@@ -25,14 +25,14 @@ use crate::service::link::{Closing, Link, Sink, Ticket};
 use crate::service::output::Response;
 use crate::service::shard::Shard;
 
-/// The operations of one link. They run one at a time.
+/// The operations of one connection. They run one at a time.
 pub(crate) struct Adapter<'a> {
     pub(crate) shard: &'a Shard,
     pub(crate) link: &'a Rc<Link>,
     pub(crate) requests: &'a Requests,
 }
 
-/// A link's writes in flight. The adapter's sink passes its responses on to this one.
+/// A connection's writes in flight. The adapter's sink passes its responses on to this one.
 #[derive(Default)]
 pub(crate) struct Requests {
     last_id: Cell<u64>,
@@ -77,7 +77,7 @@ impl Adapter<'_> {
     }
 
     pub(crate) fn unsubscribe(&self, subscription: SubscriptionId) {
-        // The subscriptions of a closing link may have been dropped.
+        // The subscriptions of a closing connection may already have been dropped.
         let _ = self.shard.hub.unsubscribe(self.link, Unsubscribe::new(subscription));
     }
 
@@ -112,14 +112,14 @@ impl Adapter<'_> {
         if messages.is_empty() { Ok(()) } else { self.apply(messages).await.map(drop) }
     }
 
-    /// Ends the link's session, if it has one. After a failure the session expires instead.
+    /// Ends the connection's session, if it has one. After a failure the session expires instead.
     pub(crate) async fn close_session(&self) {
         if self.link.state().linked {
             let _ = self.write(Write::Close).await;
         }
     }
 
-    /// Whether the server is closing the link without waiting for its requests.
+    /// Whether the server is closing the connection without waiting for its requests.
     pub(crate) fn is_cancelled(&self) -> bool {
         !matches!(self.link.state().closing, None | Some(Closing::AfterQueue(CloseCode::Shutdown)))
     }
@@ -169,7 +169,7 @@ impl Adapter<'_> {
         result
     }
 
-    /// Repeats `attempt` until it has a result, the link is closing or [`DEADLINE`] has passed.
+    /// Repeats `attempt` until it has a result, the connection is closing or [`DEADLINE`] has passed.
     async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Option<Result<T, Error>>>,
@@ -197,7 +197,7 @@ impl Sink for Requests {
 }
 
 impl Shard {
-    /// Runs an adapter's operations in a task. A graceful close of the link waits for it.
+    /// Runs an adapter's operations in a task. A graceful close of the connection waits for it.
     pub(crate) fn spawn(
         &self,
         link: &Rc<Link>,

@@ -19,10 +19,10 @@ use crate::runtime::clock;
 use crate::service::link::Link;
 use crate::service::{Service, authorize, error_texts, limits, visible};
 
-/// The checks of one shard.
+/// The admission checks of one shard: authorization, validation and limits.
 pub(in crate::service) struct Admission {
     service: Arc<Service>,
-    /// Denials whose warning waits for a token refresh.
+    /// The number of denials whose warning is delayed to allow for a token refresh.
     deferred_denials: Rc<Cell<usize>>,
 }
 
@@ -178,7 +178,8 @@ fn to_revocation(revoke: Revoke) -> Result<Call, Error> {
         let message = format!("ttl_s must be 1 to {REVOCATION_S} seconds, got {ttl_s}");
         return Err(Error::in_field("ttl_s", message));
     }
-    // `iat` has whole seconds, so a replacement token differs from a revoked one only from the next one on.
+    // `iat` is in whole seconds, so a replacement token can be told from a revoked one only from the next second
+    // on.
     let issued_before = clock::unix_millis() / 1000 + 1;
     let until_ms = (issued_before + ttl_s) * 1000;
     Ok(Call::Revoke { subject: revoke.sub, issued_before, until_ms })

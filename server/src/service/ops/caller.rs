@@ -70,7 +70,7 @@ impl Caller {
         self.read(shard, |link| shard.read(link, ticket, Query::Members(page.clone()))).await
     }
 
-    /// Publishes all messages or none. Returns their revisions, or `None` if the key was used for other
+    /// Publishes all messages or none. Returns their revisions, or `None` if the idempotency key was used for other
     /// content. `locate` adds a message's index to its error.
     pub(crate) async fn publish(
         &self,
@@ -222,7 +222,7 @@ fn not_readable() -> Error {
     Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE)
 }
 
-/// Passes one result on without encoding it.
+/// A sink that passes one result on without encoding it.
 struct Once(Cell<Option<oneshot::Sender<Result<Response, Error>>>>);
 
 impl Sink for Once {
@@ -248,5 +248,5 @@ impl Drop for Unlink<'_> {
 
 /// How long a read waits for a leader.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// An upper bound for the names and options of a message.
+/// An upper bound for the size of a message's names and options.
 const ENVELOPE_BYTES: usize = 1024;

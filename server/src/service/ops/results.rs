@@ -84,7 +84,7 @@ pub(super) fn called(called: Called) -> Result<Response, Error> {
     }
 }
 
-/// The revisions of a published batch, or `None` if its key was used for other content.
+/// The revisions of a published batch, or `None` if its idempotency key was used for other content.
 pub(super) fn published(called: Called) -> Result<Option<Vec<Revision>>, Error> {
     match called {
         Called::Published { first, count } => {

@@ -15,7 +15,7 @@ use crate::service::sessions::Sessions;
 use crate::service::shard::Shard;
 
 impl Shard {
-    /// Admits and submits a write request. Unless this fails, the link's sink receives the result later.
+    /// Admits and submits a write request. Unless this fails, the connection's sink receives the result later.
     pub(in crate::service) fn write(
         &self,
         link: &Rc<Link>,
@@ -38,8 +38,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Whether the link's token needs a read point before a write: its `Hello` did not get one, or the log's
-    /// format cannot carry the token and this server may have missed a revocation.
+    /// Whether the connection's token must be checked at a read point before a write: its `Hello` was not checked,
+    /// or the log's format cannot carry the token and this server may have missed a revocation.
     fn must_confirm(&self, link: &Link) -> bool {
         let state = link.state();
         let Some(grant) = state.grant.as_ref().filter(|it| it.is_signed()) else { return false };
@@ -50,7 +50,8 @@ impl Shard {
             || !(self.service.backend.state().users.checks_tokens() || is_valid_now())
     }
 
-    /// Reading pauses meanwhile, so the link's writes keep their order.
+    /// Submits a write after checking its token at a read point. Reading pauses meanwhile, so the connection's
+    /// writes keep their order.
     fn submit_when_confirmed(&self, link: &Rc<Link>, ticket: Ticket, write: Write) {
         link.state().is_backlogged = true;
         self.spawn(link, async move |shard, link| {

@@ -1,7 +1,7 @@
-//! Admits links with `Hello`, and expels them when their token is revoked.
+//! Admits connections with `Hello`, and closes them when their token is revoked.
 //!
-//! A `Hello` that must wait for keys or a read point continues in a task. Its link is not read meanwhile, so
-//! requests keep their order and a link has at most one such task.
+//! A `Hello` that must wait for keys or a read point continues in a task. Its connection is not read meanwhile, so
+//! requests keep their order and a connection has at most one such task.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -46,7 +46,7 @@ impl Shard {
                 link.state().is_unconfirmed = true;
                 result = shard.confirm(&link).await;
             }
-            // `expel_revoked` has skipped the link.
+            // Check for a revocation again, because `expel_revoked` skips connections that are logging in.
             let state = shard.service.backend.state();
             let current = check_revocation(link.state().grant.as_ref(), &state.users);
             if current.is_err() {
@@ -67,13 +67,14 @@ impl Shard {
             && self.service.readable().is_none_or(|state| has_revocation(grant, &state.users))
     }
 
-    /// Checks the link's token at a read point. After a revocation of earlier tokens, ends the session's
+    /// Checks the connection's token at a read point. After a revocation of earlier tokens, ends the session's
     /// registrations that this one does not cover.
     pub(in crate::service) async fn confirm(&self, link: &Link) -> Result<(), Error> {
         self.check_and_restrict(link).await.inspect(|()| link.state().is_unconfirmed = false)
     }
 
-    /// Whether a task that has waited may still submit the link's request.
+    /// Whether a task that has waited may still submit its request: the connection is open and the shard has not
+    /// stopped.
     pub(in crate::service) fn can_submit(&self, link: &Link) -> bool {
         self.links.contains(link) && !*self.stopped.borrow()
     }
@@ -97,14 +98,14 @@ impl Shard {
                 && isolation.register("username", name).is_ok()
         };
         self.service.backend.calls().restrict(&client, subject, allows).await.map_err(|why| {
-            // An open link would keep those registrations alive.
+            // An open connection would keep the uncovered registrations alive.
             link.close(Closing::AfterQueue(CloseCode::TryLater));
             not_done(why)
         })
     }
 
-    /// Closes the links that a delivery revokes, before its events are announced. One pass serves all of its
-    /// revocations, and delivering an event needs no check.
+    /// Closes the connections whose tokens a delivery revokes, before its events are announced. One pass serves all
+    /// of its revocations, and delivering an event needs no check.
     pub(super) fn expel_revoked(&self, outputs: &[ClientOutput], users: &Users) {
         let subjects = outputs.iter().filter_map(|output| match output {
             ClientOutput::Revoked { subject } => Some(subject.as_ref()),
@@ -135,7 +136,7 @@ impl Shard {
         }
     }
 
-    /// When the prefix becomes reserved, closes the links whose subscriptions need a permission for it.
+    /// When the prefix becomes reserved, closes the connections whose subscriptions need a permission for it.
     pub(super) fn isolate(&self, users: &Users) {
         let is_reserved = is_reserved_in(users);
         if self.is_isolated.replace(is_reserved) || !is_reserved {

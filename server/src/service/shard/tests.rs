@@ -1,4 +1,4 @@
-//! A shard alone, without sockets, before a backend in memory.
+//! Tests of a single shard with an in-memory backend and no sockets.
 
 mod pusher;
 mod reloads;
@@ -38,7 +38,8 @@ impl Shard {
     }
 }
 
-/// A shard before a backend that answers lookups at once, or does not, and a link.
+/// Creates a backend, a shard and one connection. `is_readable` says whether lookups are answered without a read
+/// point.
 fn shard(is_readable: bool) -> (Arc<InMemory>, Rc<Shard>, Rc<Link>) {
     configured_shard(Config::default(), is_readable)
 }
@@ -54,7 +55,7 @@ fn configured_shard(config: Config, is_readable: bool) -> (Arc<InMemory>, Rc<Sha
     (backend, shard, link)
 }
 
-/// What the link's driver would send now, as type and whether it says where `ann` is.
+/// The messages that the driver would send now: each one's type, and whether it lists `ann`'s addresses.
 fn sent(shard: &Shard, link: &Rc<Link>) -> Vec<(String, bool)> {
     shard.hub.refill(link);
     let tag = |text: &str| {
@@ -74,16 +75,16 @@ const SUBSCRIBE: &str = r#"{"type":"Subscribe","id":3,"payload":{"all":true}}"#;
 #[test]
 fn a_lookup_waits_for_no_write() {
     let (_, shard, link) = shard(true);
-    // There is no backend that would ever answer this one.
+    // The test backend never answers this write.
     shard.handle_text(&link, r#"{"type":"GetSequenceNumber","id":1}"#, 1);
     shard.handle_text(&link, LOOKUP, 1);
     shard.handle_text(&link, r#"{"type":"Ping","id":3}"#, 1);
     assert_eq!(sent(&shard, &link), [is("UserAddress", false), is("Pong", false)]);
-    // The link and its write are on their way to the backend, together.
+    // The connection and its write go to the backend in one batch.
     assert_eq!(shard.outbox.take().len(), 2);
 }
 
-/// Servers of older versions took such names, and backups have them.
+/// Older versions accepted names with invisible characters, and backups contain them.
 #[test]
 fn a_name_with_hidden_characters_that_is_there_is_found_and_can_leave() {
     let (backend, shard, link) = shard(true);
@@ -107,32 +108,33 @@ fn a_name_with_hidden_characters_that_is_there_is_found_and_can_leave() {
 #[tokio::test]
 async fn nothing_is_behind_what_is_published() {
     let (backend, shard, link) = shard(true);
-    // The state is shown, then delivered: in between, another shard may already have answered.
+    // The state is published before it is delivered, and in between another shard may already have answered from
+    // it.
     let delivery = backend.connect("ann");
     shard.handle_text(&link, LOOKUP, 1);
     assert_eq!(sent(&shard, &link), [is("UserAddress", true)]);
-    // A subscription does not begin with less, and hears nothing twice.
+    // A subscription starts from the published state, and does not get its changes again as events.
     shard.handle_text(&link, SUBSCRIBE, 1);
     assert_eq!(sent(&shard, &link), [is("Subscribed", true)]);
     shard.handle_delivery(delivery);
     assert_eq!(sent(&shard, &link), []);
-    // What comes after it is pushed.
+    // Later changes are pushed as events.
     let delivery = backend.connect("bob");
-    // While this shard tells others of a change, one that must have it waits.
+    // A new subscription waits until the shard has announced the published change to existing subscribers.
     let other = shard.links.open(link.peer, link.way, Rc::new(Native::new(shard.context())));
     shard.handle_text(&other, SUBSCRIBE, 1);
     assert_eq!(sent(&shard, &other), []);
     shard.handle_delivery(delivery);
     assert_eq!(sent(&shard, &link), [is("UserConnected", false)]);
     assert_eq!(sent(&shard, &other), [is("Subscribed", true)]);
-    // Without subscribers it need not be told.
+    // Without subscribers, the shard stops receiving changes.
     assert!(shard.hub.follows.is_on());
     shard.unlink(&link);
     shard.unlink(&other);
     assert!(!shard.hub.follows.is_on());
 }
 
-/// The reads that are on their way to the backend; the batch leaves with them.
+/// Takes the shard's pending batch and returns the read point requests in it.
 fn take_reads(shard: &Shard) -> Vec<ReadId> {
     let batch = shard.outbox.take();
     let read = |input| match input {
@@ -142,7 +144,7 @@ fn take_reads(shard: &Shard) -> Vec<ReadId> {
     batch.into_iter().filter_map(read).collect()
 }
 
-/// A delivery without changes.
+/// A delivery with these outputs and no changes.
 fn answers(backend: &InMemory, outputs: Vec<ClientOutput>) -> Delivery {
     Delivery { outputs, ..backend.delivery() }
 }
@@ -155,7 +157,8 @@ async fn what_the_server_may_not_answer_by_itself_waits_for_one_read_of_all_that
     let together = take_reads(&shard);
     assert_eq!(together.len(), 1);
     assert_eq!(shard_of_read(together[0]), 2, "the answer finds its shard");
-    // What comes after the question has left needs another: a write may have ended in between.
+    // A read that arrives after the read point request was sent needs a new one, because a write may have completed
+    // in between.
     shard.handle_text(&link, LOOKUP, 1);
     let later = take_reads(&shard);
     assert_eq!(later.len(), 1);
@@ -214,7 +217,7 @@ async fn clients_of_a_server_that_is_cut_off_are_told_to_move() {
     let (backend, shard, idle) = shard(false);
     let of_session = shard.links.open(idle.peer, idle.way, Rc::new(Native::new(shard.context())));
     shard.handle_text(&of_session, r#"{"type":"Hello","id":1,"origin":"client/c"}"#, 1);
-    // Nothing rests on a link that only asked how the server is.
+    // A connection that only requested the status has no session or subscription, so it stays open.
     shard.handle_text(&idle, r#"{"type":"GetStatus","id":1}"#, 1);
     shard.handle_delivery(answers(&backend, vec![ClientOutput::CutOff]));
     assert_eq!(of_session.state().closing, Some(Closing::Now(CloseCode::CutOff)));
@@ -332,7 +335,7 @@ async fn the_terminations_of_a_pusher_app_count_against_its_rate_limit() {
     let terminate = |app: &str| {
         let caller =
             Caller { address: link.peer, way: link.way, grant: None, app: app.parse().ok() };
-        // An admitted termination waits for the backend.
+        // A termination within the rate limit waits for the backend, so its result is `None`.
         let result = caller.terminate(&shard, "ann".parse().unwrap()).now_or_never();
         result.map(|result| result.unwrap_err().code)
     };

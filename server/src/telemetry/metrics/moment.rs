@@ -1,5 +1,4 @@
-//! Metrics that are looked up when somebody asks for them, and cost nothing until then: what this process takes of its
-//! machine, and whatever others add.
+//! Metrics that are computed only at scrape time: the process's resource usage, and gauges that other modules add.
 
 use std::fs;
 use std::path::Path;
@@ -17,14 +16,14 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::platform::{OPEN_FILES, resident_bytes};
 
-/// How things are at one moment.
+/// The metrics computed for one scrape.
 pub(crate) struct Moment {
     pub(super) process: Registry,
     pub(super) server: Registry,
 }
 
 impl Moment {
-    /// What every program says of its process, by the names that Prometheus' own libraries have for it.
+    /// Collects the standard process metrics, under the names that Prometheus client libraries use.
     pub(super) fn new(started: SystemTime) -> Self {
         let (mut to, server) = (Registry::default(), Registry::with_prefix("rollcall"));
         let worked = clock_gettime(ClockId::ProcessCPUTime);
@@ -39,7 +38,7 @@ impl Moment {
             to.register("process_resident_memory_bytes", help, ConstGauge::new(bytes));
         }
         if let Ok(files) = fs::read_dir(OPEN_FILES) {
-            // One of them is open to count them.
+            // Exclude the descriptor that is open for listing the directory.
             let files = files.count().saturating_sub(1);
             let help = "Open file descriptors";
             to.register("process_open_fds", help, ConstGauge::new(files));
@@ -51,7 +50,7 @@ impl Moment {
         Self { process: to, server }
     }
 
-    /// Adds how full the disk is that this folder is on, if it says so.
+    /// Adds the size and free space of the file system that holds `folder`, if they are available.
     pub(crate) fn add_disk(&mut self, folder: &Path) {
         let Ok(disk) = statvfs(folder) else { return };
         let help =
@@ -61,7 +60,7 @@ impl Moment {
         self.gauge("storage_size_bytes", help, disk.f_blocks * disk.f_frsize);
     }
 
-    /// Adds a metric of the server, without its prefix.
+    /// Adds a gauge. `name` excludes the `rollcall_` prefix.
     pub(crate) fn gauge<N>(&mut self, name: &str, help: &str, value: N)
     where
         N: EncodeGaugeValue + std::fmt::Debug + Send + Sync + 'static,
@@ -69,7 +68,7 @@ impl Moment {
         self.server.register(name, help, ConstGauge::new(value));
     }
 
-    /// The same with several values, told apart by a label.
+    /// Adds a gauge with one value per label value.
     pub(crate) fn gauges<L: ToString>(
         &mut self,
         name: &str,

@@ -1,4 +1,4 @@
-//! Metrics of the disk. They stay at 0 where the state is in memory.
+//! Metrics of the disk storage. They stay at 0 if the state is kept in memory.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-/// Counts what the storage does. Clones count the same.
+/// Metrics of the journal and snapshots. Clones share the same values.
 #[derive(Clone, Debug)]
 pub(crate) struct StorageMetrics {
     syncs: Histogram,
@@ -43,7 +43,7 @@ impl StorageMetrics {
         to.register("storage_journal_bytes", help, self.journal_bytes.clone());
     }
 
-    /// A group of records was made durable, which took so long.
+    /// Records the duration and record count of one group commit.
     pub(crate) fn synced(&self, took: Duration, records: u32) {
         self.syncs.observe(took.as_secs_f64());
         self.groups.observe(f64::from(records));
@@ -54,13 +54,13 @@ impl StorageMetrics {
         self.snapshots.inc();
     }
 
-    /// So many bytes the snapshot that counts has, and the journal behind it.
+    /// Sets the sizes of the current snapshot and of the journal written since, in bytes.
     pub(crate) fn holds(&self, snapshot: u64, journal: u64) {
         self.snapshot_bytes.set(snapshot);
         self.journal_bytes.set(journal);
     }
 }
 
-/// Bounds of buckets, seconds.
+/// Upper bounds of the sync latency buckets, in seconds.
 const SYNC_SECONDS: [f64; 10] =
     [0.0001, 0.000_25, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.05, 0.5, 5.0];

@@ -1,7 +1,6 @@
-//! The files the binary carries: the web console, the browser client and its examples, embedded by
-//! `build.rs`.
+//! The files that `build.rs` embeds in the binary: the web console, the browser client and its examples.
 //!
-//! It only finds them. Status codes, caching headers and content negotiation are the HTTP layer's.
+//! This module only looks them up. `files.rs` handles status codes, caching and content negotiation.
 
 use std::io::Read as _;
 use std::sync::OnceLock;
@@ -11,23 +10,23 @@ use flate2::read::GzDecoder;
 /// One embedded file.
 #[derive(Debug)]
 pub(crate) struct Asset {
-    /// Its URL path without the leading slash: `index.html`, `client/rollcall.js`.
+    /// The URL path without the leading slash, such as `index.html` or `client/rollcall.js`.
     pub path: &'static str,
     /// The value of `Content-Type`.
     pub mime: &'static str,
-    /// A strong entity tag of the file as it is, quotes included. The gzip form is another representation: it
-    /// needs a tag of its own where both are served.
+    /// A strong ETag of the uncompressed file, including the quotes. The gzipped form is a different representation
+    /// and needs its own tag.
     pub etag: &'static str,
-    /// The file, gzipped where that is smaller.
+    /// The file's content, gzipped if that is smaller.
     pub bytes: &'static [u8],
-    /// Whether it is.
+    /// Whether `bytes` is gzipped.
     pub is_gzip: bool,
-    /// The file as it is, once somebody has asked for that.
+    /// The decompressed content, cached on first use.
     pub plain: OnceLock<Vec<u8>>,
 }
 
 impl Asset {
-    /// The file as it is. Nearly all who ask take it gzipped, so the binary has it in that form only.
+    /// The uncompressed content. Nearly all clients accept gzip, so the binary holds only that form.
     pub(crate) fn plain(&'static self) -> &'static [u8] {
         if !self.is_gzip {
             return self.bytes;
@@ -41,10 +40,10 @@ impl Asset {
     }
 }
 
-/// True where the binary was built before `cargo xtask web` had run.
+/// True if the binary was built before `cargo xtask web` had run.
 pub(crate) const CLIENT_MISSING: bool = BUILT_WITHOUT_CLIENT;
 
-/// What to answer under `/client/` while [`CLIENT_MISSING`].
+/// The response to requests under `/client/` if [`CLIENT_MISSING`] is true.
 pub(crate) const CLIENT_MISSING_MESSAGE: &str =
     "this server was built without the browser client; run `cargo xtask web`, then build it again";
 
@@ -55,7 +54,7 @@ pub(crate) fn find(path: &str) -> Option<&'static Asset> {
     ASSETS.binary_search_by(|asset| asset.path.cmp(path)).ok().map(|index| &ASSETS[index])
 }
 
-// `ASSETS`, in the order of their paths, and `BUILT_WITHOUT_CLIENT`.
+// Defines `ASSETS`, sorted by path, and `BUILT_WITHOUT_CLIENT`.
 include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 #[cfg(test)]

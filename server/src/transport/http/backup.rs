@@ -1,11 +1,11 @@
-//! The state as a backup, for operators: it holds the ids by which clients are known.
+//! `GET /backup`. Only operators may use it, because a backup contains the secret client ids.
 
 use hyper::StatusCode;
 
 use super::exchange::{Exchange, Operator};
 use crate::net::reply::{Reply, in_parts, text};
 
-/// Answers this operator with a backup that contains all that was acknowledged before it was asked for.
+/// Streams a backup that includes every write acknowledged before the request.
 pub(super) async fn serve(Operator(who): Operator, exchange: Exchange) -> Reply {
     let unavailable = || text(StatusCode::SERVICE_UNAVAILABLE, "no leader\n");
     if !exchange.is_readable().await {

@@ -31,7 +31,7 @@ impl Deref for Collected {
     }
 }
 
-/// Refuses a wrong type or an oversized `Content-Length` without reading the body.
+/// Reads a JSON body. Refuses a wrong type or an oversized `Content-Length` without reading it.
 pub(super) async fn read(
     api: &Api,
     headers: &HeaderMap,

@@ -1,4 +1,4 @@
-//! Where a client is, when it comes through a proxy that says so.
+//! Determines a client's address behind trusted proxies, from `X-Forwarded-For`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,9 +7,8 @@ use ipnet::IpNet;
 
 use crate::net::remote::FORWARDED_FOR;
 
-/// The address of who speaks through `peer`: of those that the proxies tell, the last one that is no trusted
-/// proxy itself. What stands before it anybody could have written. None where a proxy says nothing that can be
-/// understood.
+/// The client's address: the last one in the proxy chain that is not itself a trusted proxy. Earlier entries can be
+/// forged. Returns `None` if a trusted proxy sent an invalid address.
 pub(super) fn client(
     headers: &HeaderMap,
     peer: SocketAddr,
@@ -24,7 +23,8 @@ pub(super) fn client(
             break;
         }
         let told = address(std::str::from_utf8(told).ok()?.trim())?;
-        // Somebody on another machine's own loopback is not on this one, which is free of limits: he is that machine.
+        // A loopback address from a remote proxy means the proxy's machine. It must not get the exemptions of this
+        // machine's loopback.
         if told.to_canonical().is_loopback() && !client.to_canonical().is_loopback() {
             break;
         }
@@ -33,7 +33,7 @@ pub(super) fn client(
     Some(SocketAddr::new(client, peer.port()))
 }
 
-/// An address as proxies write it: some add the port.
+/// Parses an address from `X-Forwarded-For`, to which some proxies add a port.
 fn address(text: &str) -> Option<IpAddr> {
     let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
     text.trim_matches(['[', ']']).parse().ok().or_else(with_port)
@@ -58,15 +58,15 @@ mod tests {
         assert_eq!(client("127.0.0.1", "203.0.113.7"), "203.0.113.7");
         assert_eq!(client("::ffff:127.0.0.1", "2001:db8::1"), "2001:db8::1");
         assert_eq!(client("127.0.0.1", "203.0.113.7, 10.1.1.1"), "203.0.113.7");
-        // The first one was written by whoever came from the second.
+        // The first address was supplied by the untrusted client at the second.
         assert_eq!(client("127.0.0.1", "192.0.2.1, 203.0.113.7"), "203.0.113.7");
         assert_eq!(client("203.0.113.9", "192.0.2.1"), "203.0.113.9");
         assert_eq!(client("127.0.0.1", "192.0.2.1:5, [2001:db8::1]:7"), "2001:db8::1");
-        // Who is on the machine of a proxy is there, and not here.
+        // A client on a remote proxy's loopback counts as that proxy's address.
         assert_eq!(client("10.1.1.1", "127.0.0.1"), "10.1.1.1");
         assert_eq!(client("127.0.0.1", "::1, 10.1.1.1"), "10.1.1.1");
         assert_eq!(client("127.0.0.1", "127.0.0.1"), "127.0.0.1");
-        // Nobody becomes the proxy by writing what cannot be read.
+        // An invalid entry must not make a client count as the proxy itself.
         assert_eq!(client("127.0.0.1", "unknown, 10.1.1.1"), "");
         assert_eq!(client("127.0.0.1", "\u{ff}, 203.0.113.7"), "203.0.113.7");
     }

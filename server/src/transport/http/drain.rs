@@ -1,4 +1,4 @@
-//! `POST /drain?over_ms=60000`: an operator has this server emptied.
+//! `POST /drain?over_ms=60000`: lets an operator drain this server.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{monitoring, query};
 use crate::config::DRAIN_MS_RANGE;
 use crate::net::reply::{Reply, text};
 
-/// Begins with it for this operator, if it has not begun; answers how the server stands. 202 says that it is new.
+/// Starts a drain and responds with the server's status: 202 if the drain is new, 200 if one was already running.
 pub(super) async fn begin(
     Operator(who): Operator,
     exchange: Exchange,

@@ -1,4 +1,4 @@
-//! How a connection begins: as it is, or within TLS, of a client or of another server.
+//! The start of a connection: detects plain HTTP, client TLS or peer TLS, and performs the handshake.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use crate::net::remote::Channel;
 use crate::net::reply::{Reply, text};
 use crate::net::stream::{Socket, Stream};
 
-/// Takes a connection as it is, or within TLS; none where that fails.
+/// Accepts a connection as plain text or TLS. Returns `None` if the handshake fails.
 pub(super) async fn enter(
     stream: TcpStream,
     peer: SocketAddr,
@@ -56,7 +56,7 @@ pub(super) async fn enter(
     let entered = timeout(HANDSHAKE, handshake).await;
     match entered.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(entered) => Some(entered),
-        // Clients look at certificates, scanners come by: that is no news.
+        // Clients that reject the certificate and port scanners are routine, so log only at debug level.
         Err(error) if for_clients.is_some() && !is_server => {
             tracing::debug!(%peer, "TLS handshake with a client failed: {error}");
             None
@@ -70,14 +70,14 @@ pub(super) async fn enter(
     }
 }
 
-/// Whether who has connected begins to speak TLS. It waits for the first byte.
+/// Waits for the first byte and returns whether it starts a TLS handshake.
 async fn speaks_tls(stream: &TcpStream) -> bool {
     let mut first = [0];
-    // Whoever has gone is noticed by who reads.
+    // A closed connection is detected by the next read.
     matches!(stream.peek(&mut first).await, Ok(1)) && first == [TLS_HANDSHAKE]
 }
 
-/// The answer to who speaks no TLS where it is spoken. A browser follows it by itself.
+/// The response to a plain request when TLS is required: a redirect to `https`, or 400 for a WebSocket upgrade.
 pub(super) fn send_to_tls(request: &Request<Body>) -> Reply {
     let advice = "TLS is required: connect to https:// or wss://\n";
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
@@ -92,9 +92,9 @@ pub(super) fn send_to_tls(request: &Request<Body>) -> Reply {
     reply
 }
 
-/// The first byte of who wants to speak TLS; no HTTP request begins with it.
+/// The first byte of a TLS handshake. No HTTP request starts with it.
 const TLS_HANDSHAKE: u8 = 22;
-/// How much is heard of somebody whose TLS has only begun: twice what browsers say until then.
+/// The input limit for an unauthenticated TLS handshake: twice what browsers send by that point.
 const UNPROVED_BYTES: u32 = 4096;
-/// How long the beginning of TLS may take.
+/// Timeout for the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);

@@ -72,7 +72,7 @@ pub(super) fn unknown_route() -> Reply {
     ApiError::from(error).into_response()
 }
 
-/// The router adds the `Allow` header.
+/// The 405 response. The router adds the `Allow` header.
 pub(super) async fn wrong_method(method: Method) -> ApiError {
     let message = format!("method {method} not allowed; use one from the Allow header");
     let error = Error::new(ErrorCode::InvalidArgument, message);

@@ -72,7 +72,7 @@ pub(super) struct Takeover {
 }
 
 impl Takeover {
-    /// Detaches it, together with the headers that the middleware has added.
+    /// Detaches the takeover from a response, together with the headers that the middleware has added.
     pub(super) fn from_reply(reply: &mut Reply) -> Option<Self> {
         let mut takeover = Arc::into_inner(reply.extensions_mut().remove::<Arc<Self>>()?)?;
         reply.headers_mut().remove(CONTENT_LENGTH);
@@ -100,7 +100,8 @@ fn subscription(query: &Query<'_>) -> Result<Subscribe, Error> {
         .deletions(true))
 }
 
-/// The header takes precedence, because `EventSource` reconnects with its original URL.
+/// The cursor to resume from. `Last-Event-ID` takes precedence over the query, because `EventSource` reconnects
+/// with its original URL.
 fn cursor(request: &Parts) -> Result<Option<Cursor>, Error> {
     let (field, text) = match request.headers.get("last-event-id").filter(|id| !id.is_empty()) {
         Some(id) => ("Last-Event-ID", Some(String::from_utf8_lossy(id.as_bytes()).into_owned())),

@@ -1,4 +1,4 @@
-//! The web console and the browser client, from the files in the binary.
+//! Serves the web console and the browser client from the files embedded in the binary.
 
 use std::net::SocketAddr;
 
@@ -19,7 +19,7 @@ use crate::net::reply::{Reply, text};
 use crate::service::Service;
 use crate::transport::http::assets::{self, Asset};
 
-/// Answers a request for a file.
+/// Responds to a request for an embedded file.
 pub(super) async fn serve(exchange: Exchange, request: Request<Body>) -> Reply {
     let (local, service) = (exchange.remote.local, exchange.service());
     let path = request.uri().path();
@@ -87,18 +87,18 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
     })
 }
 
-/// The tag of the form that is sent: the compressed one is another representation.
+/// The ETag of the representation being sent. The gzipped form has its own.
 fn etag(asset: &Asset, gzip: bool) -> String {
     let tag = asset.etag.trim_matches('"');
     if gzip { format!("\"{tag}-gzip\"") } else { format!("\"{tag}\"") }
 }
 
-/// Whether a character that an authority may have means something else within a policy.
+/// Whether a character of a `Host` header could have a special meaning in a Content Security Policy.
 const fn of_a_policy(c: char) -> bool {
     !matches!(c, 'a'..='z' | 'A'..='Z' | '0'..='9' | '.' | '-' | '_' | ':' | '[' | ']')
 }
 
-/// What the console may load and where it may connect: this server and the other members.
+/// The console's Content Security Policy, which allows connections to this server and the other members.
 fn policy(
     headers: &HeaderMap,
     local: SocketAddr,
@@ -106,7 +106,7 @@ fn policy(
     page: &'static Asset,
 ) -> String {
     let mut connect = String::from("'self'");
-    // Where pages may come from, there are servers that this one may go on with.
+    // Allowed origins may be other servers that the console can fail over to.
     let access = service.context.access();
     let others = access.allow_origins.iter().cloned().chain(service.console_origins(local));
     for source in others.filter_map(|origin| Some(format!(" ws{}", origin.strip_prefix("http")?))) {
@@ -129,7 +129,8 @@ fn policy(
     )
 }
 
-/// Allows what stands in the page itself within this tag, by its digest. The examples are whole in one file.
+/// The CSP hashes that allow a page's inline elements with this tag. The examples are single files with inline
+/// code.
 fn inline(page: &'static Asset, tag: &str) -> String {
     let text = str::from_utf8(page.plain()).unwrap_or_default();
     let (begin, end) = (format!("<{tag}>"), format!("</{}>", tag.split(' ').next().unwrap_or(tag)));

@@ -1,4 +1,4 @@
-//! `POST /members?add=4=ws://10.0.0.4:7101/peer`: an operator changes the servers of the cluster.
+//! `POST /members?add=4=ws://10.0.0.4:7101/peer`: lets an operator change the cluster's membership.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ pub(super) async fn change(Operator(who): Operator, exchange: Exchange, uri: Uri
     apply(&uri, &who, exchange.service()).await
 }
 
-/// Does what this operator asks for. 200 says that all is so; 202 that it is under way, or not yet possible, and is to be asked for
-/// again; 409 that it stays as it was.
+/// Applies a membership change. 200 means that it is in effect, 202 that it is in progress or not possible yet and
+/// should be requested again, and 409 that it was refused.
 async fn apply(uri: &Uri, who: &str, service: &Service) -> Reply {
     let Some(change) = read(&query::single(uri)) else {
         let message =
@@ -61,7 +61,7 @@ async fn apply(uri: &Uri, who: &str, service: &Service) -> Reply {
     }
 }
 
-/// Whether somebody takes connections where a server is said to be. Who it is, the link to it shows.
+/// Whether a TCP connection to a peer URL succeeds. The peer handshake verifies the server's identity later.
 async fn is_reached(url: &str) -> bool {
     let uri: Uri = url.parse().unwrap_or_default();
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
@@ -69,7 +69,7 @@ async fn is_reached(url: &str) -> bool {
     timeout(PATIENCE, connecting).await.is_ok_and(|connected| connected.is_ok())
 }
 
-/// How long that may take.
+/// Timeout for checking that a peer URL is reachable.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 fn read(query: &str) -> Option<MemberChange> {

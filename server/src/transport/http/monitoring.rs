@@ -53,7 +53,8 @@ pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
     in_json(StatusCode::OK, &checkup.webhooks(webhooks.filter(|all| !all.is_empty())))
 }
 
-/// The metrics, in the form that is asked for: Prometheus asks for OpenMetrics, people for neither.
+/// Serves the metrics as OpenMetrics if the `Accept` header asks for it, and otherwise in the Prometheus text
+/// format.
 pub(super) async fn metrics(exchange: Exchange, headers: HeaderMap) -> Reply {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     let open = accept.is_some_and(|accept| accept.contains("application/openmetrics-text"));
@@ -63,9 +64,9 @@ pub(super) async fn metrics(exchange: Exchange, headers: HeaderMap) -> Reply {
     };
     let answers = timeout(SCRAPE_PATIENCE, exchange.is_readable()).await.unwrap_or(false);
     let service = Arc::clone(exchange.service());
-    // However many ask, it takes the processors of links no more than once at a time.
+    // Render one scrape at a time, so that concurrent scrapes do not take more CPU from clients.
     let _turn = exchange.service().scrapes.acquire().await;
-    // To count a hundred thousand open files takes long, and links must not wait for that.
+    // Counting a hundred thousand open files is slow and must not block this shard's connections.
     let body = spawn_blocking(move || service.metrics_text(answers, open)).await;
     let body = body.expect("a panic ends the process");
     let mut reply = text(StatusCode::OK, body);
@@ -78,7 +79,8 @@ async fn is_available(exchange: &Exchange) -> bool {
     timeout(PATIENCE, exchange.is_readable()).await.unwrap_or(false)
 }
 
-/// How long a lookup may take that only asks whether it would be answered: more than one waits for a leader.
+/// Timeout for the read that probes availability. Longer than a read waits for a leader.
 const PATIENCE: Duration = Duration::from_millis(1500);
-/// The same for metrics, which somebody waits for who asks many servers. Clients ask another server after this time.
+/// Timeout for the availability probe of a metrics scrape. It is short because a scraper polls many servers, and
+/// clients try another server after this time.
 const SCRAPE_PATIENCE: Duration = Duration::from_millis(250);

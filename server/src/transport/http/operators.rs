@@ -1,4 +1,4 @@
-//! What is for operators: who may see it, and the pages themselves.
+//! Authorization of operator endpoints, and the `Host` check against DNS rebinding.
 
 use std::net::IpAddr;
 
@@ -14,40 +14,40 @@ use crate::net::reply::{Reply, text};
 use crate::net::upgrade::values;
 use crate::service::Service;
 
-/// Who asks for a page.
+/// The privilege level of an HTTP request.
 pub(super) enum Asks {
     /// An operator, whose token may have a revocation that this server has missed.
     Operator(Grant),
-    /// Somebody at the address for other servers and operators, who may read what is no secret.
+    /// A caller on the internal listener, who may read status and metrics but no secrets.
     Reader,
-    /// Anybody.
+    /// Any other caller.
     Stranger,
 }
 
-/// Who asks, as far as a request tells.
+/// Determines a request's privilege level from its token and its listener.
 pub(super) fn who_asks(headers: &HeaderMap, remote: &Remote, service: &Service) -> Asks {
     let from = address(headers, remote, service);
     let grant = shown_token(headers).and_then(|it| service.log_in(from, Some(it), false).ok()?);
     if remote.is_inside && is_own_name(headers, service) {
-        // Everybody there may, but for pages that pose as one of this server.
+        // The internal listener needs no token. The `Host` check excludes web pages that use DNS rebinding.
         return Asks::Reader;
     }
     grant.filter(|grant| grant.rights.admin).map_or(Asks::Stranger, Asks::Operator)
 }
 
-/// Where a request comes from, through whatever proxies.
+/// The client's IP address, taking trusted proxies into account.
 pub(super) fn address(headers: &HeaderMap, remote: &Remote, service: &Service) -> IpAddr {
     let trusted = &service.context.config.trust_proxies;
     client_address::client(headers, remote.peer, trusted).unwrap_or(remote.peer).ip()
 }
 
-/// What a request shows as `Authorization: Bearer …`.
+/// The token in a request's `Authorization: Bearer …` header.
 pub(super) fn shown_token(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("Bearer").then_some(token)
 }
 
-/// Asks for a token, or for the key of this server.
+/// The 401 response that asks for an admin token or the operator key.
 pub(super) fn ask_for_token(request: &Request<Body>, remote: &Remote, service: &Service) -> Reply {
     let (path, headers) = (request.uri().path(), request.headers());
     let advice = if is_own_name(headers, service) {
@@ -98,9 +98,9 @@ fn is_proxied(request: &Request<Body>, remote: &Remote) -> bool {
         || values(headers, &CONNECTION).any(|value| value.eq_ignore_ascii_case("upgrade"))
 }
 
-/// Whether a request asks for this server by a name that it is known by. A page can make a name of its own lead
-/// here, and would read whatever that name is shown. It has no way to do so with an address, nor with a name
-/// that only a local network knows.
+/// Whether the `Host` header is a name that this server is known by, which guards against DNS rebinding. An
+/// attacker's page can point its own domain here, but not an IP address or a name that only a local network
+/// resolves.
 pub(super) fn is_own_name(headers: &HeaderMap, service: &Service) -> bool {
     let Some(host) = headers.get(HOST) else { return true };
     let Some(host) = host.to_str().ok().and_then(|host| host.parse::<Authority>().ok()) else {
@@ -118,7 +118,7 @@ pub(super) fn is_own_name(headers: &HeaderMap, service: &Service) -> bool {
     is_local || name.parse::<IpAddr>().is_ok() || known.any(is_known)
 }
 
-/// The ends of names that no public server gives out.
+/// Domain suffixes that public DNS does not resolve.
 const LOCAL: [&str; 4] = [".local", ".internal", ".localhost", ".home.arpa"];
 
 #[cfg(test)]

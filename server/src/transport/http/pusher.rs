@@ -61,7 +61,7 @@ struct AppRequest<'a> {
 }
 
 impl<'a> AppRequest<'a> {
-    /// Only a refused request counts against the rate limit of its address.
+    /// Verifies a request's signature. Only a refused request counts against the rate limit of its address.
     fn authenticate(
         exchange: &'a Exchange,
         head: &'a Parts,

@@ -11,7 +11,7 @@ use crate::protocol::json::bodies::QUOTED_BYTES;
 pub(super) struct Query<'a>(pub(super) &'a Uri);
 
 impl Query<'_> {
-    /// Errors do not repeat the value, which may be a token.
+    /// The decoded value of a parameter. Errors do not repeat the value, which may be a token.
     pub(super) fn text(&self, name: &str) -> Result<Option<String>, Error> {
         let pairs =
             self.0.query().unwrap_or_default().split('&').filter_map(|it| it.split_once('='));
@@ -37,7 +37,7 @@ impl Query<'_> {
         self.name(name)?.ok_or_else(missing)
     }
 
-    /// A number or a boolean.
+    /// A parameter that is a number or a boolean.
     pub(super) fn value<T: Json>(&self, name: &str) -> Result<Option<T>, Error> {
         self.text(name)?.map(|text| parse(name, &text)).transpose()
     }

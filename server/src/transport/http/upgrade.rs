@@ -1,4 +1,4 @@
-//! From an HTTP request to a link: the WebSocket handshake, and which pages may do it.
+//! The WebSocket handshake for clients, with its connection limits and origin check.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::service::Service;
 use crate::service::url_choice::UrlChoice;
 use crate::transport::placement::{Admission, Purpose, Upgraded};
 
-/// A WebSocket URL without a path also connects.
+/// Serves `/`: a WebSocket upgrade, so that a URL without a path also connects, or else the console.
 pub(super) async fn client_or_console(exchange: Exchange, request: Request<Body>) -> Reply {
     if request.headers().contains_key(UPGRADE) {
         client(exchange, request).await
@@ -42,7 +42,7 @@ pub(super) async fn peer(exchange: Exchange, request: Request<Body>) -> Reply {
     reply.await
 }
 
-/// Upgrades a client, or says why not.
+/// Upgrades a client's request, or responds with the reason for refusing it.
 pub(super) async fn client(Exchange { remote, host }: Exchange, request: Request<Body>) -> Reply {
     let service = &host.shard.service;
     let context = &service.context;
@@ -53,7 +53,7 @@ pub(super) async fn client(Exchange { remote, host }: Exchange, request: Request
     if let Err(error) = check_origin(request.headers(), remote.local, service) {
         return ApiError::from(error).into_text();
     }
-    // Unlike the tokens of HTTP, subprotocols differ by case: a client checks what it gets back.
+    // Unlike HTTP tokens, subprotocols are case-sensitive, and clients check the one in the response.
     let offered = values(request.headers(), &SEC_WEBSOCKET_PROTOCOL).any(|it| it == SUBPROTOCOL);
     if request.headers().contains_key(SEC_WEBSOCKET_PROTOCOL) && !offered {
         let message = format!("unsupported subprotocol; use {SUBPROTOCOL}\n");
@@ -124,7 +124,7 @@ fn check_proxy_settings(headers: &HeaderMap, ip: IpAddr, context: &Context) {
     context.throttled_log.warn("proxy", &format!("{problem}: address={ip}"));
 }
 
-/// Refuses one link more than there may be.
+/// Logs and counts a connection over `max_connections`, and returns its error.
 fn full(context: &Context) -> Error {
     let most = context.config.tuning.max_connections;
     let complaint = format!(
@@ -152,9 +152,9 @@ pub(super) fn check_origin(
     Err(error.code(ErrorCode::Forbidden))
 }
 
-/// Whether the page that connects may. Clients that are no pages send no origin.
+/// Whether the request's `Origin` is allowed. Clients other than browsers send none.
 ///
-/// The `Host` header is not asked: a page of a name that was made to point here would name itself.
+/// The origin is not compared with the `Host` header, because after DNS rebinding both name the attacker's domain.
 fn origin_allowed(headers: &HeaderMap, local: SocketAddr, service: &Service) -> bool {
     let mut origins = headers.get_all(ORIGIN).iter();
     let Some(origin) = origins.next() else { return true };
@@ -164,7 +164,7 @@ fn origin_allowed(headers: &HeaderMap, local: SocketAddr, service: &Service) -> 
     let Ok(origin) = origin.to_str() else { return false };
     let context = &service.context;
     let listed = context.access().allow_origins.iter().any(|it| origin_matches(origin, it));
-    // The console of any member may: it goes on with another server when its own is lost.
+    // Any member's console is allowed, because it fails over to another server when its own is lost.
     let own = service.console_origins(local).any(|it| it == origin);
     listed || own || context.is_for_this_machine() && is_loopback_origin(origin)
 }

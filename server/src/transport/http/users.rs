@@ -1,5 +1,5 @@
-//! `GET /v1/users/{name}`: a lookup for programs that keep no link. Who may ask, what is answered and how fresh that is,
-//! is as with `GetUserAddress`.
+//! `GET /v1/users/{name}`: a lookup for programs without a WebSocket. Permissions, response and consistency are
+//! those of `GetUserAddress`.
 
 use std::iter::once;
 
@@ -31,7 +31,7 @@ pub(super) async fn look_up(api: Api, uri: Uri) -> Result<Reply, ApiError> {
     Ok(answer(&name, user, found.revision))
 }
 
-/// The payload of `UserAddress`.
+/// Streams the response body, which is the payload of `UserAddress`.
 fn answer(name: &Username, user: User, revision: Revision) -> Reply {
     let mut head = r#"{"users":[{"username":"#.to_owned();
     name.write(&mut head);

@@ -1,4 +1,4 @@
-//! What the replica says in one round, sorted by who is to hear it.
+//! The replica's output of one round, grouped by recipient.
 
 use rollcall_replica::Output;
 use rollcall_replica::consensus::StopReason;
@@ -9,15 +9,14 @@ use rollcall_shared::id::NodeId;
 use crate::backend::Due;
 use crate::backend::cluster::peers::ToPeer;
 
-/// All outputs of a round.
 pub(super) struct Round {
-    /// What is due to the shards.
+    /// Output for the shards.
     pub(super) due: Due,
-    /// What is due to other servers, and on which link.
+    /// Output for peers, with the connection to use.
     pub(super) to_peers: Vec<(NodeId, PeerLink, ToPeer)>,
-    /// The servers of the cluster, if they are others now.
+    /// The new member list, if it changed.
     pub(super) members: Option<Members>,
-    /// Whether the server ends, and why.
+    /// Set if the server must stop.
     pub(super) stop: Option<StopReason>,
 }
 

@@ -19,13 +19,13 @@ const STALL: Duration = Duration::from_millis(400);
 pub(super) struct Stalls {
     /// When the event loop last woke up or began to wait.
     turned: Instant,
-    /// The last record given to the storage.
+    /// The number of the last record passed to the storage.
     given: Lsn,
-    /// Since when the storage has had records and completed none.
+    /// Since when the storage has had pending records without completing any.
     storing_since: Option<Instant>,
-    /// How many election delays were logged.
+    /// The number of election delays at the last check, used to log only new ones.
     delays: u64,
-    /// The stall of the event loop and the stall of the disk that are not logged yet.
+    /// An event loop stall that is not logged yet, with its cause. `of_disk` is the same for a disk stall.
     of_loop: Option<(&'static str, Duration)>,
     of_disk: Option<Duration>,
 }
@@ -36,13 +36,13 @@ impl Stalls {
         Self { turned: now, given: Lsn(0), storing_since, delays: 0, of_loop, of_disk }
     }
 
-    /// The event loop woke up, after waiting for `deadline` at the latest.
+    /// Records that the event loop woke up. `deadline` is the latest time at which it should have.
     pub(super) fn handle_wakeup(&mut self, now: Instant, deadline: Option<Instant>) {
         let due = deadline.map_or(now, |deadline| deadline.max(self.turned));
         self.turn(now, due, "late_wakeup");
     }
 
-    /// The event loop finished a round.
+    /// Records that the event loop finished a round.
     pub(super) fn handle_round_end(&mut self, now: Instant) {
         self.turn(now, self.turned, "long_round");
     }
@@ -52,25 +52,26 @@ impl Stalls {
         let lost = now.since(from);
         if lost >= STALL {
             self.of_loop = Some((cause, lost));
-            // The disk may have finished long ago, unnoticed.
+            // Do not count an event loop stall as disk time: the disk may have finished long before the loop
+            // noticed.
             self.storing_since = self.storing_since.map(|since| since + lost);
         }
     }
 
-    /// A record was given to the storage in this round.
+    /// Records that a journal record was passed to the storage in this round.
     pub(super) fn handle_store(&mut self) {
         self.given = Lsn(self.given.0 + 1);
         self.storing_since.get_or_insert(self.turned);
     }
 
-    /// The records up to `through` were found durable in this round.
+    /// Records that the storage reported the records up to `through` as durable in this round.
     pub(super) fn handle_stored(&mut self, through: Lsn) {
         let waited = self.storing_since.map(|since| self.turned.since(since));
         self.of_disk = waited.filter(|waited| *waited >= STALL).or(self.of_disk);
         self.storing_since = (through < self.given).then_some(self.turned);
     }
 
-    /// Logs what was found since the last call. Each cause is throttled separately.
+    /// Logs the stalls and election delays found since the last call. Each cause is throttled separately.
     pub(super) fn log(&mut self, log: &ThrottledLog, replica: &Replica) {
         let consensus = replica.consensus();
         if let Some((cause, lost)) = self.of_loop.take() {

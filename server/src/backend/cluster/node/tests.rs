@@ -1,4 +1,4 @@
-//! The node with a storage and with links that fail, without sockets.
+//! Tests of the node with failing storage and peer connections, without sockets.
 
 use rollcall_replica::Format;
 use rollcall_replica::consensus::journal::Record;
@@ -10,7 +10,7 @@ use crate::backend::cluster::storage::Memory;
 use crate::config::Config;
 use crate::context::Context;
 
-/// A disk that says of the first record that it is not there; whoever asks again has not listened.
+/// Storage that fails on the first poll and panics if it is polled again.
 #[derive(Default)]
 struct Broken {
     asked: bool,
@@ -25,7 +25,7 @@ impl Storage for Broken {
     }
 }
 
-/// A node of one of two servers, and who hears why it ends.
+/// Creates the node of one server in a cluster of two, and the receiver of its stop reason.
 fn node(storage: Box<dyn Storage>) -> (Node, oneshot::Receiver<Over>) {
     let members = vec![(NodeId(2), "ws://127.0.0.1:7102/peer".to_owned())];
     let config = Config { members, ..Config::default() };
@@ -55,7 +55,7 @@ async fn a_record_that_cannot_be_stored_ends_the_server() {
     let (_to_copy, copies) = mpsc::channel(1);
     let shard = async {
         assert!(matches!(over.await, Ok(Err(RunError::Storage))));
-        // The node goes on until its shards have ended, and asks the disk nothing more.
+        // The node keeps running until its shards exit, and does not poll the storage again.
         to_node.send(Vec::new()).await.unwrap();
         drop(to_node);
     };
@@ -76,7 +76,7 @@ async fn a_link_that_takes_nothing_is_given_up_and_told_so() {
     assert!(matches!(due.try_recv(), Ok(ToPeer::Frames(_))), "it says HELLO");
     let filler = node.peers[&peer].outbox.due.try_send(ToPeer::Frames(Vec::new()));
     assert!(filler.is_ok(), "now it is full");
-    // The next sign of life finds no room.
+    // The next heartbeat finds the queue full.
     while !node.peers.is_empty() {
         let wait = node.replica.poll_timeout().unwrap().since(clock::now());
         tokio::time::sleep(wait).await;

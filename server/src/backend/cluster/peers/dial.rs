@@ -1,4 +1,4 @@
-//! Dials another server, again and again, for as long as this one runs.
+//! Dials a peer, and redials whenever the connection is lost.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,11 +24,11 @@ use super::{Peers, headers};
 use crate::net::metered_stream::Metered;
 use crate::net::stream::{Socket, Stream};
 
-/// Why a server could not be linked.
+/// Why dialling a peer failed.
 enum Fault {
-    /// It was not reached.
+    /// The peer could not be reached.
     Unreachable(String),
-    /// It is another one than it should be, or does not want this one; and a word for counting.
+    /// The peer is the wrong server or refused the connection. Holds a metric label and a message.
     Refused(&'static str, String),
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn keep_linked(peers: Rc<Peers>, to: NodeId) {
                 let refused =
                     matches!(end, End::Refused(_) | End::Closed(CloseReason::Violation(_)));
                 failures += usize::from(refused);
-                // One that says so wants to be dialled anew at once.
+                // These close reasons call for an immediate reconnect.
                 let joined = matches!(end, End::Closed(CloseReason::Joined | CloseReason::Members));
                 if joined || since.elapsed() > STEADY {
                     pause = PAUSE;
@@ -66,7 +66,8 @@ pub(super) async fn keep_linked(peers: Rc<Peers>, to: NodeId) {
             }
             Err(Fault::Unreachable(why)) => {
                 let text = format!("server {to} is unreachable at {url}: {why}; retrying");
-                // Servers that are started together need not be there at the same moment.
+                // Servers of a cluster start at slightly different times, so the first failures are logged only at
+                // debug level.
                 if pause == PAUSE_MAX {
                     peers.tell_lost(to, &text);
                 } else {
@@ -94,7 +95,7 @@ async fn dial(peers: &Peers, to: NodeId, url: &str) -> Result<Dialled, Fault> {
         Ok(connected) => connected.map_err(|error| unreachable(&error))?,
         Err(_) => return Err(unreachable(&"connection timed out")),
     };
-    // Messages must not wait for more of them.
+    // Disable Nagle's algorithm so that small frames are sent at once.
     let _ = stream.set_nodelay(true);
     let address = stream.peer_addr().map_err(|error| unreachable(&error))?;
     let stream = match &peers.context().cluster_secret {
@@ -119,12 +120,12 @@ async fn dial(peers: &Peers, to: NodeId, url: &str) -> Result<Dialled, Fault> {
     };
     let other = recognise(peers, to, &response)?;
     let chosen = response.headers().get(SEC_WEBSOCKET_PROTOCOL).and_then(|it| it.to_str().ok());
-    // An upgrade without one of those that were offered has failed above.
+    // The handshake above has already failed if the peer chose no offered subprotocol.
     let format = choose(chosen.into_iter()).unwrap_or_default();
     Ok((other, format, socket, address))
 }
 
-/// Checks that who answered is who was dialled.
+/// Checks that the responding server is the one that was dialled.
 fn recognise<B>(peers: &Peers, to: NodeId, response: &Response<B>) -> Result<Introduction, Fault> {
     let other = headers::introduced(response.headers()).ok_or_else(|| {
         Fault::Refused("malformed", "the peer did not identify itself".to_owned())
@@ -171,13 +172,13 @@ fn fault_of(error: tungstenite::Error) -> Fault {
     }
 }
 
-/// The first pause between two tries.
+/// The initial pause between connection attempts.
 const PAUSE: Duration = Duration::from_millis(10);
 /// How often to check whether a connection has become necessary.
 const IDLE: Duration = Duration::from_millis(100);
-/// The longest pause.
+/// The maximum pause between connection attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How long a link must last for the next pause to be the first again.
+/// A connection that lasts this long resets the backoff.
 const STEADY: Duration = Duration::from_secs(1);
-/// How long a connection may take to be made, and again to become a WebSocket.
+/// Timeout for each of the TCP connect, the TLS handshake and the WebSocket upgrade.
 const PATIENCE: Duration = Duration::from_secs(1);

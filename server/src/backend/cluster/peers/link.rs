@@ -1,7 +1,6 @@
-//! The driver of one link to another server: bytes to frames and back.
+//! The driver of one peer connection: encodes and decodes frames without interpreting them.
 //!
-//! Reads and writes at the same time, so that two servers that both write never wait for each
-//! other. What a frame says is not looked at.
+//! It reads and writes concurrently, so two servers that both write cannot deadlock.
 
 use std::convert::Infallible;
 use std::io;
@@ -28,25 +27,25 @@ use crate::backend::cluster::report::Report;
 use crate::net::metered_stream::Metered;
 use crate::runtime::clock;
 
-/// How a link ended.
+/// Why a peer connection closed.
 #[derive(Debug)]
 pub(super) enum End {
-    /// It broke, or the other server went away.
+    /// The connection broke or the peer went away.
     Lost(String),
-    /// A newer link to the same server takes its place.
+    /// A newer connection to the same peer replaced this one.
     Replaced,
-    /// This server closed it, or the other one to begin anew.
+    /// This server closed the connection, or the peer closed it in order to reconnect.
     Closed(CloseReason),
-    /// The other server sent what is no frame.
+    /// The peer sent an invalid message.
     Garbage(String),
-    /// The other server closed it for cause.
+    /// The peer closed the connection with a protocol error.
     Refused(String),
 }
 
 type Socket = WebSocketStream<Metered>;
 
-/// Carries frames until the link ends. Its socket is closed in good order beside what comes next: a
-/// server that answers nothing must not hold up the next link to it.
+/// Carries frames until the connection ends. The closing handshake runs in the background, so that an unresponsive
+/// peer does not delay the next connection.
 pub(super) async fn drive(
     peers: &Peers,
     peer: NodeId,
@@ -57,7 +56,8 @@ pub(super) async fn drive(
 ) -> End {
     let (mut sink, mut stream) = socket.split();
     let stuck = async {
-        // What is due is written first; where that takes long the other server takes nothing.
+        // After the node drops the outbox, allow a short time to flush. A longer flush means that the peer is not
+        // reading.
         let _ = given_up.await;
         sleep(LINGER).await;
     };
@@ -70,14 +70,14 @@ pub(super) async fn drive(
     let bye = CloseFrame { code: end.code().into(), reason: end.reason().into() };
     let closing = async move {
         let _ = sink.send(Message::Close(Some(bye))).await;
-        // What still comes is thrown away, so that no reset overtakes the close frame.
+        // Drain incoming data, so that a TCP reset does not overtake the close frame.
         while let Some(Ok(_)) = stream.next().await {}
     };
     tokio::task::spawn_local(timeout(LINGER, closing));
     end
 }
 
-/// Passes on what comes, all that is there at once; only the end ends it.
+/// Forwards received frames to the node in batches, until the connection ends.
 async fn read(
     peers: &Peers,
     peer: NodeId,
@@ -125,7 +125,7 @@ async fn read(
     }
 }
 
-/// What a message is: a frame for the node, or nothing for it.
+/// Decodes a WebSocket message. Returns `None` for status reports, pings and pongs, which the node does not need.
 fn take(
     peers: &Peers,
     peer: NodeId,
@@ -158,7 +158,7 @@ fn take(
     }
 }
 
-/// Sends what is due, and now and then what this server says of itself.
+/// Sends queued frames, and this server's status report whenever it changes.
 async fn write(
     peers: &Peers,
     format: Format,
@@ -167,7 +167,7 @@ async fn write(
 ) -> End {
     let mut reports = interval(REPORT);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // First, for it says where clients reach the others; whoever hears from this one may be asked for that.
+    // The report goes first because it lists client URLs, which the peer may have to give to clients right away.
     let report = peers.published.report();
     if let Err(error) = sink.send(Message::text(report.encode())).await {
         return end_of(&error);
@@ -216,7 +216,7 @@ async fn write(
 }
 
 impl End {
-    /// What the other server is told: whether it was at fault.
+    /// The close code, which tells the peer whether it violated the protocol.
     const fn code(&self) -> u16 {
         match self {
             Self::Garbage(_) | Self::Closed(CloseReason::Violation(_)) => REFUSED,
@@ -244,7 +244,7 @@ fn end_of(error: &Error) -> End {
         Error::Protocol(
             tokio_tungstenite::tungstenite::error::ProtocolError::ResetWithoutClosingHandshake,
         ) => End::Lost("the connection was reset".to_owned()),
-        // The same within TLS.
+        // TLS reports a connection reset as an unexpected EOF.
         Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
             End::Lost("the connection was reset".to_owned())
         }
@@ -253,7 +253,7 @@ fn end_of(error: &Error) -> End {
     }
 }
 
-/// Buffers for few links that carry much, and the bound of a frame.
+/// WebSocket settings for peer connections: buffers sized for a few busy connections, and the frame size limit.
 pub(super) fn config() -> WebSocketConfig {
     WebSocketConfig::default()
         .read_buffer_size(READ_BUFFER_BYTES)
@@ -263,22 +263,22 @@ pub(super) fn config() -> WebSocketConfig {
         .max_frame_size(Some(wire::MAX_FRAME_BYTES))
 }
 
-/// Close code: the other server is at fault.
+/// Close code for a protocol violation by the peer.
 const REFUSED: u16 = 4100;
-/// Close code: nobody is.
+/// Close code for all cases other than a protocol violation.
 const AWAY: u16 = 1001;
-/// The most bytes of a close frame's reason.
+/// Maximum length of a close frame's reason.
 const REASON_BYTES: usize = 123;
-/// Frames handed to the node at once, the most.
+/// Maximum frames per batch for the node.
 const BATCH_FRAMES: usize = 256;
-/// Bytes of frames handed to the node at once, after which no more are gathered.
+/// A batch for the node is closed once it reaches this size.
 const BATCH_BYTES: usize = 256 * 1024;
-/// Batches of the node written in one go, the most.
+/// Maximum number of the node's batches written before a flush.
 const TOGETHER: usize = 64;
-/// The library fills this many bytes with zeros before every attempt to read.
+/// Kept small, because the library zeroes this many bytes before every read.
 const READ_BUFFER_BYTES: usize = 8 * 1024;
 const BUFFER_BYTES: usize = 32 * 1024;
-/// How often this server says what it is, where that has changed.
+/// How often to check whether this server's status report has changed and must be sent.
 const REPORT: Duration = Duration::from_millis(500);
 /// How long the closing handshake may take.
 const LINGER: Duration = Duration::from_secs(1);

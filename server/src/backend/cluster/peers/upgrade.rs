@@ -1,5 +1,4 @@
-//! From an HTTP request to a link between servers: what the other server says of itself, and the
-//! answer of those who keep the links.
+//! Upgrades an HTTP request to a peer connection, after checking the peer's credentials and identity.
 
 use axum::body::Body;
 use hyper::header::{HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
@@ -14,7 +13,7 @@ use crate::net::remote::{Channel, FORWARDED_FOR, Remote};
 use crate::net::reply::{Reply, text};
 use crate::net::upgrade::{handshake_key, switching, upgraded, values};
 
-/// Upgrades another server, or says why not.
+/// Upgrades a peer's request, or responds with the reason for refusing it.
 pub(crate) async fn server(
     request: Request<Body>,
     remote: Remote,
@@ -26,7 +25,7 @@ pub(crate) async fn server(
         Err(reply) => return *reply,
     };
     let headers = request.headers();
-    // Whoever a proxy speaks for is not of this machine.
+    // A request forwarded by a proxy does not count as local.
     let is_free = context.config.trusts_this_machine() && !headers.contains_key(FORWARDED_FOR);
     if remote.channel != Channel::Proved && !is_free {
         let why = "peer authentication required; give all servers the same --cluster-secret";
@@ -48,7 +47,7 @@ pub(crate) async fn server(
     };
     let (answer, admitted) = oneshot::channel();
     let question = Arrival::AsksToLink { from: from.clone(), wanted, answer };
-    // An error of either means that this server ends.
+    // Sending or receiving fails only if the server is stopping.
     let _ = arrivals.send(question).await;
     let own = match admitted.await {
         Ok(Ok(own)) => own,
@@ -79,7 +78,7 @@ async fn become_link(
     let _ = arrivals.send(link).await;
 }
 
-/// Refuses what does not even say which server it is.
+/// Refuses a request before the peer's identity is known.
 fn refuse(context: &Context, remote: &Remote, kind: &'static str, why: &str) -> Reply {
     context.metrics.peer_refused(kind);
     let from = remote.peer.ip();

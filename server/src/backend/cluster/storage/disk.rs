@@ -1,5 +1,5 @@
-//! Storage in a folder, as the node sees it: records are handed to a thread, and what is durable is
-//! heard from it. Nothing here waits for the disk.
+//! The node's side of disk storage. It hands records to the journal thread and learns which are durable, without
+//! ever blocking on the disk.
 
 mod keeper;
 mod writer;
@@ -24,24 +24,24 @@ use super::{Storage, StorageFailed};
 use crate::backend::folder::{DiskFile, DiskFolder};
 use crate::telemetry::metrics::StorageMetrics;
 
-/// A folder that was opened.
+/// A data directory that is open for writing.
 pub(crate) struct Opened {
-    /// What it held.
+    /// The recovered state.
     pub(crate) stored: Stored,
     journal: Journal<DiskFolder>,
     folder: DiskFolder,
 }
 
-/// A folder whose content was read, and nothing changed in it.
+/// A data directory that has been read but not modified.
 pub(crate) struct Read {
     folder: DiskFolder,
     recovered: Recovered,
 }
 
-/// Reads a folder that is locked.
+/// Reads a locked data directory.
 ///
 /// # Errors
-/// [`OpenError`] says what is wrong with what is in it.
+/// [`OpenError`] says what is wrong with its contents.
 pub(crate) fn read(folder: DiskFolder, node: NodeId) -> Result<Read, OpenError> {
     let begun = Instant::now();
     let recovered = rollcall_storage::recover_with(&folder, node, &AtOnce)?;
@@ -70,7 +70,7 @@ pub(crate) fn read(folder: DiskFolder, node: NodeId) -> Result<Read, OpenError> 
     Ok(Read { folder, recovered })
 }
 
-/// Reads snapshot and journal at the same time.
+/// Reads the snapshot and the journal in parallel.
 struct AtOnce;
 
 impl Together for AtOnce {
@@ -88,15 +88,15 @@ impl Together for AtOnce {
 }
 
 impl Read {
-    /// What it holds.
+    /// The recovered state.
     pub(crate) const fn stored(&self) -> &Stored {
         &self.recovered.stored
     }
 
-    /// Goes on with it. `seed` is random.
+    /// Opens the journal for writing. `seed` must be random.
     ///
     /// # Errors
-    /// The disk fails.
+    /// A disk operation fails.
     pub(crate) fn open(self, journal_bytes: u64, seed: u64) -> Result<Opened, OpenError> {
         let Self { folder, recovered } = self;
         let settings = Settings::scaled(journal_bytes);
@@ -105,29 +105,29 @@ impl Read {
     }
 }
 
-/// Storage in a folder.
+/// Storage in a data directory.
 pub(crate) struct Disk {
     shared: Arc<Shared>,
     given: Lsn,
     said: Lsn,
-    /// Until it is looked whether the disk goes on.
+    /// The timer for the next stall check.
     pause: Option<Pin<Box<Sleep>>>,
-    /// At what the journal's thread does, and at what the keeper's does.
+    /// Stall detectors for the journal thread and the snapshot thread.
     watches: [Watch; 2],
 }
 
-/// Whether the disk goes on with what one thread asks of it. It counts how often it looked: a process
-/// that was stopped for long has not looked, and so blames nobody.
+/// Detects a stalled disk operation on one thread. It counts checks instead of elapsed time, so a process that was
+/// suspended does not blame the disk.
 #[derive(Default)]
 struct Watch {
-    /// What the disk was doing when it looked last; see [`Asked`].
+    /// The [`Asked`] counter at the last check.
     seen: u64,
-    /// How often it has seen the disk do just that.
+    /// Consecutive checks that found the same operation in progress.
     looks: u32,
 }
 
 impl Watch {
-    /// Whether the disk has done nothing for too long.
+    /// Performs one check. Returns whether the disk has been stalled for too long.
     fn look(&mut self, asked: &Asked) -> bool {
         let now = asked.0.load(Ordering::Relaxed);
         self.looks = if now == self.seen && asked.is_busy() { self.looks + 1 } else { 0 };
@@ -136,13 +136,13 @@ impl Watch {
     }
 }
 
-/// What a thread has asked the disk to do: it rises with each thing that begins and each that ends, so
-/// it is odd while one is under way.
+/// A thread's disk activity counter. It is incremented when an operation starts and when it ends, so it is odd
+/// while one is in progress.
 #[derive(Default)]
 pub(super) struct Asked(AtomicU64);
 
 impl Asked {
-    /// Does something that the disk may take long for.
+    /// Runs a disk operation that may be slow, and marks it as in progress.
     pub(super) fn busy<T>(&self, work: impl FnOnce() -> T) -> T {
         self.0.fetch_add(1, Ordering::Relaxed);
         let done = work();
@@ -150,7 +150,7 @@ impl Asked {
         done
     }
 
-    /// The disk has done something, and goes on with more.
+    /// Records progress within a long disk operation.
     pub(super) fn goes_on(&self) {
         self.0.fetch_add(2, Ordering::Relaxed);
     }
@@ -160,36 +160,36 @@ impl Asked {
     }
 }
 
-/// What the node and the threads of the storage share.
+/// State shared by the node and the storage threads.
 pub(super) struct Shared {
     inbox: Mutex<Inbox>,
-    /// Something has come.
+    /// Signals new work in the inbox.
     come: Condvar,
     durable: AtomicU64,
     failed: AtomicBool,
-    /// The node.
+    /// Wakes the node.
     waker: AtomicWaker,
-    /// By the journal's thread.
+    /// Disk activity of the journal thread.
     pub(super) writing: Asked,
-    /// By the keeper's.
+    /// Disk activity of the snapshot thread.
     pub(super) keeping: Asked,
     /// Whether the snapshot thread must work without pauses.
     pub(super) is_urgent: AtomicBool,
     pub(super) metrics: StorageMetrics,
 }
 
-/// What the writer is to do.
+/// Pending work for the journal thread.
 #[derive(Default)]
 pub(super) struct Inbox {
-    /// In order. Bounded by what the replica lets wait for the disk.
+    /// Records to write, in order. The replica limits how many can wait for the disk.
     pub(super) records: VecDeque<Record>,
-    /// What the keeper has done.
+    /// Results from the snapshot thread.
     pub(super) kept: VecDeque<Kept>,
-    /// The node is gone.
+    /// Whether the node has dropped the storage.
     pub(super) closed: bool,
 }
 
-/// What the keeper has done.
+/// The result of a task of the snapshot thread. `None` means that the disk was full.
 pub(super) enum Kept {
     Spare(Option<DiskFile>),
     Snapshot(Option<rollcall_storage::Written>),
@@ -197,10 +197,10 @@ pub(super) enum Kept {
 }
 
 impl Disk {
-    /// Starts the threads.
+    /// Starts the journal thread and the snapshot thread.
     ///
     /// # Errors
-    /// One cannot be started.
+    /// A thread cannot be spawned.
     pub(crate) fn start(opened: Opened, metrics: StorageMetrics) -> std::io::Result<Self> {
         let Opened { journal, folder, .. } = opened;
         let shared = Arc::new(Shared::new(metrics));
@@ -214,7 +214,7 @@ impl Disk {
         Ok(Self { shared, given: Lsn(0), said: Lsn(0), pause: None, watches: Default::default() })
     }
 
-    /// Ready when the disk takes too long.
+    /// Ready when a disk operation has stalled for too long.
     fn poll_stuck(&mut self, cx: &mut Context<'_>) -> Poll<StorageFailed> {
         let Self { shared, pause, watches, .. } = self;
         loop {
@@ -228,7 +228,7 @@ impl Disk {
             }
             *pause = None;
             let [writing, keeping] = watches;
-            // Both are to look.
+            // `|` instead of `||`, so that both stall detectors are updated.
             if writing.look(&shared.writing) | keeping.look(&shared.keeping) {
                 tracing::error!(
                     "disk write timed out after {LOOKS} s; treating the disk as failed"
@@ -239,9 +239,9 @@ impl Disk {
     }
 }
 
-/// How long one thing the disk is asked to do may take (section 2 of docs/internals/replication.md), in looks.
+/// The timeout for one disk operation, in stall checks (section 2 of docs/internals/replication.md).
 const LOOKS: u32 = 10;
-/// The time between two looks.
+/// The interval between stall checks.
 const LOOK: Duration = Duration::from_secs(1);
 
 impl Storage for Disk {
@@ -285,18 +285,18 @@ impl Shared {
         }
     }
 
-    /// Changes the inbox and wakes the writer.
+    /// Modifies the inbox and wakes the journal thread.
     pub(super) fn tell(&self, change: impl FnOnce(&mut Inbox)) {
         change(&mut self.lock());
         self.come.notify_one();
     }
 
     fn lock(&self) -> MutexGuard<'_, Inbox> {
-        // Nothing panics while it is held, and a queue is a queue anyhow.
+        // Poisoning is harmless: nothing panics under this lock, and the queues stay valid.
         self.inbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What has come, if anything has.
+    /// Takes the pending work, if there is any.
     pub(super) fn take(&self) -> Option<Inbox> {
         let mut inbox = self.lock();
         if inbox.is_empty() { None } else { Some(inbox.take()) }
@@ -311,13 +311,13 @@ impl Shared {
         inbox.unwrap_or_else(PoisonError::into_inner).0.take()
     }
 
-    /// All records up to this one are durable.
+    /// Reports to the node that all records up to `through` are durable.
     pub(super) fn stored(&self, through: Lsn) {
         self.durable.store(through.0, Ordering::Release);
         self.waker.wake();
     }
 
-    /// Says that the disk has failed.
+    /// Logs a disk failure and reports it to the node.
     pub(super) fn fail(&self, why: &rollcall_storage::Failed, folder: &Path) {
         let hint = match why.why.kind() {
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
@@ -352,7 +352,7 @@ mod tests {
 
     use super::*;
 
-    /// Storage whose disk does only what the test says.
+    /// A `Disk` without threads, whose progress the test controls.
     fn disk() -> Disk {
         let shared = Arc::new(Shared::new(StorageMetrics::default()));
         Disk { shared, given: Lsn(0), said: Lsn(0), pause: None, watches: Default::default() }
@@ -391,7 +391,7 @@ mod tests {
             disk.shared.writing.0.store(2 * step + 1, Ordering::Relaxed);
             assert!(pass(&mut disk, 8).await.is_pending());
         }
-        // Nor one that has nothing to do, whoever else keeps the writer waiting.
+        // An idle disk is not stalled either, even if something else delays the journal thread.
         disk.shared.writing.0.store(1000, Ordering::Relaxed);
         assert!(pass(&mut disk, 30).await.is_pending());
         disk.shared.stored(Lsn(1));
@@ -405,7 +405,7 @@ mod tests {
         assert_eq!(pass(&mut disk, 12).await, Poll::Ready(Err(StorageFailed)));
     }
 
-    /// As after SIGCONT, or when a machine wakes up.
+    /// Simulates the time jump after SIGCONT or a machine's resume from sleep.
     #[tokio::test(start_paused = true)]
     async fn a_process_that_was_stopped_blames_nobody() {
         let mut disk = disk();

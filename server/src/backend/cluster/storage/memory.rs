@@ -1,4 +1,4 @@
-//! Storage that forgets: for `--in-memory`, and for tests.
+//! Storage that discards records, for `--in-memory` and for tests.
 
 use std::task::{Context, Poll};
 
@@ -7,8 +7,7 @@ use rollcall_replica::consensus::journal::Record;
 
 use super::{Storage, StorageFailed};
 
-/// Storage in memory: a record is as durable as it gets once it is there. All of it is lost with the
-/// process.
+/// Storage that reports every record as durable at once. All state is lost when the process exits.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     last: Lsn,
@@ -22,7 +21,7 @@ impl Storage for Memory {
 
     fn poll_stored(&mut self, _: &mut Context<'_>) -> Poll<Result<Lsn, StorageFailed>> {
         if self.said == self.last {
-            // Only `store` changes that, and whoever calls it asks afterwards.
+            // No waker is needed: only `store` makes progress, and its caller polls afterwards.
             return Poll::Pending;
         }
         self.said = self.last;
@@ -32,7 +31,7 @@ impl Storage for Memory {
 
 #[cfg(test)]
 impl Memory {
-    /// Lets a replica do all that it can by itself; what it said to others.
+    /// Runs a replica until it is idle. Returns its output other than records.
     pub(crate) fn run(
         &mut self,
         replica: &mut rollcall_replica::Replica,

@@ -1,4 +1,4 @@
-//! Large answers: every part fits a message, and together they say everything once.
+//! Tests that each part of a large response fits in a message, and that together they list everything once.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -14,7 +14,7 @@ use rollcall_shared::wire::{self, Filter, Part, Presence};
 use super::*;
 use crate::protocol::json::ResponseTo;
 
-/// A directory of users with this many devices each, the longest names and metas.
+/// A directory with one user per entry of `devices`, with that many devices and maximum-size names and metadata.
 fn directory(devices: &[usize]) -> Directory {
     let mut directory = Directory::new(Revision(0), Bounds::default());
     let client = ClientId::new("c").unwrap();
@@ -58,7 +58,7 @@ fn name(user: usize) -> Username {
     Username::new(&format!("{user:06}{}", "\\".repeat(122))).unwrap()
 }
 
-/// All parts of an answer, each checked for its size.
+/// Encodes all parts of a response and checks their sizes.
 fn parts(listing: Listing) -> Vec<String> {
     let envelope = ResponseTo { origin: "server/4294967295".into(), id: RequestId(7) };
     parts_of(Answer::new(listing, envelope, None))
@@ -77,12 +77,12 @@ fn parts_of(mut answer: Answer<ResponseTo>) -> Vec<String> {
     }
 }
 
-/// What a part says.
+/// Decodes one part.
 fn read(text: &str) -> Part {
     Incoming::decode(text).unwrap().read().unwrap()
 }
 
-/// What the parts of a lookup say together; a user split over two parts is put together.
+/// Merges the parts of a lookup response, including users that are split across two parts.
 fn merged(parts: &[String]) -> (Vec<wire::User>, Vec<Username>) {
     let (mut users, mut unknown) = (Vec::new(), Vec::new());
     for (at, part) in parts.iter().enumerate() {
@@ -124,7 +124,7 @@ fn a_small_answer_is_one_message() {
 #[test]
 fn a_large_answer_comes_in_parts() {
     assert!(check_lookup(&[1; 600], 400) > 3);
-    // The most and longest names of nobody, every byte escaped, just fit one.
+    // The maximum number of unknown names, each of maximum length and fully escaped, just fits in one part.
     assert_eq!(check_lookup(&[], 1000), 1);
 }
 

@@ -13,7 +13,7 @@ use crate::protocol::pusher::apps::App;
 use crate::protocol::pusher::data;
 use crate::protocol::pusher::names::{Channel, Kind, PREFIX, quote, user_id};
 
-/// `GET channels`.
+/// The query of `GET channels`, which lists occupied channels.
 pub(crate) struct ChannelList {
     app: Arc<App>,
     /// A prefix of room names.
@@ -21,7 +21,7 @@ pub(crate) struct ChannelList {
     info: Info,
 }
 
-/// `GET channels/<channel>`, or without `info` its `users`.
+/// The query of `GET channels/<channel>`, or of `GET channels/<channel>/users` if `info` is `None`.
 pub(crate) struct ChannelQuery {
     channel: Channel,
     info: Option<Info>,
@@ -155,7 +155,7 @@ impl Info {
             counts["user_count"] = users.room_size(&room).into();
         }
         if self.subscription_count {
-            // In other channels, each socket has a name of its own.
+            // Outside presence channels, each socket is registered under its own name.
             let devices = || users.members(&room, None).map(|(_, user)| user.devices().len()).sum();
             let sockets = if is_presence { devices() } else { users.room_size(&room) };
             counts["subscription_count"] = sockets.into();

@@ -92,7 +92,8 @@ impl Signed {
         )))
     }
 
-    /// Refuses a request whose app has lost its credentials in a reload since [`Self::verify`].
+    /// Refuses a request if a configuration reload since [`Self::verify`] has removed its app or changed the app's
+    /// secret.
     pub(crate) fn verify_current(apps: &Apps, app: &App) -> Result<(), Error> {
         let removed =
             || refused("the app was removed or its secret changed; sign the request again");

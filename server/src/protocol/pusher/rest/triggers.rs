@@ -14,7 +14,7 @@ use crate::protocol::pusher::apps::App;
 use crate::protocol::pusher::data;
 use crate::protocol::pusher::names::{Channel, Kind, event_name, parse_socket_id};
 
-/// A valid request.
+/// A validated request to trigger events.
 #[derive(Default)]
 pub(crate) struct Trigger {
     pub(crate) messages: Vec<Publication>,
@@ -129,7 +129,7 @@ fn channels(names: Vec<String>, max: usize) -> Result<Vec<Channel>, String> {
 
 fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    // The parser's message can quote a value of any length.
+    // Truncate the parser's message, which can quote a value of any length.
     serde_json::from_slice(body)
         .map_err(|error| invalid(format!("invalid JSON body: {:.200}", error.to_string())))
 }

@@ -30,7 +30,7 @@ pub(super) struct Worker<'a> {
 
 enum Failure {
     Refused(Refusal),
-    /// SDKs repeat a request only on a new connection, so the socket closes.
+    /// A transient failure. SDKs repeat a request only on a new connection, so the socket closes.
     Temporary,
 }
 
@@ -68,7 +68,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Responds to a refused frame, and fails if the socket must close.
+    /// Executes a request and responds if it is refused. Fails if the socket must close.
     async fn execute(&self, frame: Request) -> Result<(), Failure> {
         let reply = match frame {
             Request::ClientEvent(event) => return self.send_events(event).await,
@@ -108,7 +108,7 @@ impl Worker<'_> {
                 .await??);
         };
         shard.hub.admit(link, &target.subscription()).map_err(over_limit)?;
-        // A stale state may still have members that left.
+        // A stale state may still list members that have left, so check again after a read point before refusing.
         let check = || target.check_space(&shard.service.backend.state().users, meta.as_ref());
         if check().is_err() {
             link.owe(REFUSED_JOIN_COST, Instant::now());
@@ -219,7 +219,7 @@ impl Worker<'_> {
         Ok(self.adapter.send(messages).await?)
     }
 
-    /// The error is the frame to respond with.
+    /// Checks a client event's channel and rate limits. The error is the frame to respond with.
     fn admit(&self, ClientEvent { channel, event, data }: ClientEvent) -> Result<Admitted, String> {
         let index = self.socket.position(&channel).ok();
         let name = index.and_then(|index| self.socket.channels.borrow()[index].name.clone());
@@ -343,7 +343,7 @@ fn over_limit(error: Error) -> Refusal {
 
 /// How long a new socket waits for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
-/// About the most that one member adds to an encoded list.
+/// An estimate of the most bytes that one member adds to an encoded member list.
 const MEMBER_BYTES: usize = 2 * (META_BYTES + RESERVED_NAME_BYTES);
 /// Measuring a full channel's member list costs about as much as this many small requests.
 const REFUSED_JOIN_COST: u64 = 100;

@@ -1,6 +1,6 @@
 //! Delays the warning about a denied join or subscription until the client has had time to refresh its token.
 //!
-//! Clients pick up a newly granted room by retrying a denied request with a new token, which is no fault.
+//! Clients pick up a newly granted room by retrying a denied request with a new token, which is normal behaviour.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -53,5 +53,5 @@ fn may_be_retried(link: &Link, request: &Request) -> bool {
     is_retried && link.sink.is_connection() && link.state().grant.as_ref().is_some_and(is_renewable)
 }
 
-/// Further denials on a thread are logged immediately.
+/// Maximum delayed denial warnings per thread. Further denials are logged immediately.
 const MAX_DEFERRED: usize = 1024;

@@ -1,4 +1,4 @@
-//! The memory of frames that wait on a Pusher socket.
+//! Tests the memory accounting of frames queued on a Pusher socket.
 
 use tempfile::NamedTempFile;
 use tokio::task::LocalSet;

@@ -9,7 +9,7 @@ use crate::protocol::pusher::socket::Socket;
 
 const WATCH_ALL: &str = r#"{ watch = ["*"] }"#;
 
-/// A server with one static token, and a link that has logged in with it.
+/// A server with one static token, and a connection that has logged in with it.
 struct Fixture {
     file: NamedTempFile,
     backend: Arc<InMemory>,

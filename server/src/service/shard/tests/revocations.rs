@@ -14,7 +14,7 @@ use crate::runtime::clock;
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const WRITE: &str = r#"{"type":"GetSequenceNumber","id":2}"#;
 
-/// A server without a lease, and a link on which eve has sent `Hello`.
+/// A server without a read lease, and a connection on which the user `eve` has sent `Hello`.
 struct Fixture {
     backend: Arc<InMemory>,
     shard: Rc<Shard>,
@@ -23,7 +23,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Returns after the `Hello` has, or has not, received its read point.
+    /// Sends `Hello` and answers its read point request, with success if `is_confirmed`.
     async fn new(format: Format, is_confirmed: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let [secret, auth] = ["secret", "auth.toml"].map(|name| directory.path().join(name));

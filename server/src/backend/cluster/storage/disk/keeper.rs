@@ -1,8 +1,7 @@
-//! The thread that does what need not be done at once: snapshots, segments to come, and the removal
-//! of what is needed no more.
+//! The snapshot thread: writes snapshots, preallocates journal segments and deletes obsolete files.
 //!
-//! A snapshot takes a quarter of one core at most, so that requests go on as before; where the
-//! journal grows faster than that, it takes what it needs.
+//! A snapshot uses at most a quarter of a core so that requests are not slowed, unless the journal grows too fast
+//! for that.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -13,20 +12,19 @@ use rollcall_storage::{Failed, Journal, Removal, Settings, SnapshotJob, Snapshot
 use super::{Kept, Shared};
 use crate::backend::folder::DiskFolder;
 
-/// What is to be done.
+/// A task for the snapshot thread.
 pub(super) enum Task {
-    /// Make the file of a segment to come.
+    /// Preallocate the file for the next journal segment.
     Spare(Settings),
-    /// Write a snapshot.
     Snapshot(SnapshotJob),
-    /// Remove files.
+    /// Delete these obsolete files.
     Remove(Vec<String>),
 }
 
 /// The most tasks that wait: one of each kind.
 pub(super) const TASKS: usize = 3;
 
-/// Works until the writer is gone.
+/// Runs tasks until the journal thread exits.
 pub(super) fn run(shared: &Shared, folder: &DiskFolder, tasks: &Receiver<Task>) {
     let mut keeper =
         Keeper { shared, folder, writing: None, removal: Removal::new(folder.clone()) };
@@ -66,7 +64,7 @@ impl Keeper<'_> {
                 let made =
                     asked.busy(|| Journal::make_spare(self.folder, settings, || asked.goes_on()));
                 if made.is_err() {
-                    // What it has taken is better used by the journal. It may not be there.
+                    // Free the partial file's space for the journal. The file may not exist.
                     let _ = Journal::remove_spare(self.folder);
                 }
                 let spare = self.room_permitting("the next segment", made)?;
@@ -85,7 +83,7 @@ impl Keeper<'_> {
         Ok(())
     }
 
-    /// Does a bit of what is to be done; how long to pause then, if there is more.
+    /// Does a small amount of work. Returns how long to pause before the next step, or `None` if no work is left.
     fn step(&mut self) -> Result<Option<Duration>, Failed> {
         let begun = Instant::now();
         if !self.removal.is_done() {
@@ -105,7 +103,7 @@ impl Keeper<'_> {
         Ok(Some(if urgent { Duration::ZERO } else { pause }))
     }
 
-    /// Writes a piece of a snapshot, if there is one to be written.
+    /// Writes the next piece of the snapshot in progress, if there is one.
     fn write_piece(&mut self) -> Result<(), Failed> {
         let Some(writer) = &mut self.writing else { return Ok(()) };
         let step = self.shared.keeping.busy(|| writer.step());
@@ -124,7 +122,8 @@ impl Keeper<'_> {
         Ok(())
     }
 
-    /// A disk without room is bad for now; whatever else fails is a disk that cannot be relied on.
+    /// Maps a full disk to `Ok(None)`, because that is temporary. Any other error means that the disk is
+    /// unreliable.
     fn room_permitting<T>(&self, what: &str, done: Result<T, Failed>) -> Result<Option<T>, Failed> {
         match done {
             Ok(done) => Ok(Some(done)),
@@ -141,7 +140,7 @@ impl Keeper<'_> {
     }
 }
 
-/// How much longer than it works the keeper pauses.
+/// The snapshot thread pauses this many times as long as it has worked.
 const PAUSE: u32 = 3;
-/// The longest pause.
+/// The maximum pause between two steps.
 const PAUSE_MOST: Duration = Duration::from_millis(100);

@@ -1,5 +1,5 @@
-//! The thread that writes the journal: all that waits is one group, and one sync makes it durable.
-//! While that runs, the next group gathers.
+//! The journal thread. It uses group commit: all waiting records are made durable with one sync, while the next
+//! group accumulates.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use super::keeper::Task;
 use super::{Inbox, Kept, Shared};
 use crate::backend::folder::DiskFolder;
 
-/// Writes until the node is gone, or the disk fails.
+/// Writes records until the node drops the storage or the disk fails.
 pub(super) fn run(shared: &Shared, journal: Journal<DiskFolder>, tasks: SyncSender<Task>) {
     let mut writer = Writer::new(shared, journal, tasks);
     if let Err(why) = writer.run() {
@@ -25,7 +25,7 @@ struct Writer<'a> {
     shared: &'a Shared,
     journal: Journal<DiskFolder>,
     tasks: SyncSender<Task>,
-    /// When a spare is asked for, unless it has been.
+    /// When to request the next spare segment. `None` while a request is pending.
     ask_for_spare_at: Option<Instant>,
     /// When a snapshot or an erasure that found no space is tried again.
     retry_snapshot_at: Option<Instant>,
@@ -34,7 +34,7 @@ struct Writer<'a> {
     removing: Option<u64>,
     /// The same for the last finished removal.
     removed: u64,
-    /// The urgency of which was warned last.
+    /// The journal urgency at the last warning.
     warned_at: u64,
 }
 
@@ -72,7 +72,8 @@ impl<'a> Writer<'a> {
             if !records.is_empty() && !self.must_wait() {
                 self.write_group(&mut records)?;
             } else if self.journal.gathered() > 0 || self.journal.must_erase() {
-                // That a snapshot counts is written as well, though nobody waits for it.
+                // A completed snapshot leaves a record in the journal's buffer, which is flushed even if no other
+                // record waits.
                 self.write_group(&mut VecDeque::new())?;
             }
             self.delegate();
@@ -95,14 +96,14 @@ impl<'a> Writer<'a> {
         is_freeing && (is_full || self.journal.is_short_of_space())
     }
 
-    /// Makes a group of the first records durable.
+    /// Writes and syncs one group of records from the front of the queue.
     fn write_group(&mut self, records: &mut VecDeque<Record>) -> Result<(), Failed> {
         let mut count = 0;
         let group_bytes = self.journal.settings().segment_bytes / GROUPS_PER_SEGMENT;
         while (self.journal.gathered() as u64) < group_bytes
             && let Some(record) = records.pop_front()
         {
-            // A snapshot that it adopts is written here, in steps.
+            // A record that adopts a snapshot writes it here, reporting progress in steps.
             let Self { shared, journal, .. } = self;
             let asked = &shared.writing;
             asked.busy(|| journal.append_in_steps(record, || asked.goes_on()))?;
@@ -140,7 +141,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Gives the keeper what need not be done here.
+    /// Hands background work to the snapshot thread.
     fn delegate(&mut self) {
         let (urgency, bytes) = (self.journal.urgency(), self.journal.bytes());
         // Halfway between the threshold and the size at which records wait.
@@ -192,7 +193,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// See [`Journal::urgency`]: from there on something is wrong.
+/// At this [`Journal::urgency`] or above, warn that snapshots are not keeping up.
 const WARN_FROM: u64 = 4;
 /// A group is closed when it has this fraction of a segment.
 const GROUPS_PER_SEGMENT: u64 = 4;
