@@ -1,4 +1,4 @@
-//! Takes the program in Rust out of the guide for back ends, which `src/bin/sample.rs` is made of.
+//! Extracts the Rust example from the back-end integration guide, for `src/bin/sample.rs` to include.
 
 use std::{env, fs, path::Path};
 
@@ -9,7 +9,7 @@ fn main() {
     let guide = fs::read_to_string(GUIDE).expect("the guide is there");
     let program = guide.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next());
     let program = program.expect("the guide has a program in Rust");
-    // Its server is the one that a test names.
+    // Let the test supply the server URL.
     let program = program.replace("\"ws://127.0.0.1:7101/ws\"", "std::env::var(\"SERVER\")?");
     let folder = env::var("OUT_DIR").expect("cargo says it");
     fs::write(Path::new(&folder).join("sample.rs"), program).expect("it is writable");

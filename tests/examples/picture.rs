@@ -1,9 +1,9 @@
-//! Takes the README's picture: the console of three servers with about forty people and something
-//! going on.
+//! Takes the README's screenshot: the console of a three-server cluster with about forty active users.
 //!
 //! After `cargo xtask web` and `cargo build`:
 //! `ROLLCALL_BIN=$PWD/target/debug/rollcall cargo run -p rollcall-tests --example picture -- docs/images/console.png`
-//! It proves nothing; the tests of the console are in `end_to_end`.
+//!
+//! The console's tests are in `end_to_end`.
 
 use std::{net::Ipv4Addr, path::Path, time::Duration};
 
@@ -19,11 +19,11 @@ async fn main() {
     let page = Browser::open("picture", &cluster.http(1)).await;
     page.wait_true("the console", "return document.body.dataset.view === 'live'").await;
 
-    // The window's frame counts in its size.
+    // The window size includes its frame.
     let frame = page.value("return outerHeight - innerHeight").await.as_u64().unwrap_or(0);
     page.resize(1440, 900 + u32::try_from(frame).expect("a frame is small")).await;
 
-    // Somebody asks now more, now less, so that there is a load to see.
+    // Generate a varying lookup load for the console to display.
     let back_end = Client::connect([cluster.url(1)]).await.expect("the server runs");
     tokio::spawn(async move {
         for round in 0_u64.. {
@@ -40,7 +40,7 @@ async fn main() {
         let client = Client::connect([url]).await.expect("the server runs");
         client.connect_user(name, place(index).device(device)).await.expect("the name is free");
         clients.push((name, device, client));
-        // Real time, so that the curve of the last minute is one.
+        // Spread the joins over real time, so that the chart of the last minute shows a curve.
         sleep(Duration::from_millis(if index < 24 { 40 } else { 900 + 311 * (index as u64 % 5) }))
             .await;
     }
@@ -51,7 +51,7 @@ async fn main() {
     }
     let (name, device, client) = &clients[8];
     client.connect_user(name, place(70).device(device)).await.expect("it is held");
-    clients.remove(21); // without a goodbye: it times out
+    clients.remove(21); // Dropped without closing, so its session expires.
     sleep(Duration::from_millis(3500)).await;
     for index in [3, 28] {
         let (name, device, client) = &clients[index];
@@ -62,7 +62,7 @@ async fn main() {
     page.close().await;
 }
 
-/// Somewhere in the networks for examples, with the details an application might keep.
+/// A registration with an address from the documentation ranges and sample metadata.
 fn place(index: usize) -> Registration {
     let last = u8::try_from(11 + index * 5 % 240).expect("it is below 251");
     let network = [[203, 0, 113], [198, 51, 100], [192, 0, 2]][index % 3];

@@ -1,7 +1,7 @@
-//! Strangers who mean harm: what many of them do to one server at once, again and again until they are dropped.
+//! Abusive clients for tests: many of them attack one server repeatedly until they are dropped.
 //!
-//! They come from this machine, which is free of most limits; so each says that a proxy has passed it on, and
-//! the server trusts that.
+//! Loopback clients are exempt from most limits, so WebSocket upgrades carry `X-Forwarded-For`, which the server is
+//! configured to trust.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -21,24 +21,24 @@ use crate::{
     tokens::{Issuer, keys},
 };
 
-/// What they do.
+/// A kind of abusive client behavior.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attack {
-    /// They connect and say nothing, or begin to speak TLS and do not go on.
+    /// Connects and sends nothing, or only the start of a TLS handshake.
     HalfOpen,
-    /// They send a byte of their headers now and then.
+    /// Sends HTTP headers slowly, one byte at a time.
     DrippingHeaders,
-    /// They send a quarter of a megabyte of a message, and never its end.
+    /// Sends most of a 250 KiB WebSocket message and never finishes it.
     UnfinishedMessages,
-    /// They send empty fragments and pings without end.
+    /// Sends endless empty fragments and pings.
     EmptyFrames,
-    /// They send requests of ten thousand empty fragments each, and no pings.
+    /// Sends requests of ten thousand empty fragments each, without pings.
     Fragments,
-    /// They follow everybody and read nothing.
+    /// Subscribes to all users and never reads.
     Unread,
-    /// They show tokens that somebody else signed.
+    /// Sends tokens signed with the wrong key.
     Guesses,
-    /// They take numbers as fast as they can.
+    /// Requests sequence numbers as fast as possible.
     Greed,
 }
 
@@ -54,7 +54,7 @@ impl Attack {
         Self::Greed,
     ];
 
-    /// Begins with so many attackers at once; they go on until what is returned is dropped.
+    /// Starts `count` attackers, which run until the returned set is dropped.
     pub fn begin(self, target: &Target, count: usize) -> JoinSet<()> {
         let mut attackers = JoinSet::new();
         for number in 0..count {
@@ -155,7 +155,7 @@ impl Attack {
     }
 }
 
-/// A server that is attacked: it asks for signed tokens.
+/// The server under attack, which requires signed tokens.
 #[derive(Debug)]
 pub struct Target {
     pub server: Server,
@@ -169,7 +169,7 @@ struct Tokens {
 }
 
 impl Target {
-    /// Starts one with further flags.
+    /// Starts the server with additional flags.
     pub fn start(flags: &[&str]) -> Self {
         let issuer = Issuer::new("k");
         let files = [("keys.json", &*keys(&[&issuer]))];
@@ -178,7 +178,7 @@ impl Target {
         Self { server, issuer }
     }
 
-    /// A token for somebody who may do everything but what is an operator's.
+    /// A valid token that allows registering and watching any name, without admin permission.
     pub fn token(&self) -> String {
         Self::signed_by(&self.issuer)
     }
@@ -194,7 +194,7 @@ impl Target {
     }
 }
 
-/// Becomes a link of somebody who comes from elsewhere, and says `Hello`.
+/// Upgrades to WebSocket with a forwarded remote address, and sends `Hello`.
 async fn upgrade(stream: &mut TcpStream, hello: &Value) -> io::Result<()> {
     let text = upgrade_request("X-Forwarded-For: 203.0.113.7\r\n");
     stream.write_all(text.as_bytes()).await?;
@@ -214,9 +214,9 @@ fn request(id: u64, kind: &str, payload: &Value) -> Vec<u8> {
     encode_frame(FINAL | TEXT, text.as_bytes())
 }
 
-/// The most that a message may have, which is what these begin to send.
+/// The declared length of an unfinished message in bytes, close to the server's limit.
 const MESSAGE: u64 = 250 * 1024;
-/// Between two bytes of a header.
+/// The delay between two header bytes.
 const DRIP: Duration = Duration::from_millis(200);
-/// Before somebody comes back whose connection has ended.
+/// The delay before an attacker reconnects.
 const PAUSE: Duration = Duration::from_millis(10);

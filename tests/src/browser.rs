@@ -1,8 +1,7 @@
-//! A real headless Chromium with one page: opens, waits for what the page shows, clicks, types, and
-//! says what the page complained about.
+//! Drives a headless Chromium: opens pages, waits for conditions, clicks, types and collects console errors.
 //!
-//! Knows nothing of Rollcall. Every wait has a deadline; one that fails leaves a picture of the page
-//! in `target/e2e`. Chromium or its driver missing is a failure, never a reason to skip.
+//! Every wait has a deadline, and a failure saves a screenshot in `target/e2e`. A missing Chromium or chromedriver
+//! fails the test instead of skipping it.
 
 mod devices;
 mod devtools;
@@ -29,23 +28,23 @@ use url::{ParseError, Url};
 use crate::PATIENCE;
 use process::Driver;
 
-/// A Chromium of its own, with a profile of its own, that shows one page.
+/// A Chromium instance with a temporary profile.
 #[derive(Debug)]
 pub struct Browser {
     client: Client,
-    /// After the client, so that the browser is gone last.
+    /// Declared after `client`, so that the browser is dropped last.
     driver: Driver,
     name: String,
 }
 
 impl Browser {
-    /// Starts a browser and opens a page; `name` tells it apart in messages and pictures.
+    /// Starts a browser and opens a page. `name` identifies it in failure messages and screenshots.
     pub async fn open(name: &str, url: &str) -> Self {
         Self::start(name, url, &[]).await
     }
 
-    /// Starts a browser that treats pages as a person's does: it throttles the timers of hidden ones,
-    /// and keeps those that were left for the way back.
+    /// Starts a browser with a normal user's settings: timer throttling in hidden pages and the back/forward cache
+    /// stay enabled.
     pub async fn open_everyday(name: &str, url: &str) -> Self {
         Self::start(name, url, &process::COMFORTS).await
     }
@@ -67,27 +66,26 @@ impl Browser {
         browser
     }
 
-    /// Goes to another page and waits until it is loaded.
+    /// Navigates to a URL and waits for the page to load.
     pub async fn goto(&self, url: &str) {
         self.run("open the page", self.client.goto(url)).await;
     }
 
-    /// Loads the page again.
     pub async fn reload(&self) {
         self.run("reload the page", self.client.refresh()).await;
     }
 
-    /// Goes back to the page before.
+    /// Navigates to the previous page.
     pub async fn back(&self) {
         self.run("go back", self.client.back()).await;
     }
 
-    /// Clicks what a selector finds, once it is there and can be clicked.
+    /// Clicks the element that matches a CSS selector, once it exists and is clickable.
     pub async fn click(&self, css: &str) {
         self.with_element(css, "click", |element| async move { element.click().await }).await;
     }
 
-    /// Types into a field in place of what it holds.
+    /// Replaces the text of an input field.
     pub async fn fill(&self, css: &str, text: &str) {
         self.with_element(css, "type into", |element| async move {
             element.clear().await?;
@@ -102,7 +100,8 @@ impl Browser {
         self.run(script, self.client.execute(script, vec![])).await
     }
 
-    /// Repeats a function body in the page until its result is what the check takes; returns that.
+    /// Runs a function body in the page repeatedly until `check` accepts its result, and returns the output of
+    /// `check`.
     pub async fn wait<T>(
         &self,
         what: &str,
@@ -112,7 +111,7 @@ impl Browser {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            // While a page loads, there is nothing to ask yet.
+            // Scripts can fail while a page is loading, so retry on errors.
             let found = match timeout(left, self.client.execute(script, vec![])).await {
                 Ok(Ok(value)) => check(&value),
                 Ok(Err(error)) => Err(error.to_string()),
@@ -128,7 +127,7 @@ impl Browser {
         }
     }
 
-    /// Waits until a function body in the page returns this.
+    /// Waits until a function body run in the page returns `expected`.
     pub async fn wait_equal(&self, what: &str, script: &str, expected: impl Into<Value>) {
         let expected = expected.into();
         self.wait(what, script, |found| {
@@ -137,20 +136,20 @@ impl Browser {
         .await;
     }
 
-    /// Waits until a function body in the page returns something true.
+    /// Waits until a function body run in the page returns `true`.
     pub async fn wait_true(&self, what: &str, script: &str) {
         self.wait_equal(what, script, true).await;
     }
 
-    /// Fails with a picture of the page unless both are equal.
+    /// Fails with a screenshot unless `found` equals `expected`.
     pub async fn assert_equal<T: PartialEq + Debug>(&self, what: &str, found: T, expected: T) {
         if found != expected {
             self.fail(&format!("{what}\n   found: {found:?}\nexpected: {expected:?}")).await;
         }
     }
 
-    /// What the page and the browser have complained about since this was last asked: errors that
-    /// nobody caught, failed loads, violations of the content security policy, `console.error`.
+    /// Takes the browser console's errors since the last call: uncaught exceptions, failed loads, content security
+    /// policy violations and `console.error` calls.
     pub async fn complaints(&self) -> Vec<String> {
         let entries = self.run("read the console", self.client.issue_cmd(ReadConsole)).await;
         let entries = entries.as_array().cloned().unwrap_or_default();
@@ -158,7 +157,7 @@ impl Browser {
         serious.filter_map(|entry| entry["message"].as_str().map(str::to_owned)).collect()
     }
 
-    /// Fails if the page complained about anything.
+    /// Fails if the browser console has any errors.
     pub async fn assert_no_complaints(&self) {
         let complaints = self.complaints().await;
         if !complaints.is_empty() {
@@ -166,30 +165,30 @@ impl Browser {
         }
     }
 
-    /// Saves a picture of the page and returns where.
+    /// Saves a screenshot of the page to `path`.
     pub async fn picture(&self, path: &Path) {
         let picture = self.run("take a picture", self.client.screenshot()).await;
         fs::write(path, picture).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
 
-    /// Changes the size of the window.
+    /// Resizes the browser window.
     pub async fn resize(&self, width: u32, height: u32) {
         self.run("resize", self.client.set_window_size(width, height)).await;
     }
 
-    /// Says goodbye: closes the page as a person does, then the browser.
+    /// Closes the page normally, so that its unload handlers run, and then the browser.
     pub async fn close(self) {
         self.run("close", self.client.clone().close()).await;
     }
 
-    /// Kills the browser, as a power cut would: no handler of the page runs any more.
+    /// Kills the browser without running any of the page's handlers.
     pub async fn kill(mut self) {
-        // Else the client's end would ask the driver to close the page.
+        // Otherwise dropping the WebDriver client would close the page normally.
         self.run("let go of the session", self.client.persist()).await;
         self.driver.kill();
     }
 
-    /// Panics with the page's state and where its picture is.
+    /// Panics with the page's state and the path of a screenshot.
     pub async fn fail(&self, why: &str) -> ! {
         let state = self.describe().await;
         let picture = self.keep_picture().await;
@@ -231,7 +230,7 @@ impl Browser {
             };
             match done {
                 Ok(()) => return,
-                // Not there yet, moving, or just replaced.
+                // The element may be missing, moving or just replaced.
                 Err(_) if Instant::now() < deadline => sleep(POLL).await,
                 Err(error) => self.fail(&format!("could not {what} {css}: {error}")).await,
             }
@@ -247,7 +246,7 @@ impl Browser {
     }
 }
 
-/// Chromium's own command for what its console shows; reading takes the entries away.
+/// The chromedriver command that reads and clears the browser console's log.
 #[derive(Debug)]
 struct ReadConsole;
 
@@ -261,15 +260,15 @@ impl WebDriverCompatibleCommand for ReadConsole {
     }
 }
 
-/// Where pictures of failed pages go.
+/// The directory for screenshots of failed tests.
 fn pictures() -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/e2e");
     fs::create_dir_all(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     folder.canonicalize().unwrap_or(folder)
 }
 
-/// Between two looks at the page.
+/// The interval at which a page is polled.
 const POLL: Duration = Duration::from_millis(50);
 
-/// How long a page that failed may take to say in which state it is.
+/// The timeout for each step of collecting diagnostics from a failed page.
 const LAST_WORDS: Duration = Duration::from_secs(5);

@@ -1,16 +1,15 @@
-//! Chance that is the same in every run of a seed.
+//! A seeded random number generator for reproducible tests.
 
-/// `SplitMix64`: small, and the same everywhere.
+/// A `SplitMix64` generator, which gives the same results on every machine.
 #[derive(Clone, Debug)]
 pub struct Chance(u64);
 
 impl Chance {
-    /// Equal seeds draw equal numbers.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Any number.
+    /// A uniformly random `u64`.
     pub const fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut bits = self.0;
@@ -19,12 +18,12 @@ impl Chance {
         bits ^ (bits >> 31)
     }
 
-    /// A number below `end`.
+    /// A random number below `end`.
     pub const fn below(&mut self, end: u64) -> u64 {
         self.draw() % end
     }
 
-    /// Puts things into an order by chance.
+    /// Shuffles a slice with the Fisher-Yates algorithm.
     pub fn shuffle<T>(&mut self, things: &mut [T]) {
         for last in (1..things.len()).rev() {
             things.swap(last, self.below(last as u64 + 1) as usize);

@@ -1,8 +1,5 @@
-//! A cluster of `rollcall serve` processes whose links to each other go through a network that a
-//! test can cut.
-//!
-//! Owns the processes and their network, and asks servers how they see themselves. It expects
-//! nothing of them beyond what a test asks it to wait for.
+//! A test cluster of `rollcall serve` processes whose peer connections pass through proxies, so that a test can
+//! partition them.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::Path, process::ExitStatus};
 
@@ -17,13 +14,13 @@ use crate::{
     wire::eventually,
 };
 
-/// Servers 1 to n, all in memory unless said otherwise. Dropping it ends them all.
+/// Servers 1 to n, in memory by default. Dropping the cluster kills them.
 #[derive(Debug)]
 pub struct Cluster {
     members: BTreeMap<u64, Member>,
-    /// One way for each pair and direction of dialling: who dials whom.
+    /// One proxy for each ordered pair of servers, keyed by dialer and target.
     ways: BTreeMap<(u64, u64), Proxy>,
-    /// What carries the ways, until the servers are gone.
+    /// Runs the proxies. Declared last, so that it outlives the servers.
     _network: Network,
 }
 
@@ -33,53 +30,52 @@ struct Member {
     state: State,
 }
 
-/// What the test did to a server.
+/// A server's state according to the test's own actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Running,
-    /// By SIGSTOP.
+    /// Paused by SIGSTOP.
     Stopped,
     Ended,
 }
 
 impl Cluster {
-    /// Starts so many servers with default settings, and waits until all are ready.
+    /// Starts `size` servers with default settings, and waits until all are ready.
     pub async fn start(size: u64) -> Self {
         Self::with(size, &[]).await
     }
 
-    /// Starts so many servers with further flags of `rollcall serve`, and waits until all are ready.
+    /// Starts `size` servers with additional `rollcall serve` flags, and waits until all are ready.
     pub async fn with(size: u64, flags: &[&str]) -> Self {
         let cluster = Self::begin(size, flags).await;
         cluster.wait_ready().await;
         cluster
     }
 
-    /// Starts so many servers with further flags, each with a folder of its own for what it must not
-    /// forget, and waits until all are ready.
+    /// Starts `size` servers, each with its own data directory, and waits until all are ready.
     pub async fn on_disk(size: u64, flags: &[&str]) -> Self {
         Self::keeping(size, flags, |_| Keeps::OnDisk).await
     }
 
-    /// The same with the place of each server's state.
+    /// Starts `size` servers with a storage mode chosen per id, and waits until all are ready.
     pub async fn keeping(size: u64, flags: &[&str], keeps: impl Fn(u64) -> Keeps) -> Self {
         let cluster = Self::begin_keeping(size, flags, keeps).await;
         cluster.wait_ready().await;
         cluster
     }
 
-    /// Starts so many servers with further flags, and waits until all listen.
+    /// Starts `size` servers and waits until all listen, but not until they are ready.
     pub async fn begin(size: u64, flags: &[&str]) -> Self {
         Self::begin_keeping(size, flags, |_| Keeps::Memory).await
     }
 
-    /// Starts so many servers that take silent clients for dead as soon as they do by default, for
-    /// clients that answer pings at any time; waits until all are ready.
+    /// Starts `size` servers with the default client heartbeat timeout, and waits until all are ready. Use it with
+    /// clients that always answer pings.
     pub async fn strict(size: u64, flags: &[&str]) -> Self {
         Self::advertised(size, &BTreeMap::new(), flags).await
     }
 
-    /// The same with other URLs that clients are told of these servers than their own.
+    /// Like `strict`, but the servers in `urls` advertise those URLs instead of their own.
     pub async fn advertised(size: u64, urls: &BTreeMap<u64, String>, flags: &[&str]) -> Self {
         let start = |id, flags| match urls.get(&id) {
             Some(url) => Server::begin_advertised(id, url, flags),
@@ -90,8 +86,8 @@ impl Cluster {
         cluster
     }
 
-    /// Starts so many servers that link to one another without this process between them: nothing can be
-    /// cut, and their links are as fast as the machine has them. Waits until all are ready.
+    /// Starts `size` servers that connect directly, without proxies, and waits until all are ready. Their
+    /// connections run at full speed but cannot be partitioned.
     pub async fn direct(size: u64, keeps: Keeps) -> Self {
         let mut cluster = Self::begin_direct(size, &keeps);
         for member in cluster.members.values_mut() {
@@ -101,10 +97,10 @@ impl Cluster {
         cluster
     }
 
-    /// The same without waiting for anything.
+    /// Starts directly connected servers without waiting for them.
     pub fn begin_direct(size: u64, keeps: &Keeps) -> Self {
         let ports: BTreeMap<u64, u16> = (1..=size).map(|id| (id, free_port())).collect();
-        // The same list for all of them.
+        // All servers get the same member list.
         let listed = ports.iter().filter(|_| size > 1).flat_map(|(id, port)| {
             ["--member".to_owned(), format!("{id}=ws://127.0.0.1:{port}/peer")]
         });
@@ -117,7 +113,7 @@ impl Cluster {
         Self { members, ways: BTreeMap::new(), _network: Network::new() }
     }
 
-    /// A new server starts beside these, which were begun directly, and joins them.
+    /// Starts a new server and adds it to a directly connected cluster.
     pub async fn join(&mut self, id: u64, keeps: Keeps) {
         let port = free_port();
         let known = self.members.iter().map(|(id, member)| (*id, member.server.address().port()));
@@ -126,7 +122,7 @@ impl Cluster {
         });
         let mut server = Server::begin_at(id, port, keeps, listed.collect());
         server.listens().await;
-        // Whoever waits to join may be restarted, with all that it has copied.
+        // Check that a server waiting to join can be restarted after copying the log.
         let place = Place { id, address: server.address() };
         eventually("the new server copies", async || {
             let reply = ask_once(place, "GetStatus", &json!({})).await.ok_or("it is silent")?;
@@ -141,7 +137,7 @@ impl Cluster {
         self.is_admitted(id).await;
     }
 
-    /// A server leaves the others for good, and ends if it runs.
+    /// Removes a server from the cluster and, if it is running, waits for it to exit.
     pub async fn leave(&mut self, id: u64) {
         self.change(&["remove", &id.to_string()]).await;
         if self.member(id).state == State::Running {
@@ -157,19 +153,19 @@ impl Cluster {
         assert_eq!(done.code, Some(0), "{what:?}: {}{}", done.stdout, done.stderr);
     }
 
-    /// The same, and waits until all listen.
+    /// Starts `size` servers with a storage mode chosen per id, and waits until all listen.
     pub async fn begin_keeping(size: u64, flags: &[&str], keeps: impl Fn(u64) -> Keeps) -> Self {
         let flags = [PATIENT, flags].concat();
         Self::spawn(size, &flags, |id, flags| Server::begin_keeping(id, keeps(id), flags)).await
     }
 
-    /// Starts a gateway to each of these logs, which may be one and the same, and waits until all are ready.
+    /// Starts one gateway per log address, and waits until all are ready. The addresses may be equal.
     pub async fn of_gateways(logs: &[String], keeps: Keeps) -> Self {
         let mut members = BTreeMap::new();
         for (id, log) in (1..).zip(logs) {
             let flags = PATIENT.iter().map(ToString::to_string).chain([format!("--log={log}")]);
             let mut server = Server::begin_keeping(id, keeps.clone(), flags.collect());
-            // They take their numbers in the order in which they come.
+            // Start gateways one at a time, because node ids are assigned in join order.
             server.listens().await;
             members.insert(id, Member { server, state: State::Running });
         }
@@ -194,7 +190,7 @@ impl Cluster {
             let told = flags.iter().map(ToString::to_string);
             let mut server = begin(id, of_cluster.into_iter().chain(told).collect());
             if log.is_some() {
-                // Gateways take their numbers in the order in which they come.
+                // Start gateways one at a time, because node ids are assigned in join order.
                 server.listens().await;
             }
             members.insert(id, Member { server, state: State::Running });
@@ -208,14 +204,14 @@ impl Cluster {
         Self { members, ways, _network: network }
     }
 
-    /// Waits until every server that runs says that it is ready.
+    /// Waits until every running server reports that it is ready.
     pub async fn wait_ready(&self) {
         for id in self.running() {
             self.wait_ready_of(id).await;
         }
     }
 
-    /// Waits until this server says that it is ready.
+    /// Waits until server `id` reports that it is ready.
     pub async fn wait_ready_of(&self, id: u64) {
         eventually("the server is ready", async || match self.is_ready(id).await {
             true => Ok(()),
@@ -224,75 +220,74 @@ impl Cluster {
         .await;
     }
 
-    /// Whether a server that runs says that it is ready.
+    /// Whether a running server's `/readyz` returns 200.
     pub async fn is_ready(&self, id: u64) -> bool {
         http::get(self.server(id), "/readyz").await.status == 200
     }
 
-    /// The ids of the servers that run, in order.
+    /// The ids of the running servers, in ascending order.
     pub fn running(&self) -> Vec<u64> {
         let running = self.members.iter().filter(|(_, member)| member.state == State::Running);
         running.map(|(id, _)| *id).collect()
     }
 
-    /// The ids of the servers that run, without these.
+    /// The ids of the running servers, except those in `without`.
     pub fn running_but(&self, without: &[u64]) -> Vec<u64> {
         self.running().into_iter().filter(|id| !without.contains(id)).collect()
     }
 
-    /// One of the servers.
     pub fn server(&self, id: u64) -> &Server {
         &self.members.get(&id).unwrap_or_else(|| panic!("there is no server {id}")).server
     }
 
-    /// One of the servers, to be started, ended or waited for by hand: see [`Self::is_started`].
+    /// Gives access to a server to start or stop it manually. Call [`Self::is_started`] after starting it.
     pub fn server_mut(&mut self, id: u64) -> &mut Server {
         &mut self.member(id).server
     }
 
-    /// Where clients connect to it.
+    /// A server's WebSocket URL.
     pub fn url(&self, id: u64) -> String {
         self.server(id).url()
     }
 
-    /// Where browsers go to, without a slash at the end.
+    /// A server's HTTP base URL, without a trailing slash.
     pub fn http(&self, id: u64) -> String {
         self.server(id).http()
     }
 
-    /// The socket address it listens on.
+    /// A server's listen address.
     pub fn address(&self, id: u64) -> SocketAddr {
         self.server(id).address()
     }
 
-    /// The last lines it wrote to standard error.
+    /// The last lines of a server's standard error.
     pub fn log(&self, id: u64) -> String {
         self.server(id).log()
     }
 
-    /// Where a client finds it.
+    /// A server's id and client address.
     pub fn place(&self, id: u64) -> Place {
         Place { id, address: self.address(id) }
     }
 
-    /// Where clients find all servers, whether they run or not.
+    /// The ids and client addresses of all servers, including stopped ones.
     pub fn places(&self) -> Vec<Place> {
         self.members.keys().map(|id| self.place(*id)).collect()
     }
 
-    /// What a server says of itself and the others; none where it does not answer.
+    /// A server's `Status` payload, or `None` if it does not respond.
     pub async fn status(&self, id: u64) -> Option<Value> {
         let reply = ask_once(self.place(id), "GetStatus", &json!({})).await?;
         assert_eq!(reply["type"], "Status", "GetStatus was answered {reply}");
         Some(reply["payload"].clone())
     }
 
-    /// Waits until all servers that run agree on who leads, and says who does.
+    /// Waits until all running servers agree on a leader, and returns its id.
     pub async fn leader(&self) -> u64 {
         self.leader_among(&self.running()).await
     }
 
-    /// Waits until these servers agree that one of them leads, and says which.
+    /// Waits until the servers in `ids` agree that one of them is the leader, and returns its id.
     pub async fn leader_among(&self, ids: &[u64]) -> u64 {
         eventually("the servers agree on a leader", async || {
             let mut states = Vec::new();
@@ -310,15 +305,15 @@ impl Cluster {
         .await
     }
 
-    /// Waits until a server that came back blank votes and answers lookups. It need not hold a read
-    /// lease (`readable`), which a starved server may never get.
+    /// Waits until a server that restarted empty is a voter and answers lookups. It need not hold a read lease
+    /// (`readable`), which a CPU-starved server may never get.
     pub async fn is_admitted(&self, id: u64) {
         self.takes_part(id).await;
         self.wait_ready_of(id).await;
     }
 
-    /// Waits until a server counts as one of those that the cluster needs: it is not blank, and has a
-    /// leader. Whether it keeps up is not asked, which on a busy machine it may not for long.
+    /// Waits until a server is a voter and knows a leader. Does not wait for it to catch up, which can take long on
+    /// a busy machine.
     pub async fn takes_part(&self, id: u64) {
         eventually("the server takes part", async || {
             let state = self.status(id).await.ok_or_else(|| format!("server {id} is silent"))?;
@@ -328,26 +323,24 @@ impl Cluster {
         .await;
     }
 
-    /// Ends a server without a chance to say goodbye.
+    /// Kills a server with SIGKILL.
     pub fn kill9(&mut self, id: u64) {
         let member = self.member(id);
         member.server.kill9();
         member.state = State::Ended;
     }
 
-    /// Starts a server that has ended again on the same port and with the same flags; blank, if it is
-    /// in memory.
+    /// Restarts a server with the same port and flags. An in-memory server restarts empty.
     pub async fn restart(&mut self, id: u64) {
         self.restart_all(&[id]).await;
     }
 
-    /// Asks a server to end and starts it again with further flags, as an operator does who changes its
-    /// settings.
+    /// Shuts a server down gracefully and restarts it with additional flags.
     pub async fn restart_with(&mut self, id: u64, flags: &[&str]) {
         self.restart_as(id, |server| server.add_flags(flags)).await;
     }
 
-    /// The same with another build of the program.
+    /// Shuts a server down gracefully and restarts it with another binary.
     pub async fn replace(&mut self, id: u64, binary: &Path) {
         self.restart_as(id, |server| server.become_build(binary)).await;
     }
@@ -360,7 +353,7 @@ impl Cluster {
         self.restart(id).await;
     }
 
-    /// The same of several at once.
+    /// Restarts several servers at once, with the same ports and flags.
     pub async fn restart_all(&mut self, ids: &[u64]) {
         for id in ids {
             self.member(*id).server.begin_again();
@@ -372,7 +365,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a server that nobody asked to end has ended with status 1; what it said.
+    /// Waits for a server to exit by itself with status 1, and returns its log.
     pub async fn gives_up(&mut self, id: u64) -> String {
         let member = self.member(id);
         let log = member.server.gives_up().await;
@@ -380,83 +373,83 @@ impl Cluster {
         log
     }
 
-    /// Takes note that a server runs that was started by hand.
+    /// Marks a manually started server as running.
     pub fn is_started(&mut self, id: u64) {
         self.member(id).state = State::Running;
     }
 
-    /// Stops a server where it is (SIGSTOP).
+    /// Pauses a server with SIGSTOP.
     pub async fn stop(&mut self, id: u64) {
         let member = self.member(id);
         member.state = State::Stopped;
         member.server.stop().await;
     }
 
-    /// Lets a stopped server go on (SIGCONT).
+    /// Resumes a paused server with SIGCONT.
     pub fn cont(&mut self, id: u64) {
         let member = self.member(id);
         member.state = State::Running;
         member.server.resume();
     }
 
-    /// Asks a server to end (SIGTERM); [`Self::exited`] waits for that.
+    /// Sends SIGTERM to a server. [`Self::exited`] waits for it to exit.
     pub fn terminate(&mut self, id: u64) {
         let member = self.member(id);
         member.state = State::Ended;
         member.server.terminate();
     }
 
-    /// Waits until a server that was asked to end has ended.
+    /// Waits for a server to exit.
     pub async fn exited(&mut self, id: u64) -> ExitStatus {
         self.member(id).server.exited().await
     }
 
-    /// Cuts all links between the two groups, silently and in both directions.
+    /// Partitions two groups of servers silently, in both directions.
     pub fn cut(&self, some: &[u64], others: &[u64]) {
         for way in self.ways_between(some, others) {
             way.cut();
         }
     }
 
-    /// Cuts a server off from all others.
+    /// Partitions a server from all others.
     pub fn isolate(&self, id: u64) {
         self.cut(&[id], &self.others(id));
     }
 
-    /// Lets nothing through any more of what one server says to another; the answers pass.
+    /// Blocks traffic from `from` to `to`, but not in the opposite direction.
     pub fn cut_one_way(&self, from: u64, to: u64) {
         self.ways[&(from, to)].cut_forth();
         self.ways[&(to, from)].cut_back();
     }
 
-    /// The link of these two carries nothing any more, for ever; a new one works.
+    /// Permanently stalls the current connection between two servers. A new connection works.
     pub fn stall(&self, one: u64, other: u64) {
         self.ways[&(one.max(other), one.min(other))].stall();
     }
 
-    /// The same as soon as the links of these two have so many bytes more to carry.
+    /// Stalls the connection between two servers after `bytes` more bytes.
     pub fn stall_after(&self, one: u64, other: u64, bytes: u64) {
         self.ways[&(one.max(other), one.min(other))].stall_after(bytes);
     }
 
-    /// How many bytes the links of these two have carried.
+    /// Number of bytes exchanged between two servers.
     pub fn carried(&self, one: u64, other: u64) -> u64 {
         self.ways[&(one.max(other), one.min(other))].carried()
     }
 
-    /// When `from` dials `to` from now on, it reaches this address instead.
+    /// Redirects new connections from `from` to `to` to another address.
     pub fn mislead(&self, from: u64, to: u64, address: SocketAddr) {
         self.ways[&(from, to)].lead_to(address);
     }
 
-    /// Lets everything through again, everywhere.
+    /// Heals all partitions.
     pub fn heal(&self) {
         for way in self.ways.values() {
             way.heal();
         }
     }
 
-    /// The ids of all servers but this one, whether they run or not.
+    /// The ids of all servers except `id`, including stopped ones.
     pub fn others(&self, id: u64) -> Vec<u64> {
         self.members.keys().copied().filter(|other| *other != id).collect()
     }
@@ -477,7 +470,7 @@ impl Cluster {
     }
 }
 
-/// `--member` for each of the others, by the way that leads to it.
+/// The `--member` flags of server `id`, which point at its proxies to the other servers.
 fn member_flags(id: u64, ways: &BTreeMap<(u64, u64), Proxy>) -> Vec<String> {
     let own = ways.iter().filter(|((from, _), _)| *from == id);
     own.flat_map(|((_, to), way)| {
@@ -486,7 +479,7 @@ fn member_flags(id: u64, ways: &BTreeMap<(u64, u64), Proxy>) -> Vec<String> {
     .collect()
 }
 
-/// Who leads, if all say the same of the same epoch, the leader itself included.
+/// The leader's id, if all statuses, including its own, agree on the leader and epoch.
 fn agreed_leader(states: &[Value]) -> Option<u64> {
     let first = states.first()?;
     let leader = first["leader"].as_u64()?;

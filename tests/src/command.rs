@@ -1,6 +1,6 @@
-//! The `rollcall` command as a user runs it: arguments in; exit status, standard output and error out.
+//! Runs the `rollcall` command and captures its exit status, standard output and standard error.
 //!
-//! Knows no subcommand; servers for it to talk to come from [`crate::server`].
+//! [`crate::server`] starts the servers that it connects to.
 
 use std::{path::Path, process::Stdio, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::{
     server::{bare_command, new_directory, send_signal},
 };
 
-/// What a command that has ended left behind.
+/// The exit code and output of a finished command.
 #[derive(Debug, Clone)]
 pub struct Finished {
     pub code: Option<i32>,
@@ -30,16 +30,16 @@ pub struct Finished {
 pub struct Running {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
-    /// Where it runs, if that is nobody else's.
+    /// The temporary working directory, unless the caller supplied one.
     _directory: Option<TempDir>,
 }
 
-/// Runs a command in an empty folder of its own until it ends.
+/// Runs a command to completion in an empty temporary directory.
 pub async fn run(arguments: &[&str]) -> Finished {
     run_with(arguments, &[], new_directory().path()).await
 }
 
-/// Runs a command that reads this on standard input until it ends.
+/// Runs a command to completion with `input` on its standard input.
 pub async fn run_fed(arguments: &[&str], input: &str) -> Finished {
     let directory = new_directory();
     let mut command = Command::from(bare_command(directory.path()));
@@ -47,7 +47,7 @@ pub async fn run_fed(arguments: &[&str], input: &str) -> Finished {
     finish(arguments, command, input).await
 }
 
-/// Runs a command with further environment variables in a given folder until it ends.
+/// Runs a command to completion in `directory`, with additional environment variables.
 pub async fn run_with(
     arguments: &[&str],
     environment: &[(&str, &str)],
@@ -76,19 +76,19 @@ async fn finish(arguments: &[&str], mut command: Command, input: &str) -> Finish
 }
 
 impl Running {
-    /// Starts a command in an empty folder of its own.
+    /// Starts a command in an empty temporary directory.
     pub fn start(arguments: &[&str]) -> Self {
         Self::start_with(arguments, &[])
     }
 
-    /// Starts a command with further environment variables.
+    /// Starts a command with additional environment variables.
     pub fn start_with(arguments: &[&str], environment: &[(&str, &str)]) -> Self {
         let directory = new_directory();
         let running = Self::start_in(directory.path(), arguments, environment);
         Self { _directory: Some(directory), ..running }
     }
 
-    /// Starts a command in a given folder.
+    /// Starts a command in `directory`.
     pub fn start_in(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Self {
         let mut command = Command::from(bare_command(directory));
         command.args(arguments).envs(environment.iter().copied()).kill_on_drop(true);
@@ -99,12 +99,11 @@ impl Running {
         Self { child, lines, _directory: None }
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.child.id().expect("it was not waited for")
     }
 
-    /// Waits for its next line on standard output.
+    /// Waits for the command's next line on standard output.
     pub async fn line(&mut self) -> String {
         let Ok(line) = timeout(PATIENCE, self.lines.next_line()).await else {
             panic!("no line came; standard error: {}", self.errors_so_far().await);
@@ -115,17 +114,17 @@ impl Running {
         }
     }
 
-    /// Lets nobody read its standard error any more.
+    /// Closes the reading end of the command's standard error.
     pub fn close_errors(&mut self) {
         self.child.stderr = None;
     }
 
-    /// Presses Ctrl-C.
+    /// Sends SIGINT, as Ctrl-C does.
     pub fn interrupt(&self) {
         send_signal(self.pid(), Signal::INT);
     }
 
-    /// Waits until it has ended and returns what it had left to say.
+    /// Waits for the command to exit, and returns its exit code and remaining output.
     pub async fn finished(mut self) -> Finished {
         let mut stdout = String::new();
         while let Ok(Ok(Some(line))) = timeout(PATIENCE, self.lines.next_line()).await {
@@ -140,7 +139,7 @@ impl Running {
         Finished { code, stdout, stderr }
     }
 
-    /// Reads standard error until it ends or pauses.
+    /// Reads standard error until it closes or is idle for 2 seconds.
     pub async fn errors_so_far(&mut self) -> String {
         let mut text = Vec::new();
         if let Some(stderr) = &mut self.child.stderr {

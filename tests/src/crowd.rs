@@ -1,9 +1,9 @@
-//! Native clients that call without pause while a test breaks things: numbers, writes, lookups of what
-//! they wrote, users who come and go. All of them watch, some of them everybody.
+//! A workload of Rust clients that run continuously while a test injects faults. They request sequence numbers,
+//! write, read their own writes, register and unregister users, and subscribe to changes.
 //!
-//! No call may fail, no number come twice, no lookup miss what was written, nobody be gone who stays,
-//! no watch differ from the directory. It knows nothing of what the test does but the name of it, for
-//! the table of what callers waited. This is the one module here that uses the code under test.
+//! It checks that no call fails, no number is issued twice, no lookup is stale, no permanent user disappears, and
+//! every subscription ends up matching the directory. It also reports call latencies by fault. This is the only
+//! harness module that uses the client library under test.
 
 pub mod follower;
 pub mod waits;
@@ -32,30 +32,30 @@ use crate::{
 use follower::{COUNTING, Directory, FLEETING, Followed, Follower, directory};
 use waits::{Call, Waits};
 
-/// Clients at work. Dropping it ends them.
+/// A running workload. Dropping it stops the clients.
 #[derive(Debug)]
 pub struct Crowd {
     shared: Arc<Shared>,
     clients: Vec<Client>,
     callers: JoinSet<()>,
     followers: Vec<Follower>,
-    /// The revision at which they began.
+    /// The revision at which the workload started.
     began: u64,
 }
 
-/// What came of it; its clients still hold what they hold.
+/// The results of a workload. It keeps the clients, and so their registrations, alive.
 #[derive(Debug)]
 pub struct Outcome {
-    /// When times began to count, by the clock that pages have too.
+    /// The wall-clock start time, for comparing with times measured in browser pages.
     pub start_of_day: SystemTime,
     pub waits: Waits,
     pub followed: Vec<Followed>,
-    /// All numbers that were handed out.
+    /// All sequence numbers issued.
     pub numbers: BTreeSet<u64>,
-    /// Who is there, and the revision at which that was looked up.
+    /// The online users in the final lookup, which was answered at `revision`.
     pub directory: Directory,
     pub revision: u64,
-    /// How many writes there were, and how often the directory changed meanwhile.
+    /// Number of writes sent. `applied` counts the directory changes over the same period.
     pub writes: u64,
     pub applied: u64,
     _clients: Vec<Client>,
@@ -72,9 +72,9 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     ending: bool,
-    /// Rises with each question how the clients get on.
+    /// Incremented by each progress check.
     phase: u64,
-    /// The newest phase in which each caller began a round and ended it.
+    /// For each caller, the phase in which it started its last completed round.
     served: Vec<u64>,
     numbers: BTreeSet<u64>,
     writes: u64,
@@ -83,24 +83,24 @@ struct State {
     failures: Vec<String>,
 }
 
-/// A client of these servers.
+/// Connects a client to the servers at `urls`.
 pub async fn connect(urls: Vec<String>) -> Client {
     Client::connect(urls).await.expect("a server welcomes it")
 }
 
-/// Where all servers of a cluster are reached.
+/// The WebSocket URLs of all servers in a cluster.
 pub fn urls(cluster: &Cluster) -> Vec<String> {
     cluster.places().iter().map(|place| cluster.url(place.id)).collect()
 }
 
-/// Where somebody is.
+/// A registration with the observed IP address and the given port.
 pub fn here(port: u16) -> Registration {
     Registration::new(Ip::Observed, port)
 }
 
 impl Crowd {
-    /// Starts so many callers that each know one server, of which the first few watch everybody and
-    /// the others those whose number begins as theirs ends.
+    /// Starts `callers` clients, each configured with one server. The first `followers` of them subscribe to all
+    /// users, and the others to the users whose number starts with the last digit of their own.
     pub async fn start(cluster: &Cluster, callers: usize, followers: usize) -> Self {
         let urls = urls(cluster);
         let clients = (0..callers).map(|at| connect(vec![urls[at % urls.len()].clone()]));
@@ -130,22 +130,21 @@ impl Crowd {
         crowd
     }
 
-    /// The clients, in order.
     pub fn clients(&self) -> &[Client] {
         &self.clients
     }
 
-    /// Takes in somebody who watches, to be compared with the directory in the end.
+    /// Adds a subscriber whose view is compared with the directory at the end.
     pub fn is_watched_by(&mut self, follower: Follower) {
         self.followers.push(follower);
     }
 
-    /// What happens from now on, for the table.
+    /// Labels the period that starts now, usually with a fault's name, for the latency table.
     pub fn suffers(&self, what: &'static str) {
         self.shared.state().waits.begin(what, self.shared.start.elapsed());
     }
 
-    /// Waits until every caller has done a round that it began from now on.
+    /// Waits until every caller has started and completed a new round.
     pub async fn goes_on(&self) {
         let phase = {
             let mut state = self.shared.state();
@@ -164,12 +163,12 @@ impl Crowd {
         .await;
     }
 
-    /// Lets everybody end what they began, and compares what is there with what everybody believes.
+    /// Lets the callers finish their rounds, and compares each subscriber's view with the directory.
     pub async fn finish(self) -> Outcome {
         self.finish_with(&[]).await
     }
 
-    /// The same where others are there too.
+    /// Like `finish`, but also expects the users in `others` to be online.
     pub async fn finish_with(mut self, others: &[String]) -> Outcome {
         self.shared.state().ending = true;
         within("the end of all callers", async {
@@ -191,7 +190,7 @@ impl Crowd {
         let gone = stay.chain(others.iter().cloned()).filter(|name| !there.contains_key(name));
         failures.extend(gone.map(|name| format!("{name} is gone")));
         assert!(failures.is_empty(), "{} failures:\n{}", failures.len(), failures.join("\n"));
-        // Who was resynced is held to less.
+        // A resynced subscriber is checked less strictly, so at most half may have resynced.
         let resynced = followed.iter().filter(|one| one.resyncs > 0).count();
         assert!(2 * resynced <= followed.len(), "{resynced} of {} resynced", followed.len());
         let mut waits = state.waits;
@@ -209,7 +208,7 @@ impl Crowd {
         }
     }
 
-    /// Who is there, and the revision that was looked up at.
+    /// Looks up all users of the workload, and returns them with the lookup's revision.
     async fn look_up(&self, others: &[String]) -> (Directory, u64) {
         let callers = 0..self.clients.len();
         let own = callers.flat_map(|at| [user(at), held(at), temp(at)]);
@@ -225,8 +224,8 @@ impl Crowd {
 }
 
 impl Outcome {
-    /// Nothing was done twice: each write changed the directory once, and no number was taken for
-    /// nobody. Only for who has added the numbers of others, and where no others wrote.
+    /// Asserts that each write changed the directory once and that the sequence numbers have no gaps. Valid only if
+    /// no other client wrote, and `numbers` includes those issued to other clients.
     #[track_caller]
     pub fn nothing_was_done_twice(&self) {
         assert_eq!(self.applied, self.writes, "changes of the directory, and writes");
@@ -247,7 +246,7 @@ impl Shared {
         self.state().failures.push(format!("at {at:.2} s: {what}"));
     }
 
-    /// Waits for a call, which must succeed, and takes note of its time.
+    /// Awaits a call and records its latency, and its error if it fails.
     async fn timed<T>(
         &self,
         at: usize,
@@ -298,7 +297,7 @@ impl Shared {
 }
 
 async fn work(shared: Arc<Shared>, client: Client, at: usize) {
-    // Not all in step.
+    // Stagger the callers.
     sleep(shared.pace * (at as u32 % 16) / 16).await;
     for round in 0.. {
         let (phase, ending) = {
@@ -314,7 +313,7 @@ async fn work(shared: Arc<Shared>, client: Client, at: usize) {
     }
 }
 
-/// What stays of each caller; the revision it was written at.
+/// Registers a caller's permanent users and returns the newest revision.
 async fn register(client: &Client, at: usize) -> u64 {
     let names = [user(at), held(at)];
     let writes = names.iter().map(|name| client.connect_user(name, here(1)));
@@ -328,9 +327,8 @@ async fn newer(one: u64, other: u64) -> u64 {
     one.max(other)
 }
 
-/// Without a pause they would be as fast as the machine is, and what they waited would be the machine's. More
-/// would also happen while a server is away than a client keeps whole for its reader (1,024 changes): together
-/// they do about seventy rounds a second, and each one every few seconds.
+/// The pause between a caller's rounds, for about seventy rounds per second in total. Without it, latencies would
+/// measure CPU saturation, and an outage would produce more changes than a client buffers for its reader (1,024).
 fn pace(callers: usize) -> Duration {
     Duration::from_millis(15 * callers as u64).min(Duration::from_secs(4))
 }
@@ -347,7 +345,7 @@ fn temp(at: usize) -> String {
     format!("{FLEETING}{at}")
 }
 
-/// How many register at once, before it begins.
+/// Number of callers that register concurrently during setup.
 const AT_ONCE: usize = 16;
-/// A lookup takes so many.
+/// Maximum number of names in one lookup.
 const NAMES_AT_ONCE: usize = 1000;

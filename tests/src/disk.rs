@@ -1,8 +1,7 @@
-//! A small file system in memory for the state of one server, which a test can fill, enlarge and make
-//! read-only.
+//! A small tmpfs for one server's data directory, which a test can fill, resize and make read-only.
 //!
-//! It is mounted in a mount namespace of its own, so that nothing of it is left however a test ends.
-//! Needs root, or a system that lets users make namespaces.
+//! It is mounted in a private mount namespace, so it disappears however the test ends. Requires root or
+//! unprivileged user namespaces.
 
 use std::{
     fs::File,
@@ -16,19 +15,19 @@ use tempfile::TempDir;
 
 use crate::{server::new_directory, wire::eventually};
 
-/// It vanishes when this is dropped.
+/// A tmpfs that is unmounted on drop.
 #[derive(Debug)]
 pub struct SmallDisk {
-    /// A shell within the namespace. It ends when nobody can say anything to it any more.
+    /// A shell inside the mount namespace. It exits when its standard input closes.
     shell: Child,
     to_shell: Option<ChildStdin>,
     from_shell: BufReader<ChildStdout>,
-    /// What it is mounted on.
+    /// The mount point.
     place: TempDir,
 }
 
 impl SmallDisk {
-    /// An empty one with room for so many MiB.
+    /// Mounts an empty file system of `mib` MiB.
     pub fn new(mib: u64) -> Self {
         let user: &[&str] = if geteuid().is_root() { &[] } else { &["--user", "--map-root-user"] };
         let mut shell = Command::new("unshare")
@@ -46,23 +45,23 @@ impl SmallDisk {
         disk
     }
 
-    /// Where its files are, for every process.
+    /// A path to the file system that also works outside its mount namespace.
     pub fn path(&self) -> PathBuf {
         let seen_by_shell = self.place.path().strip_prefix("/").expect("it is absolute");
         Path::new("/proc").join(self.shell.id().to_string()).join("root").join(seen_by_shell)
     }
 
-    /// Changes how much there is room for.
+    /// Changes the capacity to `mib` MiB.
     pub fn resize(&mut self, mib: u64) {
         self.remount(&format!("size={mib}m"));
     }
 
-    /// Lets nothing be written any more, or lets it again. Nobody may have a file open to be written.
+    /// Remounts read-only or read-write. No file may be open for writing.
     pub fn set_read_only(&mut self, read_only: bool) {
         self.remount(if read_only { "ro" } else { "rw" });
     }
 
-    /// Fills it with a file, but for so many KiB.
+    /// Fills the file system with one file, leaving `but_kib` KiB free.
     pub fn fill(&self, but_kib: u64) {
         let mut file = File::create(self.filler()).expect("there is room for a name");
         let block = vec![0; 64 * 1024];
@@ -71,7 +70,7 @@ impl SmallDisk {
         file.set_len(full.saturating_sub(but_kib * 1024)).expect("a file can be cut");
     }
 
-    /// Takes that file away.
+    /// Removes the file that `fill` created.
     pub fn make_room(&self) {
         std::fs::remove_file(self.filler()).expect("it was filled");
     }

@@ -1,7 +1,5 @@
-//! A real etcd, from Debian's package `etcd-server`: as many members as wanted, on ports of loopback, for as long as a test
-//! lasts.
-//!
-//! It is asked over HTTP, as JSON, and knows nothing of what Rollcall keeps in it.
+//! Runs a real etcd cluster (Debian package `etcd-server`) on loopback for the duration of a test, and controls it
+//! through its JSON API.
 
 use std::{
     fs,
@@ -20,11 +18,11 @@ use crate::{
     wire::eventually,
 };
 
-/// What is started.
+/// The name of the etcd executable.
 pub const PROGRAM: &str = "etcd";
 
-/// Starts so many members of one cluster, with further flags. With a folder of certificates ([`certificates`]) they speak
-/// TLS with clients, and want to see one.
+/// Starts an etcd cluster of `size` members with additional flags. Given a directory from [`certificates`], they
+/// use TLS and require client certificates.
 pub fn launch(size: usize, flags: &[&str], certificates: Option<&Path>) -> Vec<Process> {
     let ports: Vec<_> = (0..size).map(|_| (free_port(), free_port())).collect();
     let all = (0..).zip(&ports).map(|(id, (_, peer))| format!("e{id}=http://127.0.0.1:{peer}"));
@@ -52,26 +50,26 @@ pub fn launch(size: usize, flags: &[&str], certificates: Option<&Path>) -> Vec<P
     ports.iter().enumerate().map(start).collect()
 }
 
-/// Members of one cluster. They end with this.
+/// An etcd cluster. Dropping it kills the members.
 #[derive(Debug)]
 pub struct Etcd {
     members: Vec<Process>,
-    /// Whether each was neither killed nor paused.
+    /// Whether each member is running, rather than killed or paused.
     running: Vec<bool>,
 }
 
 impl Etcd {
-    /// Starts so many, and waits until they have a leader.
+    /// Starts `size` members and waits until they have a leader.
     ///
     /// # Panics
-    /// Where etcd is not installed.
+    /// If etcd is not installed.
     pub async fn start(size: usize) -> Self {
         Self::start_with(size, &[]).await
     }
 
     /// Starts a cluster with additional flags.
     pub async fn start_with(size: usize, flags: &[&str]) -> Self {
-        // What a process has written outlives it, as long as the machine runs.
+        // Skip fsync: tests kill processes but not the machine, so written data survives.
         let members = launch(size, &[&["--unsafe-no-fsync"], flags].concat(), None);
         let etcd = Self { members, running: vec![true; size] };
         for member in &etcd.members {
@@ -81,31 +79,31 @@ impl Etcd {
         etcd
     }
 
-    /// How Rollcall is told of it.
+    /// The `--log` address of the log `name` in this cluster.
     pub fn address(&self, name: &str) -> String {
         format!("etcd://{}/{name}", self.members())
     }
 
-    /// Where its members are, with commas between them.
+    /// The members' addresses, separated by commas.
     pub fn members(&self) -> String {
         let members: Vec<_> = self.members.iter().map(|it| it.address().to_string()).collect();
         members.join(",")
     }
 
-    /// kill -9.
+    /// Kills a member with SIGKILL.
     pub fn kill(&mut self, member: usize) {
         self.members[member].kill();
         self.running[member] = false;
     }
 
-    /// Starts a member again that was killed.
+    /// Restarts a killed member.
     pub async fn start_again(&mut self, member: usize) {
         self.members[member].start_again();
         self.members[member].listens().await;
         self.running[member] = true;
     }
 
-    /// Copies what the only member has, which is killed for that.
+    /// Backs up the data directory of a single-member cluster, which is restarted for the purpose.
     pub async fn copy(&mut self) -> TempDir {
         let copy = new_directory();
         self.kill(0);
@@ -115,7 +113,7 @@ impl Etcd {
         copy
     }
 
-    /// Puts that copy back, as an operator restores a backup.
+    /// Restores a backup made by `copy` and restarts the member.
     pub async fn put_back(&mut self, copy: &TempDir) {
         self.kill(0);
         fs::remove_dir_all(self.data()).expect("it has been killed");
@@ -127,19 +125,19 @@ impl Etcd {
         self.members[0].folder().join(DATA)
     }
 
-    /// SIGSTOP.
+    /// Pauses a member with SIGSTOP.
     pub fn pause(&mut self, member: usize) {
         self.members[member].pause();
         self.running[member] = false;
     }
 
-    /// SIGCONT.
+    /// Resumes a paused member with SIGCONT.
     pub fn resume(&mut self, member: usize) {
         self.members[member].resume();
         self.running[member] = true;
     }
 
-    /// Which member leads the others, as soon as one does.
+    /// Waits for a leader and returns its index.
     pub async fn leader(&self) -> usize {
         eventually("etcd has a leader", async || {
             for member in (0..self.members.len()).filter(|member| self.running[*member]) {
@@ -154,7 +152,7 @@ impl Etcd {
         .await
     }
 
-    /// Lets all history go, as an operator does; what is newest stays.
+    /// Compacts etcd's history up to the newest revision, as an operator might.
     pub async fn compact(&self) {
         let leader = self.leader().await;
         let found = self.ask(leader, "kv/range", &json!({ "key": "AA==" })).await;
@@ -163,7 +161,7 @@ impl Etcd {
         assert!(answer.get("error").is_none(), "{found}: {answer}");
     }
 
-    /// Sends a request of etcd's interface to a member: `kv/range` for `/v3/kv/range`.
+    /// Sends an etcd API request to a member. For example, `kv/range` goes to `/v3/kv/range`.
     pub async fn ask(&self, member: usize, request: &str, body: &Value) -> Value {
         let (address, body) = (self.members[member].address(), body.to_string());
         let answer = fetch(address, &format!("POST /v3/{request}"), "", &body).await;
@@ -176,7 +174,7 @@ fn copy_folder(from: &Path, to: &Path) {
     assert!(copied.is_ok_and(|status| status.success()), "{} is not copied", from.display());
 }
 
-/// Makes a certificate that vouches for 127.0.0.1, for itself and for clients, and its key.
+/// Creates a self-signed certificate for 127.0.0.1 and its key. It serves as the server, client and CA certificate.
 pub fn certificates() -> TempDir {
     let folder = new_directory();
     let CertifiedKey { cert, key_pair } =
@@ -187,10 +185,10 @@ pub fn certificates() -> TempDir {
     folder
 }
 
-/// The folder of a member's data in its own.
+/// The name of a member's data directory within its temporary directory.
 const DATA: &str = "data";
 
-/// The files of [`certificates`].
+/// The certificate's file name in the directory from [`certificates`].
 pub const CERTIFICATE: &str = "cert.pem";
-/// The other one.
+/// The private key's file name in the certificate directory.
 pub const KEY: &str = "key.pem";

@@ -1,25 +1,24 @@
-//! What can happen to one server of a cluster.
+//! Faults that a test can inject into one server of a cluster.
 
 use crate::cluster::Cluster;
 
-/// What is done to a server, and undone.
+/// A reversible fault of one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// kill -9, and started again: blank, where it is in memory.
+    /// SIGKILL, followed by a restart. An in-memory server restarts empty.
     Kill,
-    /// SIGSTOP, and SIGCONT.
+    /// SIGSTOP, followed by SIGCONT.
     Stop,
-    /// SIGTERM, and started again.
+    /// SIGTERM, followed by a restart.
     Restart,
-    /// Cut off from the other servers, not from clients.
+    /// A partition from the other servers, but not from clients.
     Cut,
 }
 
 impl Fault {
-    /// Every kind.
     pub const ALL: [Self; 4] = [Self::Kill, Self::Stop, Self::Restart, Self::Cut];
 
-    /// What people call it.
+    /// The fault's name in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill -9",
@@ -29,7 +28,7 @@ impl Fault {
         }
     }
 
-    /// Does it to a server that runs.
+    /// Injects the fault into a running server.
     pub async fn begin(self, cluster: &mut Cluster, id: u64) {
         match self {
             Self::Kill => cluster.kill9(id),
@@ -42,7 +41,7 @@ impl Fault {
         }
     }
 
-    /// Undoes it, and waits until the server is a full member again.
+    /// Reverts the fault and waits until the server is a voting member again.
     pub async fn end(self, cluster: &mut Cluster, id: u64) {
         match self {
             Self::Kill | Self::Restart => cluster.restart(id).await,

@@ -1,4 +1,4 @@
-//! A server of somebody else as a child process, which ends with what started it.
+//! Runs a third-party server as a child process, which is killed on drop.
 
 use std::{
     fs::{self, File},
@@ -16,23 +16,24 @@ use crate::{
     wire::eventually,
 };
 
-/// One that runs, unless it was killed.
+/// A third-party server process.
 #[derive(Debug)]
 pub struct Process {
     command: Command,
     child: Child,
     port: u16,
-    /// Its data and its log.
+    /// Holds the server's data and its log file.
     folder: TempDir,
 }
 
 impl Process {
-    /// Starts a command that is told a port and a folder; [`Self::listens`] waits for it.
+    /// Starts the command that `command` builds for a new temporary directory. [`Self::listens`] waits until it
+    /// listens on `port`.
     pub fn start(port: u16, command: impl FnOnce(&Path) -> Command) -> Self {
         Self::start_in(new_directory(), port, command)
     }
 
-    /// The same with a folder for its data.
+    /// Like `start`, but in an existing temporary directory.
     pub fn start_in(folder: TempDir, port: u16, command: impl FnOnce(&Path) -> Command) -> Self {
         let log = File::create(folder.path().join(LOG)).expect("the folder is writable");
         let mut command = command(folder.path());
@@ -42,35 +43,35 @@ impl Process {
         Self { command, child, port, folder }
     }
 
-    /// kill -9.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub fn kill(&mut self) {
-        // An error here means that it has ended already.
+        // An error means that the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Asks it to end, and waits until it has.
+    /// Sends `signal` and waits for the process to exit.
     pub fn end(&mut self, signal: Signal) {
         send_signal(self.pid(), signal);
         let _ = self.child.wait();
     }
 
-    /// Starts it again as it was, where it was killed.
+    /// Restarts an exited process with the same command.
     pub fn start_again(&mut self) {
         self.child = self.command.spawn().expect("it has started before");
     }
 
-    /// Stops it (SIGSTOP).
+    /// Pauses the process with SIGSTOP.
     pub fn pause(&self) {
         send_signal(self.pid(), Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Resumes the process with SIGCONT.
     pub fn resume(&self) {
         send_signal(self.pid(), Signal::CONT);
     }
 
-    /// Waits until it takes connections.
+    /// Waits until the server accepts connections.
     pub async fn listens(&self) {
         eventually("the server listens", async || match TcpStream::connect(self.address()).await {
             Ok(_) => Ok(()),
@@ -82,17 +83,16 @@ impl Process {
         .await;
     }
 
-    /// Where its data is.
+    /// The directory with the server's data.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Where it listens.
+    /// The server's listen address.
     pub fn address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.port).into()
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }

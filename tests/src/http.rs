@@ -16,7 +16,7 @@ use crate::{
     wire::within,
 };
 
-/// A response, its header names in lower case.
+/// An HTTP response, with header names in lower case.
 #[derive(Debug, Clone)]
 pub struct Response {
     pub status: u16,
@@ -25,18 +25,18 @@ pub struct Response {
 }
 
 impl Response {
-    /// The value of a header.
+    /// The value of a header, whose name must be given in lower case.
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(other, _)| other == name)?;
         Some(&found.1)
     }
 
-    /// The body as text.
+    /// The response body as UTF-8 text.
     pub fn text(&self) -> String {
         String::from_utf8(self.body.clone()).expect("the body is UTF-8")
     }
 
-    /// Takes apart what a server sent.
+    /// Parses a raw HTTP response.
     pub fn parse(bytes: &[u8]) -> Self {
         let end = bytes
             .windows(4)
@@ -128,25 +128,25 @@ pub async fn request(server: &Server, method: &str, path: &str, headers: &str) -
     fetch(server.address(), &format!("{method} {path}"), headers, "").await
 }
 
-/// Fetches a path.
+/// Sends a GET request for `path`.
 pub async fn get(server: &Server, path: &str) -> Response {
     request(server, "GET", path, "").await
 }
 
-/// The key that makes whoever runs a server its operator, from the file that it names.
+/// Reads a server's operator key from the file that its `rollcall-key-file` header names.
 pub async fn operator_key(server: &Server) -> String {
     let refused = request(server, "HEAD", "/backup", "").await;
     let file = refused.header("rollcall-key-file").expect("it says where its key is");
     std::fs::read_to_string(file).expect("whoever runs a server can read its key")
 }
 
-/// Fetches a path that is for operators.
+/// Sends a GET request authorized with the server's operator key.
 pub async fn get_as_operator(server: &Server, path: &str) -> Response {
     let key = operator_key(server).await;
     request(server, "GET", path, &format!("Authorization: Bearer {key}\r\n")).await
 }
 
-/// What a server says of itself and its cluster to an operator; none where it has ended.
+/// Fetches `/v1/status` with an operator key. Returns `None` if the server is down or the status is not 200.
 pub async fn status(address: SocketAddr, key: &str) -> Option<Value> {
     let mut stream = TcpStream::connect(address).await.ok()?;
     let headers = format!("{CLOSE}Authorization: Bearer {key}\r\n");
@@ -158,41 +158,41 @@ pub async fn status(address: SocketAddr, key: &str) -> Option<Value> {
     has_come.then(|| serde_json::from_str(&Response::parse(&answer).text()).expect("it is JSON"))
 }
 
-/// What `/metrics` says at one moment.
+/// One scrape of `/metrics`.
 #[derive(Debug)]
 pub struct Metrics(String);
 
 impl Metrics {
-    /// Asks a server.
+    /// Scrapes a server's metrics.
     pub async fn of(server: &Server) -> Self {
         Self(get_as_operator(server, "/metrics").await.text())
     }
 
-    /// Whether there is such a sample.
+    /// Whether the scrape contains a sample with this name and these labels.
     pub fn has(&self, sample: &str) -> bool {
         self.0.lines().any(|line| line.strip_prefix(sample).is_some_and(|it| it.starts_with(' ')))
     }
 
-    /// The value of a sample, by its name and labels as they are written; 0 where there is none, as for a label that
-    /// nothing was counted for yet.
+    /// The value of a sample, given its name and labels exactly as exposed. Returns 0 if it is absent, as for a
+    /// label that was never counted.
     pub fn value(&self, sample: &str) -> f64 {
         let of = |line: &str| line.strip_prefix(sample)?.strip_prefix(' ')?.parse().ok();
         self.0.lines().find_map(of).unwrap_or(0.0)
     }
 }
 
-/// Tries to upgrade to WebSocket with further header lines, each ended by CRLF, and reads the head
-/// of the answer. The link, if there is one, is dropped.
+/// Sends a WebSocket upgrade with additional CRLF-terminated header lines, returns the response head, and drops the
+/// connection.
 pub async fn upgrade(server: &Server, headers: &str) -> Response {
     let mut link = RawLink::connect(server).await;
     link.send(upgrade_request(headers).as_bytes()).await;
     Response::parse(link.head().await.as_bytes())
 }
 
-/// Sends bytes and returns all that comes back until the server closes.
+/// Sends raw bytes and returns everything received until the server closes the connection.
 pub async fn exchange(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.expect("the server accepts");
-    // A server that has heard enough may close before it has read all.
+    // The server may close the connection before it has read the whole request.
     let _ = stream.write_all(bytes).await;
     let mut response = Vec::new();
     let _ = within("the response", stream.read_to_end(&mut response)).await;

@@ -1,19 +1,19 @@
-//! Whoever keeps a log, for tests of what holds with each.
+//! A common interface to etcd and PostgreSQL, for tests that run against both log stores.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 
 use crate::{etcd::Etcd, postgres::Postgres};
 
-/// What all of them can do.
+/// The test operations that every log store supports.
 pub trait Keeper {
-    /// Where the log of a directory is.
+    /// The `--log` address of the log `name`.
     fn address(&self, name: &str) -> String;
 
-    /// Where it listens itself, which is a part of that.
+    /// The store's listen addresses, as they appear in a log address.
     fn members(&self) -> String;
 
-    /// Forgets all entries that are there.
+    /// Trims all existing log entries.
     fn forget(&self) -> impl Future<Output = ()>;
 
     /// Whether a client of the store can still read this text, from the log or a snapshot.
@@ -77,7 +77,7 @@ impl Keeper for Postgres {
     }
 }
 
-/// Makes two tests of each of these functions, which take a [`Keeper`].
+/// Generates an etcd test and a PostgreSQL test for each listed function, which takes a [`Keeper`].
 #[macro_export]
 macro_rules! for_both {
     ($($test:ident)*) => {

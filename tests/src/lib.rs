@@ -1,7 +1,7 @@
-//! What the tests need to drive Rollcall from outside: processes, clients and a model to compare with.
+//! The harness for black-box tests of Rollcall: server processes, clients and a reference model. The tests
+//! themselves are in `tests/`.
 //!
-//! Owns no expectation about Rollcall beyond the shape of a message; what must hold is in `tests/`.
-//! Nothing here uses the code under test, except [`crowd`]: the clients speak the protocol on their own.
+//! Except for [`crowd`], the harness implements the protocol itself instead of using the code under test.
 
 pub mod api;
 pub mod attack;
@@ -48,28 +48,27 @@ use std::{
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// How long anything that is due may take on a busy machine before a test gives up.
+/// How long a test waits for an expected event before it fails. Generous, to allow for busy machines.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The most that one message may have, in bytes (contract, section 2).
+/// The maximum size of a WebSocket message in bytes (docs/reference/limits.md).
 pub const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 
-/// A client id nobody else has.
 pub fn random_client_id() -> String {
     let random = || std::hash::RandomState::new().build_hasher().finish();
     format!("{:016x}{:016x}", random(), random())
 }
 
-/// Microseconds since 1970.
+/// Microseconds since the Unix epoch.
 pub fn unix_us() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
     u64::try_from(since.as_micros()).expect("it is not that late")
 }
 
-/// For the command line: `part`, if one of these names has it.
+/// A command-line value parser that accepts `part` if it is a substring of one of `names`.
 ///
 /// # Errors
-/// None has; the error lists them.
+/// If no name contains it. The error lists the names.
 pub fn part_of_one(part: &str, names: &[&str]) -> Result<String, String> {
     match names.iter().any(|name| name.contains(part)) {
         true => Ok(part.to_owned()),
@@ -77,7 +76,7 @@ pub fn part_of_one(part: &str, names: &[&str]) -> Result<String, String> {
     }
 }
 
-/// Waits until somebody wants the program to end.
+/// Waits for SIGINT or SIGTERM.
 pub async fn interrupted() {
     let [mut interrupt, mut terminate] = [SignalKind::interrupt(), SignalKind::terminate()]
         .map(|kind| signal(kind).expect("every system has these signals"));
@@ -87,14 +86,14 @@ pub async fn interrupted() {
     }
 }
 
-/// Writes a line for whoever reads; when nobody does any more, all is said.
+/// Prints a line, or exits successfully if stdout is closed.
 pub fn say(line: impl Display) {
     if writeln!(std::io::stdout().lock(), "{line}").is_err() {
         std::process::exit(0);
     }
 }
 
-/// A number from the environment, for tests that have a longer form.
+/// Reads a number from an environment variable, to scale tests that have a longer form.
 pub fn setting(name: &str, otherwise: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text:?}")),
@@ -102,7 +101,7 @@ pub fn setting(name: &str, otherwise: u64) -> u64 {
     }
 }
 
-/// How often to repeat what an ordinary run repeats so often: `ROLLCALL_HUNT` says how many times as often.
+/// Multiplies a test's usual number of repetitions by `ROLLCALL_HUNT`, which defaults to 1.
 pub fn rounds(usual: usize) -> usize {
     usual * usize::try_from(setting("ROLLCALL_HUNT", 1)).expect("a small number")
 }

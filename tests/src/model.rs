@@ -1,19 +1,19 @@
-//! What the directory should hold, as a test knows it: fed by replies or by pushes, compared with replies.
+//! A test's model of the directory, built from replies or pushed events and compared with later replies.
 //!
-//! It checks what holds for any sequence of pushes (they fit what stands, revisions grow); it knows
-//! nothing of sessions, ownership or time.
+//! It checks that each event fits the current state and that revisions increase. It does not model sessions,
+//! ownership or time.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// Users with their devices.
+/// The online users and their devices.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Directory {
     users: BTreeMap<String, BTreeMap<String, Address>>,
 }
 
-/// Where one device is reached.
+/// The registration of one device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
     pub ip: String,
@@ -23,14 +23,14 @@ pub struct Address {
 }
 
 impl Directory {
-    /// The directory that `users` of `UserAddress`, `Subscribed` or `Users` describes.
+    /// Builds a directory from the `users` field of a `UserAddress`, `Subscribed` or `Users` message.
     pub fn from_users(users: &Value) -> Self {
         let mut directory = Self::default();
         directory.add_users(users);
         directory
     }
 
-    /// Adds `users` of a further part of an answer. Nobody may be there yet.
+    /// Adds the `users` of another part of a response. Panics on a duplicate device.
     pub fn add_users(&mut self, users: &Value) {
         for user in users.as_array().expect("users is an array") {
             let username = text(user, "username");
@@ -42,19 +42,19 @@ impl Directory {
         }
     }
 
-    /// Adds a device that must not be there.
+    /// Adds a device, and panics if it is already registered.
     pub fn appear(&mut self, username: &str, device: &str, address: Address) {
         let devices = self.users.entry(username.to_owned()).or_default();
         let before = devices.insert(device.to_owned(), address);
         assert_eq!(before, None, "{username}/{device} appeared twice");
     }
 
-    /// Sets a device whether or not it is there, as `ConnectUser` does.
+    /// Adds or replaces a device, as `ConnectUser` does.
     pub fn set(&mut self, username: &str, device: &str, address: Address) {
         self.users.entry(username.to_owned()).or_default().insert(device.to_owned(), address);
     }
 
-    /// Removes a device and says what it was; none if it was not there.
+    /// Removes a device and returns its registration, if it had one.
     pub fn remove(&mut self, username: &str, device: &str) -> Option<Address> {
         let devices = self.users.get_mut(username)?;
         let removed = devices.remove(device);
@@ -64,7 +64,7 @@ impl Directory {
         removed
     }
 
-    /// Applies a push; it has to fit what stands.
+    /// Applies a presence event, and panics if it does not fit the current state.
     pub fn apply(&mut self, push: &Value) {
         let payload = &push["payload"];
         let (username, device) = (text(payload, "username"), text(payload, "device"));
@@ -91,22 +91,22 @@ impl Directory {
         }
     }
 
-    /// Whether any device of the user is there.
+    /// Whether the user has any registered device.
     pub fn is_online(&self, username: &str) -> bool {
         self.users.contains_key(username)
     }
 
-    /// One device of a user.
+    /// The registration of one of a user's devices.
     pub fn address(&self, username: &str, device: &str) -> Option<&Address> {
         self.users.get(username)?.get(device)
     }
 
-    /// The names of all users that are online, in order.
+    /// The names of all online users, sorted.
     pub fn usernames(&self) -> impl Iterator<Item = &str> {
         self.users.keys().map(String::as_str)
     }
 
-    /// The part of it whose names begin with `prefix`.
+    /// A copy with only the users whose names start with `prefix`.
     pub fn with_prefix(&self, prefix: &str) -> Self {
         let matching = self.users.iter().filter(|(name, _)| name.starts_with(prefix));
         Self { users: matching.map(|(name, devices)| (name.clone(), devices.clone())).collect() }
@@ -117,7 +117,7 @@ impl Directory {
         self.users.contains_key(username)
     }
 
-    /// The largest revision in it; 0 if it is empty.
+    /// The highest revision of any registration, or 0 if the directory is empty.
     pub fn newest_revision(&self) -> u64 {
         let addresses = self.users.values().flat_map(BTreeMap::values);
         addresses.map(|address| address.revision).max().unwrap_or(0)
@@ -125,7 +125,7 @@ impl Directory {
 }
 
 impl Address {
-    /// Reads `ip`, `port`, `meta` and `revision` of an object.
+    /// Reads `ip`, `port`, `meta` and `revision` from a JSON object.
     pub fn from_json(object: &Value) -> Self {
         let port = object["port"].as_u64().and_then(|port| u16::try_from(port).ok());
         Self {

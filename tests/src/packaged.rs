@@ -1,22 +1,21 @@
-//! The application that has the npm package installed, as `cargo xtask test packaged` leaves it.
-//!
-//! It is run elsewhere; here is where it is, and what its `work.js` should have seen.
+//! The location and expected output of the sample application that `cargo xtask test packaged` builds with the npm
+//! package.
 
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-/// Where the application is.
+/// The packaged application's directory.
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/packaged")
 }
 
-/// Says how to get what is not there.
+/// Panics with instructions for building a missing file of the packaged application.
 pub fn missing(path: &Path, error: &std::io::Error) -> ! {
     panic!("{}: {error}; `cargo xtask test packaged` makes it", path.display())
 }
 
-/// What an application sees that does what `work.js` does.
+/// The result that `work.js` is expected to report.
 pub fn seen() -> Value {
     json!({
         "nobody": 0,

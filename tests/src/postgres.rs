@@ -1,4 +1,4 @@
-//! A real PostgreSQL, from Debian's package `postgresql`, on a port of loopback, for as long as a test lasts.
+//! Runs a real PostgreSQL (Debian package `postgresql`) on loopback for the duration of a test.
 
 use std::{
     fs::{self, Permissions},
@@ -17,20 +17,21 @@ use crate::{
     wire::eventually,
 };
 
-/// One server with an empty database. It ends with this.
+/// A PostgreSQL server with an empty database. Dropping it kills the server.
 #[derive(Debug)]
 pub struct Postgres(Process);
 
 impl Postgres {
-    /// Starts it, and waits until it accepts logins.
+    /// Starts a server and waits until it accepts logins.
     ///
     /// # Panics
-    /// Where PostgreSQL is not installed.
+    /// If PostgreSQL is not installed.
     pub async fn start() -> Self {
         Self::start_with("trust", &[]).await
     }
 
-    /// The same with TLS, for who knows the password. The folder has the files of [`crate::etcd::certificates`].
+    /// Starts a server with TLS and password authentication. `certificates` is a directory from
+    /// [`crate::etcd::certificates`].
     pub async fn guarded(certificates: &Path, password: &str) -> Self {
         let mut flags = vec!["-l".to_owned()];
         let password_file = certificates.join("password");
@@ -48,7 +49,7 @@ impl Postgres {
         Self::start_with(&guard, &flags).await
     }
 
-    /// `auth` may have further flags of `initdb` behind it.
+    /// Starts a server with the authentication method `auth`, which may be followed by more `initdb` flags.
     pub async fn start_with(auth: &str, flags: &[String]) -> Self {
         let (folder, port) = (new_directory(), free_port());
         give_to_nobody(folder.path());
@@ -61,7 +62,7 @@ impl Postgres {
         Self::run(folder, port, flags).await
     }
 
-    /// Starts a copy that has all that is committed here from now on, and can take over.
+    /// Starts a synchronous standby, which has every later commit and can be promoted.
     pub async fn copy(&self) -> Self {
         let (folder, port) = (new_directory(), free_port());
         give_to_nobody(folder.path());
@@ -88,7 +89,7 @@ impl Postgres {
         let data = folder.path().join("data");
         let server = Process::start_in(folder, port, |_| {
             let mut command = program("postgres");
-            // What a process has written outlives it, as long as the machine runs.
+            // `-F` disables fsync: tests kill processes but not the machine, so written data survives.
             command.args(["-F", "-h", "127.0.0.1", "-k", "", "-p", &port.to_string()]);
             command.arg("-D").arg(data).args(flags);
             command
@@ -98,17 +99,17 @@ impl Postgres {
         server
     }
 
-    /// How Rollcall is told of it.
+    /// The `--log` address of the log `name` in this database.
     pub fn address(&self, name: &str) -> String {
         format!("{}/{name}", self.database())
     }
 
-    /// The same without the name of a directory.
+    /// The database URL, without a log name.
     pub fn database(&self) -> String {
         format!("postgres://{}/postgres", self.members())
     }
 
-    /// Where it listens.
+    /// The server's listen address.
     pub fn members(&self) -> String {
         self.0.address().to_string()
     }
@@ -150,12 +151,12 @@ impl Postgres {
         .await;
     }
 
-    /// Ends it at once, as a crash does: what was not committed is lost, and no client hears a word.
+    /// Stops PostgreSQL immediately, as in a crash. Uncommitted transactions are lost and clients are disconnected.
     pub fn crash(&mut self) {
         self.0.end(Signal::QUIT);
     }
 
-    /// Starts it again after that.
+    /// Restarts the server after a crash and waits until it accepts logins.
     pub async fn start_again(&mut self) {
         self.0.start_again();
         self.accepts_logins().await;
@@ -169,14 +170,14 @@ fn done(command: &mut Command) -> String {
     String::from_utf8_lossy(&done.stdout).into_owned()
 }
 
-/// Lets the server have a file or a folder, which root's are not.
+/// When running as root, transfers a file or directory to the user `nobody`, who runs the server.
 pub fn give_to_nobody(path: &Path) {
     if geteuid().is_root() {
         chown(path, Some(NOBODY), Some(NOBODY)).expect("root may do so");
     }
 }
 
-/// A PostgreSQL program, run as a user other than root.
+/// A command for a PostgreSQL program, run as a user other than root.
 pub fn program(name: &str) -> Command {
     unprivileged(&folder().join(name))
 }
@@ -200,7 +201,7 @@ fn as_nobody(path: &Path) -> Command {
     command
 }
 
-/// Where Debian puts them: of the newest version that is there.
+/// The directory with the programs of the newest PostgreSQL version installed from Debian.
 fn folder() -> PathBuf {
     let versions = fs::read_dir(VERSIONS).into_iter().flatten().flatten();
     let newest = versions.map(|entry| entry.path()).max().expect("PostgreSQL is installed");
@@ -208,5 +209,5 @@ fn folder() -> PathBuf {
 }
 
 const VERSIONS: &str = "/usr/lib/postgresql";
-/// The user of that name, everywhere.
+/// The user and group id of `nobody`.
 const NOBODY: u32 = 65534;

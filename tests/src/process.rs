@@ -1,10 +1,10 @@
-//! What the system says of a process: whether it runs, its memory, the work it has made, and its room for sockets.
+//! Reads a process's state, memory and CPU time from `/proc`, and raises the open file limit.
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Whether a process with this id exists and is more than a corpse.
+/// Whether a process exists and is not a zombie.
 pub fn is_alive(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/stat"))
         .is_ok_and(|stat| !stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z')))
@@ -13,7 +13,7 @@ pub fn is_alive(pid: u32) -> bool {
 /// Whether every thread of the process is stopped.
 pub fn is_stopped(pid: u32) -> bool {
     let stopped = |thread: fs::DirEntry| {
-        // A thread that has just ended does not run either.
+        // A thread that has just exited counts as stopped.
         let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
         stat.rsplit(") ").next().is_none_or(|rest| rest.is_empty() || rest.starts_with('T'))
     };
@@ -21,19 +21,19 @@ pub fn is_stopped(pid: u32) -> bool {
     threads.filter_map(Result::ok).all(stopped)
 }
 
-/// Its resident memory in KiB.
+/// A process's resident memory in KiB.
 pub fn resident_kib(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process runs");
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("Linux says it");
     line.split_whitespace().nth(1).and_then(|kib| kib.parse().ok()).expect("a number in kB")
 }
 
-/// How long processors have worked for it.
+/// The CPU time that a process has used.
 pub fn worked(pid: u32) -> Duration {
     rollcall_loadgen::worked(pid).expect("the process runs")
 }
 
-/// How often the threads whose name begins so have gone to sleep.
+/// Number of voluntary context switches of the threads whose names start with `name`.
 pub fn sleeps(pid: u32, name: &str) -> u64 {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the process is there");
     let sleeps = |thread: fs::DirEntry| {
@@ -45,13 +45,13 @@ pub fn sleeps(pid: u32, name: &str) -> u64 {
     threads.filter_map(Result::ok).filter_map(sleeps).sum()
 }
 
-/// How long processors have worked for each thread that there is now, threads of one name together.
+/// The CPU time of a process's current threads, summed by thread name.
 pub fn worked_by_thread(pid: u32) -> BTreeMap<String, Duration> {
     let mut worked = BTreeMap::<_, Duration>::new();
     let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the process is there");
     for thread in threads.filter_map(Result::ok) {
         let read = |file| fs::read_to_string(thread.path().join(file)).ok();
-        // A thread that has just ended has no files any more.
+        // The thread may have just exited.
         let Some((name, times)) = read("comm").zip(read("schedstat")) else { continue };
         let nanos = times.split(' ').next().and_then(|nanos| nanos.parse().ok());
         *worked.entry(name.trim_end().to_owned()).or_default() +=
@@ -60,10 +60,10 @@ pub fn worked_by_thread(pid: u32) -> BTreeMap<String, Duration> {
     worked
 }
 
-/// As many clients as are wanted and the system has sockets for, so many for each. Servers that are started from now on
-/// have as much room.
+/// Raises the open file limit for `wanted` clients with `each` sockets, and returns how many clients fit. Servers
+/// started later inherit the limit.
 pub fn sockets_for(wanted: u64, each: u64) -> u64 {
-    /// For everything else.
+    /// File descriptors reserved for other uses.
     const SPARE: u64 = 500;
     let before = getrlimit(Resource::Nofile);
     let most = before.maximum.unwrap_or(u64::MAX);
@@ -71,7 +71,7 @@ pub fn sockets_for(wanted: u64, each: u64) -> u64 {
         let limit = Rlimit { current: Some(to), maximum: Some(to) };
         setrlimit(Resource::Nofile, limit).is_ok().then_some(to)
     };
-    // Root may have more than the most.
+    // Root can also raise the hard limit.
     let found = raise(most.max(wanted * each + SPARE)).or_else(|| raise(most)).or(before.current);
     let room = found.unwrap_or(u64::MAX).saturating_sub(SPARE) / each;
     if room < wanted {

@@ -1,6 +1,5 @@
-//! A real Prometheus, from Debian's package `prometheus`, on a port of loopback for as long as a test lasts.
-//!
-//! It scrapes servers and judges rules many times as often as usual, and is asked over HTTP.
+//! Runs a real Prometheus (Debian package `prometheus`) on loopback for the duration of a test, with very short
+//! scrape and evaluation intervals.
 
 use std::{collections::BTreeSet, fs, net::SocketAddr, path::Path, process::Command};
 
@@ -9,25 +8,25 @@ use url::form_urlencoded::byte_serialize;
 
 use crate::{foreign::Process, http::fetch, server::free_port, wire::eventually};
 
-/// One that runs.
+/// A running Prometheus.
 #[derive(Debug)]
 pub struct Prometheus(Process);
 
-/// Servers that belong together.
+/// A group of servers that are scraped under one `job` label.
 #[derive(Debug)]
 pub struct Job {
     pub name: &'static str,
-    /// Whether they speak TLS, with whatever certificate.
+    /// Whether to scrape over TLS, without verifying the certificate.
     pub tls: bool,
-    /// Where they are, each with the key that makes Prometheus its operator.
+    /// Each server's address and operator key.
     pub servers: Vec<(SocketAddr, String)>,
 }
 
 impl Prometheus {
-    /// Starts one with these rules, and waits until every server has answered it.
+    /// Starts Prometheus with `rules`, and waits until it has scraped every server.
     ///
     /// # Panics
-    /// Where Prometheus is not installed.
+    /// If Prometheus is not installed.
     pub async fn start(jobs: &[Job], rules: &str) -> Self {
         let scrape = |(job, (server, key)): (&Job, &(SocketAddr, String))| {
             json!({
@@ -48,7 +47,7 @@ impl Prometheus {
         let port = free_port();
         let process = Process::start(port, |folder| {
             let write = |name: &str, text: &str| fs::write(folder.join(name), text);
-            // Whatever is JSON is YAML.
+            // JSON is valid YAML.
             let written = write("prometheus.yml", &config.to_string())
                 .and_then(|()| write("rules.yml", rules));
             written.expect("the folder is writable");
@@ -68,10 +67,10 @@ impl Prometheus {
         this
     }
 
-    /// What an expression gives now: each series with its labels and value.
+    /// Runs an instant query, and returns each series with its labels and value.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Prometheus's response, if the query fails.
     pub async fn query(&self, expression: &str) -> Result<Vec<Value>, String> {
         let query: String = byte_serialize(expression.as_bytes()).collect();
         let answer = self.ask(&format!("query?query={query}")).await;
@@ -79,7 +78,7 @@ impl Prometheus {
         result.ok_or_else(|| format!("{expression}: {answer}"))
     }
 
-    /// The alerts that are there now, as `name of job`; those that wait for their `for` to pass too, if wanted.
+    /// The firing alerts, as `name of job`. With `pending`, includes those still waiting for their `for` duration.
     pub async fn alerts(&self, pending: bool) -> BTreeSet<String> {
         let answer = self.ask("alerts").await;
         let alerts = answer["data"]["alerts"].as_array().cloned().unwrap_or_default();
@@ -94,7 +93,7 @@ impl Prometheus {
         fired.iter().map(|series| name_of(&series["metric"])).collect()
     }
 
-    /// The expressions of its rules.
+    /// The expressions of the loaded rules.
     pub async fn rules(&self) -> Vec<String> {
         let answer = self.ask("rules").await;
         let rules = answer["data"]["groups"][0]["rules"].as_array().expect("there is a group");
@@ -103,7 +102,7 @@ impl Prometheus {
 
     async fn ask(&self, what: &str) -> Value {
         let answer = fetch(self.0.address(), &format!("GET /api/v1/{what}"), "", "").await;
-        // While it starts it says in plain words that it is not ready.
+        // While starting, Prometheus responds in plain text that it is not ready.
         serde_json::from_slice(&answer.body).unwrap_or_else(|_| answer.text().into())
     }
 }
@@ -113,10 +112,10 @@ fn name_of(labels: &Value) -> String {
     format!("{} of {}", label("alertname"), label("job"))
 }
 
-/// Has `promtool` look at a file: `check("rules", …)`.
+/// Validates a file with `promtool check`, as in `check("rules", …)`.
 ///
 /// # Panics
-/// It finds fault with it.
+/// If the file is invalid.
 pub fn check(what: &str, file: &Path) {
     let checked = Command::new("promtool").args(["check", what]).arg(file).output();
     let checked = checked.expect("promtool is part of Debian's package prometheus");
@@ -124,7 +123,7 @@ pub fn check(what: &str, file: &Path) {
     assert!(checked.status.success(), "{}: {said}", file.display());
 }
 
-/// How often each server is asked, and how long it may take.
+/// The scrape interval and timeout.
 const SCRAPE: &str = "500ms";
-/// How often rules are judged.
+/// The rule evaluation interval.
 const JUDGE: &str = "250ms";

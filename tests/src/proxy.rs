@@ -1,8 +1,7 @@
-//! A network between servers that a test can cut: TCP proxies on loopback, in user space.
+//! TCP proxies on loopback that let a test partition the network between servers.
 //!
-//! A cut is silent, as a real one is: connections stay open and carry nothing. No byte of a
-//! connection that goes on is lost, for what is not carried is not read. Knows nothing of what it
-//! carries.
+//! A partition is silent, like a real one: connections stay open but carry nothing. Blocked data stays unread, so a
+//! connection that survives loses no bytes.
 
 use std::{
     io,
@@ -23,20 +22,20 @@ use tokio::{
     sync::watch,
 };
 
-/// What carries, on a thread of its own: a network does not pause while a test thinks.
+/// Runs the proxies on a separate thread, so that they keep forwarding while a test blocks.
 #[derive(Debug)]
 pub struct Network {
     runtime: Option<Runtime>,
 }
 
 impl Network {
-    /// A network without any way through it.
+    /// Creates a network without proxies.
     pub fn new() -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         Self { runtime: Some(runtime.expect("the system has threads")) }
     }
 
-    /// Opens a way through it. Connections wait until [`Proxy::lead_to`] says where it ends.
+    /// Opens a proxy. Its connections wait until [`Proxy::lead_to`] sets the target.
     pub fn open(&self) -> Proxy {
         let runtime = self.runtime.as_ref().expect("it ends when it is dropped");
         Proxy::open(runtime.handle())
@@ -52,13 +51,13 @@ impl Default for Network {
 impl Drop for Network {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // A test is asynchronous, where waiting for the end of a runtime is not allowed.
+            // Tests are async, and blocking on a runtime's shutdown would panic there.
             runtime.shutdown_background();
         }
     }
 }
 
-/// One way through the network: who dials it is connected to where it leads.
+/// A TCP proxy that forwards connections to one target.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
@@ -66,20 +65,20 @@ pub struct Proxy {
     traffic: Arc<Traffic>,
 }
 
-/// What was read to be carried, in both directions together.
+/// Counts the bytes that a proxy has read, in both directions.
 #[derive(Debug)]
 struct Traffic {
     bytes: AtomicU64,
-    /// With so many the connections there are stall.
+    /// The byte count at which the existing connections stall.
     stall_at: AtomicU64,
-    /// Of the proxy, while there is one.
+    /// The proxy's state, unless the proxy was dropped.
     state: Weak<watch::Sender<State>>,
 }
 
 impl Traffic {
     const NEVER: u64 = u64::MAX;
 
-    /// Takes in that so many more were carried.
+    /// Counts forwarded bytes, and stalls the connections when the threshold is reached.
     fn add(&self, bytes: usize) {
         let sum = self.bytes.fetch_add(bytes as u64, Ordering::SeqCst) + bytes as u64;
         let reached = |at: u64| (at <= sum).then_some(Self::NEVER);
@@ -94,11 +93,11 @@ impl Traffic {
 #[derive(Clone, Copy, Debug)]
 struct State {
     target: Option<SocketAddr>,
-    /// From the one who dials.
+    /// Whether data flows from the dialer to the target.
     forth: bool,
-    /// To the one who dials.
+    /// Whether data flows from the target to the dialer.
     back: bool,
-    /// Connections of an earlier one carry nothing any more.
+    /// Incremented to stall all existing connections permanently.
     era: u64,
 }
 
@@ -125,47 +124,48 @@ impl Proxy {
         Self { address, state, traffic }
     }
 
-    /// Where to dial.
+    /// The proxy's listen address.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Says where connections end.
+    /// Sets the target of new connections.
     pub fn lead_to(&self, target: SocketAddr) {
         self.state.send_modify(|state| state.target = Some(target));
     }
 
-    /// Carries nothing any more, in either direction.
+    /// Blocks traffic in both directions.
     pub fn cut(&self) {
         self.set(false, false);
     }
 
-    /// Carries nothing any more of what the one says who dials.
+    /// Blocks traffic from the dialer to the target.
     pub fn cut_forth(&self) {
         self.state.send_modify(|state| state.forth = false);
     }
 
-    /// Carries nothing any more of what the one says who was dialled.
+    /// Blocks traffic from the target to the dialer.
     pub fn cut_back(&self) {
         self.state.send_modify(|state| state.back = false);
     }
 
-    /// Carries nothing any more on the connections there are, for ever; new ones are served.
+    /// Permanently stalls the existing connections. New connections work.
     pub fn stall(&self) {
         self.state.send_modify(|state| state.era += 1);
     }
 
-    /// The same as soon as there are so many bytes more to carry; those that make it so many are not.
+    /// Stalls the existing connections after `bytes` more bytes. The read that reaches the threshold is not
+    /// forwarded.
     pub fn stall_after(&self, bytes: u64) {
         self.traffic.stall_at.store(self.carried() + bytes, Ordering::SeqCst);
     }
 
-    /// How many bytes it has carried, in both directions together, those included that stalled.
+    /// Number of bytes read in both directions, including those that stalled.
     pub fn carried(&self) -> u64 {
         self.traffic.bytes.load(Ordering::SeqCst)
     }
 
-    /// Carries everything again, first what has waited.
+    /// Unblocks both directions. Delayed data is delivered first.
     pub fn heal(&self) {
         self.set(true, true);
     }
@@ -182,25 +182,25 @@ async fn accept(listener: TcpListener, state: watch::Receiver<State>, traffic: A
 }
 
 async fn carry(dialler: TcpStream, mut state: watch::Receiver<State>, traffic: Arc<Traffic>) {
-    // To open, a connection needs both directions.
+    // A TCP handshake needs both directions.
     let whole = state.wait_for(|state| state.is_whole() && state.target.is_some()).await;
     let Some((Some(target), era)) = whole.ok().map(|state| (state.target, state.era)) else {
         return;
     };
-    // Who gave up meanwhile was never heard of at the other end.
+    // If the dialer gave up during the partition, the target must never see the connection.
     let readiness = dialler.ready(Interest::READABLE | Interest::WRITABLE).await;
     if readiness.is_ok_and(|it| it.is_read_closed()) {
         return;
     }
-    // Dropped where nobody listens: the dialler sees its connection end at once.
+    // If the target is not listening, close the dialer's connection immediately.
     let Ok(target) = TcpStream::connect(target).await else { return };
     for stream in [&dialler, &target] {
-        // Where this fails the connection has ended, which the first read says.
+        // A failure means that the connection has closed, which the first read reports.
         let _ = stream.set_nodelay(true);
     }
     let (from_dialler, to_dialler) = dialler.into_split();
     let (from_target, to_target) = target.into_split();
-    // Each end is passed on by itself, so that it is cut like everything else.
+    // Forward each direction's close separately, so that a partition blocks it like data.
     let (forth, back) = (state.clone(), state);
     let traffic = &traffic;
     tokio::join!(
@@ -209,7 +209,7 @@ async fn carry(dialler: TcpStream, mut state: watch::Receiver<State>, traffic: A
     );
 }
 
-/// Carries one direction to its end; when it returns, the reader is told so.
+/// Forwards one direction until it closes. Returning drops `to`, which passes the close on.
 async fn pump(
     from: OwnedReadHalf,
     to: OwnedWriteHalf,
@@ -222,7 +222,7 @@ async fn pump(
     loop {
         let read = || from.try_read(&mut buffer);
         let read = when_open(&mut state, &is_open, from, Interest::READABLE, read).await;
-        // An end by error is an end; how the other side takes it is not ours to say.
+        // Treat a read error like a normal close.
         let Some(Ok(count @ 1..)) = read else { return };
         traffic.add(count);
         let mut rest = &buffer[..count];
@@ -235,8 +235,7 @@ async fn pump(
     }
 }
 
-/// Does a step as soon as the direction is open and the stream is ready for it; none where the
-/// proxy is gone.
+/// Runs `step` once the direction is unblocked and the stream is ready. Returns `None` if the proxy was dropped.
 async fn when_open<T>(
     state: &mut watch::Receiver<State>,
     is_open: &impl Fn(&State) -> bool,
@@ -277,7 +276,7 @@ mod tests {
     use super::*;
     use crate::wire::within;
 
-    /// Both ends of a connection through a proxy.
+    /// Opens a connection through a new proxy and returns both ends.
     async fn connection() -> (Network, Proxy, TcpStream, TcpStream) {
         let network = Network::new();
         let proxy = network.open();
@@ -294,7 +293,7 @@ mod tests {
         assert_eq!(found, wanted);
     }
 
-    /// Long enough for a byte that is not held up to arrive, as it does within microseconds.
+    /// Asserts that nothing arrives for 50 ms. Unblocked data would arrive within microseconds.
     async fn expect_silence(stream: &mut TcpStream) {
         let read = timeout(Duration::from_millis(50), stream.read(&mut [0])).await;
         assert!(read.is_err(), "{read:?} came through a cut");

@@ -10,12 +10,12 @@ use crate::{
     wire::eventually,
 };
 
-/// An established connection.
+/// An established Pusher connection.
 #[derive(Debug)]
 pub struct Socket {
     pub link: RawLink,
     pub id: String,
-    /// The app whose secret signs its requests.
+    /// The app whose secret signs this socket's requests.
     pub app: u32,
 }
 
@@ -25,7 +25,7 @@ impl Socket {
         Self::open_with(server, 1, "").await
     }
 
-    /// Connects with further header lines, and retries while the server has no leader.
+    /// Connects with additional header lines, and retries while the server has no leader.
     pub async fn open_with(server: &Server, app: u32, headers: &str) -> Self {
         eventually("a Pusher connection", async || {
             let (mut link, _) = upgrade(server, &format!("key-{app}?protocol=7"), headers).await;
@@ -60,12 +60,13 @@ impl Socket {
         frame["data"].take()
     }
 
-    /// Checks that no frame is due for the writes that completed earlier, nor for this socket's frames.
+    /// Asserts that no frame is pending from earlier writes or from this socket's own frames, by using a
+    /// subscription as a barrier.
     pub async fn expect_nothing(&mut self) {
         self.join("barrier", None).await;
     }
 
-    /// The `auth` value for the socket id followed by `rest`.
+    /// The Pusher `auth` signature of the socket id followed by `rest`.
     pub fn sign(&self, rest: &str) -> String {
         format!("key-{}:{}", self.app, signature(self.app, &format!("{}:{rest}", self.id)))
     }
@@ -100,7 +101,7 @@ impl Socket {
     }
 }
 
-/// A `[[pusher.apps]]` table with further settings.
+/// A `[[pusher.apps]]` table with additional settings.
 pub fn app(id: u32, settings: &str) -> String {
     format!(
         "[[pusher.apps]]\nid = '{id}'\nkey = 'key-{id}'\nsecret = '{}'\n{settings}\n",
@@ -108,7 +109,7 @@ pub fn app(id: u32, settings: &str) -> String {
     )
 }
 
-/// Upgrades at `/app/<target>` and returns the head of the response too.
+/// Upgrades to WebSocket at `/app/<target>`, and returns the connection and the response head.
 pub async fn upgrade(server: &Server, target: &str, headers: &str) -> (RawLink, String) {
     let mut link = RawLink::connect(server).await;
     link.send(upgrade_request(headers).replacen("/ws", &format!("/app/{target}"), 1).as_bytes())

@@ -1,6 +1,6 @@
-//! WebSocket by hand over TCP: sends frames that no library would, and sees every byte that returns.
+//! A hand-written WebSocket client that can send invalid frames and exposes every byte received.
 //!
-//! Answers nothing on its own, no ping and no close: a client that hangs is what it is for.
+//! It does not answer pings or close frames automatically, so it can act as a hung client.
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -17,7 +17,7 @@ pub struct RawLink {
     buffer: Vec<u8>,
 }
 
-/// A frame as it came.
+/// A received WebSocket frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     pub is_final: bool,
@@ -31,11 +31,11 @@ pub const BINARY: u8 = 0x2;
 pub const CLOSE: u8 = 0x8;
 pub const PING: u8 = 0x9;
 pub const PONG: u8 = 0xA;
-/// Set in the first byte of the last frame of a message.
+/// The FIN bit, set in the first byte of a message's last frame.
 pub const FINAL: u8 = 0x80;
 
 impl RawLink {
-    /// Connects and says nothing.
+    /// Opens a TCP connection without sending anything.
     pub async fn connect(server: &Server) -> Self {
         let stream = TcpStream::connect(server.address()).await.expect("the server accepts");
         stream.set_nodelay(true).expect("TCP knows it");
@@ -48,14 +48,13 @@ impl RawLink {
         link.send(upgrade_request("").as_bytes()).await;
         let head = link.head().await;
         assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
-        // The answer to the key of the RFC's own example.
+        // The accept value for the example key in RFC 6455.
         assert!(head.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="), "{head}");
         link
     }
 
-    /// Sends bytes; the server may have closed the connection already.
+    /// Sends raw bytes, ignoring errors because the server may have closed the connection.
     pub async fn send(&mut self, bytes: &[u8]) {
-        // What the server thinks of it shows in what it sends.
         let _ = self.stream.write_all(bytes).await;
     }
 
@@ -64,12 +63,12 @@ impl RawLink {
         self.send(&encode_frame(first, payload)).await;
     }
 
-    /// Sends a whole text message.
+    /// Sends a text message in a single frame.
     pub async fn send_text(&mut self, text: &str) {
         self.send_frame(FINAL | TEXT, text.as_bytes()).await;
     }
 
-    /// Reads the head of an HTTP response, up to and with the empty line.
+    /// Reads the head of an HTTP response, including the empty line.
     pub async fn head(&mut self) -> String {
         loop {
             if let Some(end) = self.buffer.windows(4).position(|four| four == b"\r\n\r\n") {
@@ -81,7 +80,7 @@ impl RawLink {
         }
     }
 
-    /// Reads the next frame; none once the connection has ended.
+    /// Reads the next frame, or returns `None` once the connection has closed.
     pub async fn frame(&mut self) -> Option<Frame> {
         loop {
             if let Some((frame, used)) = decode_frame(&self.buffer) {
@@ -94,7 +93,7 @@ impl RawLink {
         }
     }
 
-    /// Reads the next frame that carries a message, past pings.
+    /// Reads the next text frame, skipping pings. Returns `None` on any other frame or a close.
     pub async fn text(&mut self) -> Option<String> {
         while let Some(frame) = self.frame().await {
             match frame.opcode {
@@ -106,27 +105,27 @@ impl RawLink {
         None
     }
 
-    /// Reads to the end of the connection and returns the code of the close frame in it, if any.
+    /// Reads until the connection closes, and returns the code of the close frame, if any.
     pub async fn close_code(&mut self) -> Option<u16> {
         let mut code = None;
         while let Some(frame) = self.frame().await {
             if frame.opcode == CLOSE {
                 let bytes = frame.payload.first_chunk::<2>().copied();
                 code = bytes.map(u16::from_be_bytes);
-                // A polite end: the server need not wait for our half.
+                // Echo the close frame, so that the server need not wait for it.
                 self.send_frame(FINAL | CLOSE, &frame.payload).await;
             }
         }
         code
     }
 
-    /// Reads until the server ends the connection, and returns what came before.
+    /// Reads until the server closes the connection, and returns the remaining bytes.
     pub async fn rest(&mut self) -> Vec<u8> {
         while self.fill().await {}
         std::mem::take(&mut self.buffer)
     }
 
-    /// Reads once; false at the end of the connection, however it ended.
+    /// Reads more data into the buffer. Returns `false` if the connection has closed or failed.
     async fn fill(&mut self) -> bool {
         let read = self.stream.read_buf(&mut self.buffer);
         match timeout(PATIENCE, read).await {
@@ -137,7 +136,7 @@ impl RawLink {
     }
 }
 
-/// An upgrade with the key of the RFC's example and further header lines, each ended by CRLF.
+/// A WebSocket upgrade request with RFC 6455's example key and additional CRLF-terminated header lines.
 pub fn upgrade_request(headers: &str) -> String {
     format!(
         "GET /ws HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
@@ -145,7 +144,7 @@ pub fn upgrade_request(headers: &str) -> String {
     )
 }
 
-/// A masked frame as a client sends it.
+/// Encodes a masked client frame.
 pub fn encode_frame(first: u8, payload: &[u8]) -> Vec<u8> {
     let mut bytes = frame_header(first, 0x80, payload.len() as u64);
     bytes.extend(MASK);
@@ -153,14 +152,14 @@ pub fn encode_frame(first: u8, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A text message with so many empty fragments after what it says.
+/// Encodes a text message followed by `empty` empty continuation frames and a final one.
 pub fn fragmented(text: &str, empty: usize) -> Vec<u8> {
     let fragments = encode_frame(CONTINUATION, b"").repeat(empty);
     [encode_frame(TEXT, text.as_bytes()), fragments, encode_frame(FINAL | CONTINUATION, b"")]
         .concat()
 }
 
-/// The first bytes of a frame up to its length; `mask_bit` is 0x80 or 0.
+/// Encodes a frame header up to and including the length. `mask_bit` is 0x80 or 0.
 pub fn frame_header(first: u8, mask_bit: u8, length: u64) -> Vec<u8> {
     let mut bytes = vec![first];
     match length {

@@ -19,12 +19,12 @@ use crate::{
     wire::{Client, revision},
 };
 
-/// The directory of a format, such as `3` or `2-extended`.
+/// The directory with the recorded data of a storage format, such as `3` or `2-extended`.
 pub fn data(format: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("data/format-{format}"))
 }
 
-/// The content of a gzip file.
+/// Decompresses a gzip file.
 pub fn unpack(file: &Path) -> Vec<u8> {
     let packed = fs::File::open(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     let mut bytes = Vec::new();
@@ -42,7 +42,7 @@ pub fn lay_out(from: &Path, to: &Path) {
     }
 }
 
-/// A state of format 4, with the webhook endpoints and the Pusher app of its recording.
+/// A recorded state in format 4, with the webhook endpoints and the Pusher app that it was recorded with.
 #[derive(Debug)]
 pub struct Recording {
     expected: Value,
@@ -52,7 +52,7 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// `report` is a path below `tests/data/format-4`.
+    /// Loads the expected state from `report`, a path below `tests/data/format-4`.
     pub fn new(report: &str) -> Self {
         let expected = serde_json::from_slice(&unpack(&data("4").join(report))).expect("JSON");
         let (issuer, files) = (Issuer::new("released"), new_directory());
@@ -72,7 +72,7 @@ impl Recording {
         Self { expected, issuer, receivers, files }
     }
 
-    /// The flag that gives a server the recording's configuration.
+    /// The `--config` flag that gives a server the recording's configuration.
     pub fn flag(&self) -> String {
         format!("--config={}", self.files.path().join("rollcall.toml").display())
     }
@@ -93,7 +93,8 @@ impl Recording {
         assert_eq!(first["events"], self.expected["webhooks"]["pusher"]);
     }
 
-    /// Checks everything but the webhooks. This adds no stored message or user, so it can be repeated.
+    /// Checks the server's state against the recording, except for webhooks. This adds no stored message or user,
+    /// so it can be repeated.
     pub async fn assert_state(&self, server: &Server) {
         let expected = &self.expected;
         for retry in list(&expected["retries"]) {
@@ -117,7 +118,7 @@ impl Recording {
                 Client::anonymous(server).await.refused("Hello", hello, "unauthenticated").await;
             assert!(text(&error["message"]).contains("revoked"), "{error}");
         }
-        // This session holds the name that has direct messages.
+        // This recorded session holds the username that received direct messages.
         let mut ann = self.log_in(server, "ann", "ann-early").await;
         for subscription in list(&expected["subscriptions"]) {
             let mut found = ann.call("Subscribe", subscription["filter"].clone()).await;

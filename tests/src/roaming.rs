@@ -1,8 +1,8 @@
-//! Clients that outlive a server: links that may fail at any time, and a client that moves to the
-//! next server and asks the very same again until it has an outcome.
+//! Test clients that tolerate server failures: a connection that may fail at any time, and a client that retries
+//! each request on the next server until it gets a result.
 //!
-//! [`crate::wire`] is for what a link that works must say. How long a server may take is not judged
-//! here: whoever has no answer in time asks elsewhere.
+//! A slow response causes a retry, not a test failure. Use [`crate::wire`] to test connections that are expected to
+//! work.
 
 use std::{
     collections::VecDeque,
@@ -25,14 +25,14 @@ use tokio_tungstenite::{
 
 use crate::{random_client_id, wire::check_envelope};
 
-/// A server and where clients reach it.
+/// A server's id and client address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub id: u64,
     pub address: SocketAddr,
 }
 
-/// One link that may fail. What it hears is checked for its form only.
+/// A WebSocket connection that may fail. Received messages are checked only for their format.
 #[derive(Debug)]
 pub struct Link {
     socket: WebSocketStream<TcpStream>,
@@ -40,18 +40,18 @@ pub struct Link {
     origin: Option<String>,
 }
 
-/// What came of waiting for a message.
+/// The result of waiting for a message.
 #[derive(Debug)]
 pub enum Heard {
     Message(Value),
-    /// The link has ended, with this code if the server gave one.
+    /// The connection closed, with the server's close code if it sent one.
     Closed(Option<u16>),
-    /// Nothing came in time.
+    /// The deadline passed.
     Nothing,
 }
 
 impl Link {
-    /// A link to a server, if that answers in time; of the named client if there is a name.
+    /// Connects to a server, with the client id `client` if given. Returns `None` on failure or timeout.
     pub async fn open(place: Place, client: Option<&str>) -> Option<Self> {
         let opening = async {
             let stream = TcpStream::connect(place.address).await.ok()?;
@@ -65,7 +65,7 @@ impl Link {
         Some(Self { socket, server: place.id, origin })
     }
 
-    /// Sends a request; where that fails, the end of the link is heard next.
+    /// Sends a request. A failure shows up as a closed connection on the next receive.
     pub async fn send(&mut self, id: u64, kind: &str, payload: &Value) {
         let mut message = json!({ "type": kind, "id": id, "payload": payload });
         if let Some(origin) = &self.origin {
@@ -99,8 +99,7 @@ impl Link {
         }
     }
 
-    /// Sends a request and waits for its reply, which is put together where it comes in parts; what
-    /// else comes meanwhile is left out.
+    /// Sends a request and waits for its reply, merging the parts of a multi-part reply. Discards other messages.
     pub async fn ask(&mut self, id: u64, kind: &str, payload: &Value) -> Result<Value, Trouble> {
         self.send(id, kind, payload).await;
         let deadline = Instant::now() + ATTEMPT;
@@ -124,7 +123,7 @@ impl Link {
     }
 }
 
-/// Adds what a further part of an answer lists.
+/// Appends the lists in a continuation part to the reply.
 fn add_part(whole: &mut Value, mut part: Value) {
     assert_eq!(part["type"], "Users", "a further part of an answer");
     for list in ["users", "unknown", "messages"] {
@@ -137,22 +136,22 @@ fn add_part(whole: &mut Value, mut part: Value) {
     }
 }
 
-/// Asks a server for one thing on a link of its own; none where it does not answer.
+/// Sends one request on a new connection. Returns `None` if the server does not respond.
 pub async fn ask_once(place: Place, kind: &str, payload: &Value) -> Option<Value> {
     Link::open(place, None).await?.ask(1, kind, payload).await.ok()
 }
 
-/// Why a client turns to another server.
+/// Why a client fails over to another server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trouble {
     Unreachable,
     Closed(Option<u16>),
     Silent,
-    /// A code that says that this copy was not applied, or may have been.
+    /// A retryable error code: the attempt was not applied, or its outcome is unknown.
     Refused(String),
 }
 
-/// The error of a reply that another server may answer better.
+/// The reply's error, if the request may be retried on another server.
 pub fn refusal(reply: &Value) -> Option<Trouble> {
     let code = reply["payload"]["code"].as_str().filter(|_| reply["type"] == "Error")?;
     let again = ["no_quorum", "overloaded", "rate_limited", "outcome_unknown"].contains(&code);
@@ -209,7 +208,7 @@ impl Session {
     }
 }
 
-/// A client with one id and one link at a time, to whichever server serves it.
+/// A client with a fixed client id and one connection at a time, which fails over between servers.
 #[derive(Debug)]
 pub struct Roaming {
     session: Session,
@@ -220,30 +219,30 @@ pub struct Roaming {
 }
 
 impl Roaming {
-    /// A new client that begins with the first place.
+    /// Creates a client that tries the servers in order.
     pub fn new(places: Vec<Place>, notes: Notes) -> Self {
         Self { session: Session::default(), places, at: 0, link: None, notes }
     }
 
-    /// Leaves its server for the next one.
+    /// Drops the connection and selects the next server.
     pub fn move_on(&mut self) {
         self.link = None;
         self.at = (self.at + 1) % self.places.len();
     }
 
-    /// Sends a request until it has an outcome, and returns that reply.
+    /// Sends a request, retrying until it gets a final reply.
     ///
     /// # Errors
-    /// Says so if its session was lost, though it was never away for long.
+    /// If the client's session was lost, which must not happen after a short disconnect.
     pub async fn insist(&mut self, kind: &str, payload: &Value) -> Result<Value, String> {
         self.session.last_id += 1;
         self.repeat(self.session.last_id, kind, payload).await
     }
 
-    /// Sends a request again, by its id, until it has an outcome.
+    /// Sends a request with the given id, retrying until it gets a final reply.
     ///
     /// # Errors
-    /// As [`Self::insist`].
+    /// If the session was lost, as in [`Self::insist`].
     pub async fn repeat(&mut self, id: u64, kind: &str, payload: &Value) -> Result<Value, String> {
         loop {
             match self.attempt(id, kind, payload).await? {
@@ -252,7 +251,7 @@ impl Roaming {
                     let server = self.places[self.at].id;
                     self.notes.add(format_args!("{kind} {id} at server {server}: {trouble:?}"));
                     self.move_on();
-                    // All may be out of order: without a pause this would only heat the machine.
+                    // Avoid a busy loop while all servers are failing.
                     sleep(PAUSE).await;
                 }
             }
@@ -277,7 +276,7 @@ impl Roaming {
     }
 }
 
-/// What went wrong lately, for whoever has to find out why nothing goes on.
+/// A log of recent failed attempts, for diagnosing a stuck test.
 #[derive(Clone, Debug)]
 pub struct Notes {
     began: Instant,
@@ -308,9 +307,9 @@ impl Default for Notes {
     }
 }
 
-/// How long a server may take to answer before another one is asked.
+/// How long to wait for a server's response before trying another server.
 pub const ATTEMPT: Duration = Duration::from_millis(700);
-/// How long a client waits after a refusal.
+/// The delay before a client retries a failed attempt.
 pub const PAUSE: Duration = Duration::from_millis(20);
 
 const NOTES_MAX: usize = 80;

@@ -1,14 +1,15 @@
-//! The published schemas, by which all is judged that servers say, and what clients say that is not refused.
+//! Validates messages against the published schemas: all server messages, and the client requests that a server
+//! accepts.
 
 use std::{collections::HashMap, sync::LazyLock};
 
 use jsonschema::Validator;
 use serde_json::{Value, json};
 
-/// Checks a message by the schema of its type.
+/// Validates a message against the schema for its type.
 #[track_caller]
 pub fn check(message: &Value) {
-    // What measures is built without it.
+    // Skip validation in release builds, which benchmarks use.
     if cfg!(debug_assertions) {
         let kind = message["type"].as_str().unwrap_or_default();
         let schema =
@@ -17,7 +18,7 @@ pub fn check(message: &Value) {
     }
 }
 
-/// Checks what was answered over HTTP by one of the schemas in the OpenAPI document.
+/// Validates an HTTP response body against the named schema in the OpenAPI document.
 #[track_caller]
 pub fn check_answer(name: &str, body: &Value) {
     let mut document = read(include_str!("../../docs/reference/schema/openapi.json"));
@@ -26,13 +27,13 @@ pub fn check_answer(name: &str, body: &Value) {
     judge(&compile(&json!({ "$ref": name, "components": document["components"] })), body);
 }
 
-/// One for each type of message.
+/// A validator for each message type.
 static MESSAGES: LazyLock<HashMap<String, Validator>> = LazyLock::new(|| {
     let mut document = read(include_str!("../../docs/reference/schema/rollcall.schema.json"));
     let definitions = document["$defs"].as_object_mut().expect("it has some");
     let [client, mut server] = ["ClientMessage", "ServerMessage"]
         .map(|side| definitions.remove(side).expect("both sides are described"));
-    // Servers say nothing that is not described; what clients say beside it is ignored.
+    // Server messages must have no undocumented fields. Client messages may, because servers ignore them.
     close(&mut server);
     definitions.values_mut().for_each(close);
     let sides = [client, server];
@@ -44,7 +45,7 @@ static MESSAGES: LazyLock<HashMap<String, Validator>> = LazyLock::new(|| {
     compiled.collect()
 });
 
-/// Has no object fit that has fields which are not described.
+/// Makes every object in a schema reject undocumented fields.
 fn close(schema: &mut Value) {
     if schema.get("properties").is_some() {
         schema["additionalProperties"] = json!(false);

@@ -1,7 +1,7 @@
-//! One `rollcall serve` as a child process: start, find its port, stop it politely or not.
+//! Runs one `rollcall serve` as a child process: starts it, finds its port, and stops or kills it.
 //!
-//! Speaks no protocol; see [`crate::wire`] and [`crate::http`] for that. What the server logs is
-//! kept and printed when the test that owns it fails.
+//! The server's log is captured and printed if the test fails. [`crate::wire`] and [`crate::http`] provide the
+//! clients.
 
 use std::{
     collections::BTreeSet,
@@ -22,45 +22,44 @@ use log::{ANEW, Log, follow_lines};
 
 mod log;
 
-/// A running server that keeps everything in memory unless said otherwise; its id is 1 unless said
-/// otherwise.
+/// A server process. By default it has id 1 and keeps its state in memory.
 #[derive(Debug)]
 pub struct Server {
     child: Child,
-    /// Where its line comes when it listens.
+    /// Receives the server's standard output, whose first line announces its address.
     said: mpsc::Receiver<String>,
     plan: Plan,
     log: Log,
 }
 
-/// How it is started, each time.
+/// The launch configuration, reused for every restart.
 #[derive(Debug)]
 struct Plan {
     binary: PathBuf,
     place: Place,
     keeps: Keeps,
     flags: Vec<String>,
-    /// A command that runs it, such as `strace`: it has to become the server itself.
+    /// A wrapper command such as `strace`, which must exec the server so that the process id stays the same.
     wrapper: Vec<String>,
     directory: TempDir,
 }
 
-/// Where a server keeps its state.
+/// Where a server stores its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Keeps {
     Memory,
-    /// In a folder of its own, for as long as the [`Server`] lives.
+    /// In a temporary data directory that lives as long as the [`Server`].
     OnDisk,
-    /// In this folder.
+    /// In the given data directory.
     In(PathBuf),
 }
 
-/// Which server of a cluster it is, and where it listens.
+/// A server's id and listen address.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     id: u64,
     ip: Ipv4Addr,
-    /// 0 before a free one was found.
+    /// 0 until the server has picked a free port.
     port: u16,
 }
 
@@ -75,28 +74,28 @@ impl Server {
         Self::with(&[])
     }
 
-    /// Starts a server with further flags of `rollcall serve`.
+    /// Starts a server with additional `rollcall serve` flags.
     pub fn with(flags: &[&str]) -> Self {
         Self::launch(Place::FREE, new_directory(), flags)
     }
 
-    /// Starts a server that does not take a silent client for dead: those of [`crate::wire`] answer
-    /// its pings only while a test awaits something of them, and a browser may be slow to start.
+    /// Starts a server with long client timeouts. The clients in [`crate::wire`] answer pings only while a test
+    /// awaits them, and a browser may be slow to start.
     pub fn patient() -> Self {
         Self::with(PATIENT)
     }
 
-    /// Starts a server with another id than 1.
+    /// Starts a server with the given id.
     pub fn numbered(id: u64) -> Self {
         Self::launch(Place { id, ..Place::FREE }, new_directory(), &[])
     }
 
-    /// Starts a server with further flags that finds again what it knew when it is restarted.
+    /// Starts a server with a data directory, so that its state survives a restart.
     pub fn on_disk(flags: &[&str]) -> Self {
         Self::keeping(Keeps::OnDisk, flags)
     }
 
-    /// Starts a server with further flags that keeps its state there.
+    /// Starts a server with the given storage and additional flags.
     pub fn keeping(keeps: Keeps, flags: &[&str]) -> Self {
         let flags = [PATIENT, flags].concat();
         let plan = Plan { keeps, ..Plan::new(Place::FREE, new_directory(), owned(&flags)) };
@@ -109,27 +108,27 @@ impl Server {
         Self::launch(place, new_directory(), flags)
     }
 
-    /// Starts a server that clients are told to reach under another URL, which is also what it
-    /// prints: so its port is chosen here.
+    /// Starts a server that advertises `url` to clients. It prints that URL instead of its port, so the port is
+    /// chosen here.
     pub fn advertised(url: &str, flags: &[&str]) -> Self {
         let place = Place { port: free_port(), ..Place::FREE };
         Self::launch(place, new_directory(), &[&["--advertise", url], flags].concat())
     }
 
-    /// The same as a server of a cluster; [`Self::listens`] waits until it is there.
+    /// Starts a cluster member that advertises `url`. [`Self::listens`] waits for it to listen.
     pub fn begin_advertised(id: u64, url: &str, flags: Vec<String>) -> Self {
         let place = Place { id, port: free_port(), ..Place::FREE };
         let flags = owned(&["--advertise", url]).into_iter().chain(flags).collect();
         Self::spawn(Plan::new(place, new_directory(), flags))
     }
 
-    /// Starts a server that asks for a token: one of these, each of its subject, who may do everything but what is
-    /// an operator's.
+    /// Starts a server that requires one of the given (token, subject) pairs. Each may register and watch any name,
+    /// but has no admin permission.
     pub fn with_tokens(tokens: &[(&str, &str)], flags: &[&str]) -> Self {
         Self::with_auth(&tokens::table(tokens), &[], flags)
     }
 
-    /// Starts a server with this configuration file, and others beside it that it may name.
+    /// Starts a server with the configuration file `config`, and `files` in the same directory.
     pub fn with_auth(config: &str, files: &[(&str, &str)], flags: &[&str]) -> Self {
         let directory = new_directory();
         for (name, text) in files.iter().chain(&[(CONFIG, config)]) {
@@ -138,13 +137,13 @@ impl Server {
         Self::launch(Place::FREE, directory, &[&["--config", CONFIG], flags].concat())
     }
 
-    /// Puts another text into its configuration file, or one beside it.
+    /// Overwrites the configuration file or another file in its directory.
     pub fn rewrite(&self, name: &str, text: &str) {
         let file = self.plan.directory.path().join(name);
         std::fs::write(file, text).expect("the folder is writable");
     }
 
-    /// Makes it read its files again (SIGHUP), and waits until it says so.
+    /// Sends SIGHUP, waits until the server logs the configuration reload, and returns the last log line.
     pub async fn reload(&self) -> String {
         let count = |log: &str| log.matches("configuration reload").count();
         let before = count(&self.log());
@@ -156,17 +155,17 @@ impl Server {
         .await
     }
 
-    /// Starts a server of a cluster on a free port; [`Self::listens`] waits until it has one.
+    /// Starts an in-memory cluster member on a free port. [`Self::listens`] waits for it to listen.
     pub fn begin(id: u64, flags: Vec<String>) -> Self {
         Self::begin_keeping(id, Keeps::Memory, flags)
     }
 
-    /// The same with a place for its state.
+    /// Starts a cluster member with the given storage, without waiting for it to listen.
     pub fn begin_keeping(id: u64, keeps: Keeps, flags: Vec<String>) -> Self {
         Self::begin_at(id, 0, keeps, flags)
     }
 
-    /// The same on this port.
+    /// Starts a cluster member on `port`, without waiting for it to listen.
     pub fn begin_at(id: u64, port: u16, keeps: Keeps, flags: Vec<String>) -> Self {
         let place = Place { id, port, ..Place::FREE };
         Self::spawn(Plan { keeps, ..Plan::new(place, new_directory(), flags) })
@@ -196,29 +195,29 @@ impl Server {
         self.is_listening(line);
     }
 
-    /// The same without waiting until it listens; [`Self::listens`] does.
+    /// Kills and restarts the server. [`Self::listens`] waits for it to listen.
     pub fn begin_again(&mut self) {
         self.kill9();
         self.log.begin_anew();
         (self.child, self.said) = spawn(&self.plan, &mut self.log);
     }
 
-    /// Gives it further flags from its next start on.
+    /// Adds flags for later restarts.
     pub fn add_flags(&mut self, flags: &[&str]) {
         self.plan.flags.extend(owned(flags));
     }
 
-    /// Makes it another build of the program from its next start on.
+    /// Sets the binary for later restarts.
     pub fn become_build(&mut self, binary: &Path) {
         self.plan.binary = binary.to_owned();
     }
 
-    /// Lets this command run it from its next start on; an empty one lets it run by itself again.
+    /// Sets the wrapper command for later restarts. An empty one removes the wrapper.
     pub fn wrap(&mut self, wrapper: Vec<String>) {
         self.plan.wrapper = wrapper;
     }
 
-    /// Starts it again, which must fail before it listens; with which status, and what it says.
+    /// Restarts the server, which must exit before it listens. Returns its exit code and log.
     pub async fn refuses_to_start(&mut self) -> (Option<i32>, String) {
         self.begin_again();
         let status = self.exited().await;
@@ -228,8 +227,8 @@ impl Server {
         (status.code(), self.last_log())
     }
 
-    /// Starts it again, as far as it goes: whether it listens. If not, it has ended with this status
-    /// and said this.
+    /// Restarts the server and waits until it listens. If it exits instead, returns its exit code and log as the
+    /// error.
     pub async fn starts_or_refuses(&mut self) -> Result<(), (Option<i32>, String)> {
         self.begin_again();
         let deadline = Instant::now() + PATIENCE;
@@ -248,12 +247,12 @@ impl Server {
         }
     }
 
-    /// The folder of its state.
+    /// The server's data directory. Panics for an in-memory server.
     pub fn data_dir(&self) -> PathBuf {
         self.plan.data_dir().expect("this server keeps its state in a folder")
     }
 
-    /// Waits until it listens, while other tasks go on.
+    /// Waits asynchronously until the server listens.
     pub async fn listens(&mut self) {
         let deadline = Instant::now() + PATIENCE;
         let line = loop {
@@ -268,10 +267,10 @@ impl Server {
         self.is_listening(line);
     }
 
-    /// Takes in the line it printed: where no port was asked for, this is the one it found.
+    /// Validates the server's startup line, and takes the port from it if none was requested.
     fn is_listening(&mut self, line: Option<String>) {
         let said = line.as_deref().unwrap_or_default();
-        // The number of a gateway is given by its log, and may be another one each time.
+        // A gateway's node id is assigned by the log store and can differ on each start.
         if self.plan.is_gateway() {
             self.plan.place.id = number_in(said);
         }
@@ -282,50 +281,49 @@ impl Server {
             port => Some(port),
         };
         let (true, Some(port)) = (own, port) else {
-            // Its log is printed when it is dropped.
+            // Dropping the server prints its log.
             panic!("the server said {line:?} instead of where it listens");
         };
         self.plan.place.port = port;
     }
 
-    /// Its number within its cluster.
+    /// The server's node id.
     pub fn id(&self) -> u64 {
         self.plan.place.id
     }
 
-    /// Where clients connect to.
+    /// The WebSocket URL for clients.
     pub fn url(&self) -> String {
         format!("ws://127.0.0.1:{}/ws", self.plan.place.port)
     }
 
-    /// Where browsers go to, without a slash at the end.
+    /// The HTTP base URL, without a trailing slash.
     pub fn http(&self) -> String {
         format!("http://127.0.0.1:{}", self.plan.place.port)
     }
 
-    /// The socket address it listens on.
+    /// The server's listen address.
     pub fn address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.plan.place.port).into()
     }
 
-    /// The process id it was started with.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Ends the process without a chance to say goodbye, and waits until it is gone.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub fn kill9(&mut self) {
-        // An error here means that it has ended already.
+        // An error means that the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Asks the process to end (SIGTERM).
+    /// Sends SIGTERM to the process.
     pub fn terminate(&self) {
         send_signal(self.child.id(), Signal::TERM);
     }
 
-    /// Stops the process where it is (SIGSTOP), and waits until none of its threads runs.
+    /// Pauses the process with SIGSTOP, and waits until all its threads have stopped.
     pub async fn stop(&self) {
         send_signal(self.child.id(), Signal::STOP);
         eventually("the process stops", async || match process::is_stopped(self.child.id()) {
@@ -335,12 +333,12 @@ impl Server {
         .await;
     }
 
-    /// Lets a stopped process go on (SIGCONT).
+    /// Resumes a paused process with SIGCONT.
     pub fn resume(&self) {
         send_signal(self.child.id(), Signal::CONT);
     }
 
-    /// Waits until the process has ended.
+    /// Waits for the process to exit.
     pub async fn exited(&mut self) -> ExitStatus {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -352,39 +350,38 @@ impl Server {
         }
     }
 
-    /// Whether the process still runs.
     pub fn is_running(&mut self) -> bool {
         self.child.try_wait().expect("the child is ours to wait for").is_none()
     }
 
-    /// Its resident memory in KiB.
+    /// The server's resident memory in KiB.
     pub fn resident_kib(&self) -> u64 {
         process::resident_kib(self.child.id())
     }
 
-    /// How long processors have worked for it.
+    /// The CPU time that the server has used.
     pub fn worked(&self) -> Duration {
         process::worked(self.child.id())
     }
 
-    /// The last lines it wrote to standard error.
+    /// The last lines of the server's standard error.
     pub fn log(&self) -> String {
         self.log.text()
     }
 
-    /// Waits until its log has these words; the log.
+    /// Waits until the server's log contains `words`, and returns the log.
     pub async fn says(&self, words: &str) -> String {
         let has = |log: String| if log.contains(words) { Ok(log) } else { Err(log) };
         eventually(&format!("{words:?} in the log"), async || has(self.log())).await
     }
 
-    /// What it wrote to standard error since its last start, all of it if it has ended.
+    /// The server's standard error since its last start.
     pub fn last_log(&self) -> String {
         let log = self.log.text();
         log.rsplit(ANEW).next().unwrap_or_default().to_owned()
     }
 
-    /// Waits until a server that has a reason to end has done so with status 1; what it said.
+    /// Waits for the server to exit by itself with status 1, and returns its log.
     pub async fn gives_up(&mut self) -> String {
         let status = self.exited().await;
         self.log.finish();
@@ -407,7 +404,7 @@ impl Plan {
     fn data_dir(&self) -> Option<PathBuf> {
         match &self.keeps {
             Keeps::Memory if log_flag().is_none() => None,
-            // Gateways know from it which number they had.
+            // Gateways always get a data directory, where they remember their node id.
             Keeps::Memory | Keeps::OnDisk => Some(self.directory.path().join("data")),
             Keeps::In(folder) => Some(folder.clone()),
         }
@@ -427,7 +424,7 @@ impl Drop for Server {
             let Place { id, port, .. } = self.plan.place;
             eprintln!("--- log of server {id} on port {port} ---\n{log}---");
         } else {
-            // A thread of the server that died need not have been noticed by the test.
+            // Catch panics in server threads that the test did not notice.
             assert!(!log.contains("panicked at"), "the server has a bug:\n{log}");
         }
     }
@@ -453,12 +450,12 @@ pub fn binary() -> PathBuf {
     path
 }
 
-/// The binary with an environment that says nothing about Rollcall, in a folder of its own.
+/// A command that runs the binary under test in `directory`, without `ROLLCALL_*` and `PG*` environment variables.
 pub fn bare_command(directory: &Path) -> Command {
     wrapped_command(&binary(), directory, &[])
 }
 
-/// The same of some build, run by another command.
+/// Like `bare_command`, but for any binary and with an optional wrapper command.
 pub fn wrapped_command(binary: &Path, directory: &Path, wrapper: &[String]) -> Command {
     let mut command = match wrapper {
         [] => Command::new(binary),
@@ -480,12 +477,12 @@ pub fn wrapped_command(binary: &Path, directory: &Path, wrapper: &[String]) -> C
 /// Sends a signal to a process that the test started.
 pub fn send_signal(pid: u32, signal: Signal) {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).expect("a process id is positive");
-    // It may have ended in between, which is what a signal is for.
+    // The process may have already exited.
     let _ = kill_process(pid, signal);
 }
 
-/// A port that was free a moment ago: none of those that the system gives to whoever asks for any, and none that this
-/// process was given before, for its server may not listen yet.
+/// Picks a currently free port below the ephemeral range. Never returns the same port twice, because its server may
+/// not be listening yet.
 pub fn free_port() -> u16 {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -498,17 +495,17 @@ pub fn free_port() -> u16 {
     port
 }
 
-/// A folder that vanishes with the test.
+/// Creates a temporary directory that is deleted on drop.
 pub fn new_directory() -> TempDir {
     TempDir::with_prefix("rollcall-test-").expect("the temporary folder is writable")
 }
 
-/// Reads `server 1 pid 4242 ws://127.0.0.1:7101/ws` into process id and port.
+/// Parses the process id and port from `server 1 pid 4242 ws://127.0.0.1:7101/ws`.
 pub fn parse_ready_line(line: &str) -> Option<(u32, u16)> {
     parse_line_of(1, line)
 }
 
-/// The same of the server with this id.
+/// Parses the process id and port from the startup line of server `id`.
 pub fn parse_line_of(id: u64, line: &str) -> Option<(u32, u16)> {
     let rest = line.strip_prefix(&format!("server {id} pid "))?;
     let (pid, url) = rest.split_once(' ')?;
@@ -517,7 +514,7 @@ pub fn parse_line_of(id: u64, line: &str) -> Option<(u32, u16)> {
     Some((pid.parse().ok()?, port.parse().ok()?))
 }
 
-/// Starts a process; the lines it prints can be received.
+/// Spawns the server, and returns the process and a channel of its standard output lines.
 fn spawn(plan: &Plan, log: &mut Log) -> (Child, mpsc::Receiver<String>) {
     let Place { id, ip, port } = plan.place;
     let mut command = wrapped_command(&plan.binary, plan.directory.path(), &plan.wrapper);
@@ -545,13 +542,13 @@ fn spawn(plan: &Plan, log: &mut Log) -> (Child, mpsc::Receiver<String>) {
     (child, lines)
 }
 
-/// The number that a server says it has.
+/// Parses the node id from a server's startup line.
 fn number_in(said: &str) -> u64 {
     said.split(' ').nth(1).and_then(|number| number.parse().ok()).unwrap_or_default()
 }
 
-/// The flag of gateways to a directory that nobody has yet, where tests are to run on gateways: `ROLLCALL_TEST_LOG` says
-/// who keeps it.
+/// The `--log` flag for a new, randomly named log, if `ROLLCALL_TEST_LOG` names a log store so that tests run on
+/// gateways.
 pub(crate) fn log_flag() -> Option<String> {
     let keeper = std::env::var("ROLLCALL_TEST_LOG").ok()?;
     let name = std::collections::hash_map::RandomState::new().build_hasher().finish();
@@ -560,7 +557,7 @@ pub(crate) fn log_flag() -> Option<String> {
 
 const LOG_FLAG: &str = "--log=";
 
-/// The configuration file of a server that has one.
+/// The name of a test server's configuration file.
 pub const CONFIG: &str = "rollcall.toml";
-/// Clients are not taken for dead that answer no ping for a while: see [`Server::patient`].
+/// Flags that keep a server from disconnecting clients that are slow to answer pings. See [`Server::patient`].
 pub(crate) const PATIENT: &[&str] = &["--heartbeat-ms", "120000", "--first-message-ms", "120000"];

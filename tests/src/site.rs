@@ -1,7 +1,7 @@
-//! A web site for tests: a few pages in memory on a loopback port, so on an origin of its own.
+//! A static web site for browser tests, served from memory on its own loopback port and therefore its own origin.
 //!
-//! Answers `GET` only. Its pages carry a strict content security policy, as a careful application's
-//! would: scripts from this site and from the allowed origins, WebAssembly, nothing inline.
+//! It answers only `GET`. Its strict content security policy allows WebAssembly and scripts from this site and the
+//! allowed origins, but nothing inline.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -14,7 +14,7 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-/// A running site. Dropping it ends it.
+/// A running site. Dropping it stops the server.
 #[derive(Debug)]
 pub struct Site {
     address: SocketAddr,
@@ -40,12 +40,12 @@ impl Site {
         let content = Arc::new((files, policy));
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
-            // Each on its own: browsers open connections ahead and say nothing on them.
+            // Use a task per connection, because browsers preconnect without sending a request.
             while let Ok((stream, _)) = listener.accept().await {
                 while connections.try_join_next().is_some() {}
                 let content = Arc::clone(&content);
                 connections.spawn(async move {
-                    // Who hangs up early gets nothing.
+                    // Ignore clients that disconnect early.
                     let _ = answer(stream, &content.0, &content.1).await;
                 });
             }
@@ -53,7 +53,7 @@ impl Site {
         Self { address, task }
     }
 
-    /// The address of a path on this site.
+    /// The URL of a path on this site.
     pub fn url(&self, path: &str) -> String {
         format!("http://{}{path}", self.address)
     }
@@ -65,7 +65,7 @@ impl Drop for Site {
     }
 }
 
-/// Answers one request and closes.
+/// Answers one request and closes the connection.
 async fn answer(
     mut stream: TcpStream,
     files: &[(String, Vec<u8>)],
@@ -76,7 +76,7 @@ async fn answer(
     let first = lines.next_line().await?.unwrap_or_default();
     while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
     let path = first.strip_prefix("GET ").and_then(|rest| rest.split(' ').next());
-    // What follows a question mark is for the page.
+    // Ignore the query string, which only the page's script uses.
     let path = path.and_then(|path| path.split('?').next());
     let found = files.iter().find(|(name, _)| Some(name.as_str()) == path);
     let (status, body) =

@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// The link. Its tasks end with the test's runtime.
+/// A simulated slow network link. Its tasks end with the test's runtime.
 #[derive(Clone, Debug)]
 pub struct SlowLine {
     up: Arc<Direction>,

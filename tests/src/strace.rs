@@ -1,8 +1,6 @@
-//! `strace` on a server under test: a disk that fails or is slow, and a record of what the process
-//! asks of the system.
+//! Uses `strace` on a server to inject disk errors and delays, and to record its system calls.
 //!
-//! Owns the `strace` processes and how to call them; what the system calls of a server mean is the
-//! tests' business. Needs the right to trace (root, or a system that lets a user trace its own).
+//! Requires ptrace permission: root, or a system that lets users trace their own processes.
 
 use std::{
     io::{BufRead, BufReader, Read},
@@ -16,16 +14,18 @@ use rustix::process::Signal;
 
 use crate::{PATIENCE, server::send_signal};
 
-/// What a running process is told by the system, instead of the truth, while this lives.
+/// Injects system call failures into a running process until dropped.
 #[derive(Debug)]
 pub struct Injection {
     strace: Child,
 }
 
 impl Injection {
-    /// From the return of this on, these system calls of all threads of the process go wrong as the
-    /// rest says: `begin(pid, "fdatasync,fsync", "error=EIO")`, `begin(pid, "pwrite64",
-    /// "delay_enter=1000000")` (microseconds).
+    /// Attaches to all threads of a process and injects the fault `wrong` into `calls`. The fault is active when
+    /// this returns.
+    ///
+    /// Examples: `begin(pid, "fdatasync,fsync", "error=EIO")`, or `begin(pid, "pwrite64", "delay_enter=1000000")`
+    /// with a delay in microseconds.
     pub fn begin(pid: u32, calls: &str, wrong: &str) -> Self {
         let mut strace = Command::new("strace")
             .args(["--follow-forks", "--output", "/dev/null", "--attach", &pid.to_string()])
@@ -48,15 +48,14 @@ impl Injection {
 
 impl Drop for Injection {
     fn drop(&mut self) {
-        // Asked, it lets the process go in good order. It has ended by itself if the process has.
+        // SIGTERM makes strace detach cleanly. If the traced process has exited, so has strace.
         send_signal(self.strace.id(), Signal::TERM);
         let _ = self.strace.wait();
     }
 }
 
-/// A command that runs a server and writes these system calls of it to `file`, each line with its
-/// thread, the seconds since 1970, what files and sockets it is about and how long it took; for
-/// [`crate::server::Server::wrap`]. The server is the child all the same: strace hides behind it.
+/// A wrapper command for [`crate::server::Server::wrap`] that logs the system calls `calls` to `file`, each with
+/// its thread, Unix time, file or socket, and duration. strace daemonizes, so the server remains the direct child.
 pub fn recording(file: &Path, calls: &str, more: &[&str]) -> Vec<String> {
     let file = file.display().to_string();
     let fixed = ["strace", "--daemonize", "--follow-forks", "--seccomp-bpf", "--decode-fds=all"];
@@ -66,7 +65,7 @@ pub fn recording(file: &Path, calls: &str, more: &[&str]) -> Vec<String> {
     all.iter().map(ToString::to_string).collect()
 }
 
-/// A command that runs a server for which these system calls go wrong from its start on.
+/// A wrapper command that injects the fault `wrong` into the system calls `calls` from the server's start.
 pub fn injecting(calls: &str, wrong: &str) -> Vec<String> {
     let inject = format!("{calls}:{wrong}");
     ["strace", "--daemonize", "--follow-forks", "--seccomp-bpf", "--output", "/dev/null"]
@@ -80,7 +79,7 @@ fn lines_of(pipe: impl Read + Send + 'static) -> mpsc::Receiver<String> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         for line in BufReader::new(pipe).lines().map_while(Result::ok) {
-            // Only the first one is waited for.
+            // The receiver reads only the first line.
             let _ = sender.send(line);
         }
     });

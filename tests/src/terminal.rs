@@ -1,4 +1,4 @@
-//! A command at a terminal: keys go in, and what it shows comes out.
+//! Runs a command in a pseudo-terminal, sending it keys and capturing its output.
 
 use std::{
     fs::{File, OpenOptions},
@@ -20,19 +20,19 @@ use crate::{
     wire::eventually,
 };
 
-/// A terminal of its own. Dropping it kills the command.
+/// A command running in a pseudo-terminal. Dropping it kills the command.
 #[derive(Debug)]
 pub struct Terminal {
     child: Child,
     keys: File,
-    /// The side of the command, which has its own settings.
+    /// The command's side of the pseudo-terminal, which holds the terminal settings.
     line: File,
     shown: Arc<Mutex<String>>,
     _directory: TempDir,
 }
 
 impl Terminal {
-    /// Starts a command of `rollcall` there.
+    /// Starts `rollcall` with `arguments` in a new pseudo-terminal.
     pub fn start(arguments: &[&str]) -> Self {
         let far = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("there are terminals");
         grantpt(&far).and_then(|()| unlockpt(&far)).expect("it is ours");
@@ -51,7 +51,7 @@ impl Terminal {
                 (keys.try_clone().expect("a file can be cloned"), Arc::clone(&shown));
             move || {
                 let mut chunk = [0; 4096];
-                // It fails when nobody has the terminal any more.
+                // The read fails once the other side of the terminal is closed.
                 while let Ok(count @ 1..) = screen.read(&mut chunk) {
                     let text = String::from_utf8_lossy(&chunk[..count]);
                     shown.lock().expect("nobody panics with it").push_str(&text);
@@ -62,12 +62,12 @@ impl Terminal {
         Self { child, keys, line, shown, _directory: directory }
     }
 
-    /// Presses these keys.
+    /// Sends keystrokes to the command.
     pub fn press(&mut self, keys: &str) {
         self.keys.write_all(keys.as_bytes()).expect("the terminal takes keys");
     }
 
-    /// Waits until this has been shown.
+    /// Waits until the command's output contains `text`.
     pub async fn shows(&self, text: &str) {
         eventually(text, async || {
             let shown = self.shown.lock().expect("nobody panics with it");
@@ -76,7 +76,7 @@ impl Terminal {
         .await;
     }
 
-    /// Waits until the command has ended; whether the terminal is as it was, and how it ended.
+    /// Waits for the command to exit. Returns whether it restored the terminal's modes, and its exit status.
     pub async fn ended(&mut self) -> (bool, ExitStatus) {
         let status = eventually("the command ends", async || {
             let ended = self.child.try_wait().expect("the child is ours to wait for");
@@ -90,7 +90,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // An error means that it has ended already.
+        // An error means that the command has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

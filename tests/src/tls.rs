@@ -1,6 +1,4 @@
-//! TLS in front of a server, with a certificate that nobody vouches for: what browsers refuse.
-//!
-//! Knows nothing of what it carries.
+//! A TLS proxy in front of a server, with a self-signed certificate that browsers reject by default.
 
 use std::{
     io,
@@ -24,7 +22,7 @@ use tokio_rustls::{
     },
 };
 
-/// What speaks TLS on a port of its own. Dropping it ends it.
+/// A TLS proxy on a free port. Dropping it stops the proxy.
 #[derive(Debug)]
 pub struct Tls {
     address: SocketAddr,
@@ -33,12 +31,12 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Begins to carry connections to this address.
+    /// Starts a proxy that terminates TLS and forwards plain TCP to `target`.
     pub async fn before(target: SocketAddr) -> Self {
         Self::begin(target, false).await
     }
 
-    /// Begins to listen in between: it carries what is said within TLS to this address, within TLS of its own.
+    /// Starts a man-in-the-middle proxy that terminates TLS and forwards to `target` over its own TLS connection.
     pub async fn between(target: SocketAddr) -> Self {
         Self::begin(target, true).await
     }
@@ -57,12 +55,12 @@ impl Tls {
         Self { address, certificate, task }
     }
 
-    /// Its self-signed certificate, as PEM.
+    /// The proxy's self-signed certificate, as PEM.
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// Its address and port, as in a URL.
+    /// The proxy's listen address.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
@@ -87,10 +85,10 @@ fn acceptor() -> (TlsAcceptor, String) {
     (TlsAcceptor::from(Arc::new(config)), cert.pem())
 }
 
-/// Carries one connection to its end. Who does not like the certificate is not carried.
+/// Forwards one connection until it closes, unless the client rejects the certificate.
 async fn carry(acceptor: TlsAcceptor, stream: TcpStream, target: SocketAddr, again: bool) {
     let Ok(mut stream) = acceptor.accept(stream).await else { return };
-    // How either side takes its end is not ours to say.
+    // Errors while forwarding just end the connection.
     if again {
         let Ok(mut target) = dial(target, SERVERS).await else { return };
         let _ = copy_bidirectional(&mut stream, &mut target).await;
@@ -100,7 +98,7 @@ async fn carry(acceptor: TlsAcceptor, stream: TcpStream, target: SocketAddr, aga
     }
 }
 
-/// Speaks TLS with whoever is at this address, for one of the protocols below, and asks for no name.
+/// Opens a TLS connection with the ALPN `protocol`, without SNI or certificate verification.
 pub async fn dial(address: SocketAddr, protocol: &[u8]) -> io::Result<TlsStream<TcpStream>> {
     let mut config = ClientConfig::builder()
         .dangerous()
@@ -113,12 +111,12 @@ pub async fn dial(address: SocketAddr, protocol: &[u8]) -> io::Result<TlsStream<
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
 
-/// What servers say that they speak with each other.
+/// The ALPN protocol of connections between servers.
 pub const SERVERS: &[u8] = b"rollcall-peer";
-/// What clients say.
+/// The ALPN protocol of client connections.
 pub const CLIENTS: &[u8] = b"http/1.1";
 
-/// Takes any certificate.
+/// A verifier that accepts any certificate.
 #[derive(Debug)]
 struct Anybody;
 

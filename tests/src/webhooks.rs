@@ -36,7 +36,7 @@ pub struct Receiver {
 /// How the receiver treats requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Refuses connections. Once it has listened, it closes them without a response instead.
+    /// Refuses connections. If the receiver has already been up, closes them without a response instead.
     Down,
     /// Withholds the response until the mode changes.
     Slow,
@@ -83,7 +83,7 @@ impl Receiver {
         Self { address, mode, requests, _task: task }
     }
 
-    /// Where it listens.
+    /// The receiver's listen address.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }

@@ -1,7 +1,7 @@
-//! A WebSocket client for tests: says exactly what it is told, checks the envelope of all it hears.
+//! A WebSocket test client that sends exactly what the test specifies and validates every message that it receives.
 //!
-//! Keeps what arrives out of turn, since replies and pushes may come in any order. It never
-//! reconnects; [`crate::raw`] is for frames that no WebSocket library would send.
+//! It buffers messages until the test asks for them, because replies and pushes can arrive in any order. It never
+//! reconnects. Use [`crate::raw`] to send invalid frames.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -23,55 +23,55 @@ use tokio_tungstenite::{
 
 use crate::{MESSAGE_BYTES_MAX, PATIENCE, random_client_id, schema, server::Server};
 
-/// One link to a server.
+/// One WebSocket connection to a server.
 #[derive(Debug)]
 pub struct Client {
     socket: WebSocketStream<TcpStream>,
-    /// What every message of the server must name as its origin.
+    /// The `origin` that every message from the server must have.
     server: String,
     id: Option<String>,
     last_id: u64,
     inbox: VecDeque<Value>,
-    /// What was asked and not answered yet, by its number.
+    /// Requests that await a reply, by request id.
     asked: BTreeMap<u64, Value>,
     closed: Option<Option<u16>>,
 }
 
 impl Client {
-    /// A link with a client id of its own.
+    /// Connects with a new random client id.
     pub async fn new(server: &Server) -> Self {
         Self::with_id(server, &random_client_id()).await
     }
 
-    /// A link of the named client; several links may share a client id.
+    /// Connects with the client id `id`, which several connections may share.
     pub async fn with_id(server: &Server, id: &str) -> Self {
         let mut client = Self::anonymous(server).await;
         client.id = Some(id.to_owned());
         client
     }
 
-    /// A link that never says an `origin`.
+    /// Connects without a client id, so requests have no `origin`.
     pub async fn anonymous(server: &Server) -> Self {
         let mut client = Self::dial(server.address(), None).await;
         client.server = format!("server/{}", server.id());
         client
     }
 
-    /// A link whose kernel takes in little before the server feels it.
+    /// Connects with a small receive buffer, so that the server meets backpressure early.
     pub async fn with_small_buffer(server: &Server) -> Self {
         let mut client = Self::dial(server.address(), Some(65_536)).await;
         client.id = Some(random_client_id());
         client
     }
 
-    /// A link without an `origin` to the server with this id at any address.
+    /// Connects without a client id to server `id` at `address`.
     pub async fn at(address: SocketAddr, id: u64) -> Self {
         let mut client = Self::dial(address, None).await;
         client.server = format!("server/{id}");
         client
     }
 
-    /// A link without an `origin` to a server 1 at any address, perhaps with a small receive buffer.
+    /// Connects without a client id to server 1 at `address`, optionally setting the receive buffer size.
     pub async fn dial(address: SocketAddr, receive_bytes: Option<u32>) -> Self {
         let tcp = TcpSocket::new_v4().expect("the system has sockets");
         if let Some(bytes) = receive_bytes {
@@ -80,7 +80,7 @@ impl Client {
         let stream = tcp.connect(address).await.expect("the server accepts");
         stream.set_nodelay(true).expect("TCP knows it");
         let request = format!("ws://{address}/ws").into_client_request().expect("a valid URL");
-        // Small reads, so that a link that does not read keeps nothing here either.
+        // Use a small read buffer, so that the library does not absorb data for a client that stops reading.
         let config = WebSocketConfig::default().read_buffer_size(4096);
         let handshake = client_async_with_config(request, stream, Some(config));
         let (socket, _) = within("the upgrade", handshake).await.expect("the server upgrades");
@@ -88,27 +88,27 @@ impl Client {
         Self { socket, server, id: None, last_id: 0, inbox, asked, closed: None }
     }
 
-    /// Its client id, if it has one of its own.
+    /// The client id. Panics for an anonymous connection.
     pub fn id(&self) -> &str {
         self.id.as_deref().expect("this link has a client id")
     }
 
-    /// The number of its last request.
+    /// The id of the last request.
     pub fn last_id(&self) -> u64 {
         self.last_id
     }
 
-    /// Makes the next request's number larger than this one.
+    /// Makes later request ids continue after `id`.
     pub fn skip_ids_to(&mut self, id: u64) {
         self.last_id = id;
     }
 
-    /// The address the server sees.
+    /// The client's address as the server sees it.
     pub fn local_address(&self) -> SocketAddr {
         self.socket.get_ref().local_addr().expect("it is connected")
     }
 
-    /// Sends a text frame as it is.
+    /// Sends a text frame unchanged.
     pub async fn send_text(&mut self, text: impl Into<String>) {
         let text = text.into();
         if let Ok(message) = serde_json::from_str::<Value>(&text)
@@ -124,12 +124,12 @@ impl Client {
         within("sending", self.socket.send(message)).await.expect("the link takes it");
     }
 
-    /// Sends a frame to a server that may have closed the link meanwhile.
+    /// Sends a text frame. Returns `false` if the server has closed the connection.
     pub async fn try_send_text(&mut self, text: impl Into<String>) -> bool {
         within("sending", self.socket.send(Message::text(text.into()))).await.is_ok()
     }
 
-    /// Sends a request with the next number and returns that.
+    /// Sends a request with the next request id, and returns that id.
     pub async fn submit(&mut self, kind: &str, payload: Value) -> u64 {
         self.last_id += 1;
         let id = self.last_id;
@@ -137,7 +137,7 @@ impl Client {
         id
     }
 
-    /// Sends a request with this number.
+    /// Sends a request with the given request id.
     pub async fn submit_as(&mut self, id: u64, kind: &str, payload: Value) {
         self.last_id = self.last_id.max(id);
         let mut message = json!({ "type": kind, "id": id, "payload": payload });
@@ -147,13 +147,13 @@ impl Client {
         self.send_text(message.to_string()).await;
     }
 
-    /// Sends a request and waits for its reply, whatever that is.
+    /// Sends a request and returns its reply, which may be an error.
     pub async fn request(&mut self, kind: &str, payload: Value) -> Value {
         let id = self.submit(kind, payload).await;
         self.reply(id).await
     }
 
-    /// Sends a request with this number and waits for its reply, whatever that is.
+    /// Sends a request with the given request id and returns its reply, which may be an error.
     pub async fn request_as(&mut self, id: u64, kind: &str, payload: Value) -> Value {
         self.submit_as(id, kind, payload).await;
         self.reply(id).await
@@ -164,8 +164,8 @@ impl Client {
         self.call_as(self.last_id + 1, kind, payload).await
     }
 
-    /// Sends a request with this number that must succeed, and returns the payload of its reply. As clients
-    /// do, it asks again where the answer allows it: a cluster on a busy machine may be without a leader.
+    /// Sends a request with the given request id and returns the payload of its successful reply. Retries on
+    /// retryable errors as real clients do, because a cluster on a busy machine may briefly lack a leader.
     pub async fn call_as(&mut self, id: u64, kind: &str, payload: Value) -> Value {
         succeeded(kind, &self.retry_as(id, kind, payload).await)
     }
@@ -193,7 +193,7 @@ impl Client {
         failed(code, &reply)
     }
 
-    /// Sends a request that must fail with this code because of that field.
+    /// Sends a request that must fail with the error `code` and name `field` as the cause.
     pub async fn refused_field(&mut self, kind: &str, payload: Value, code: &str, field: &str) {
         let shown = payload.to_string();
         let error = self.refused(kind, payload, code).await;
@@ -206,17 +206,17 @@ impl Client {
         revision(&self.call("ConnectUser", payload).await)
     }
 
-    /// Ends the registration of a user's default device.
+    /// Unregisters a user's default device.
     pub async fn unregister(&mut self, username: &str) -> u64 {
         revision(&self.call("DisconnectUser", json!({ "username": username })).await)
     }
 
-    /// Looks names up.
+    /// Looks up usernames and returns the reply's payload.
     pub async fn lookup(&mut self, usernames: &[&str]) -> Value {
         self.call("GetUserAddress", json!({ "usernames": usernames })).await
     }
 
-    /// Whether the user is online with any device.
+    /// Whether the user has any registered device.
     pub async fn is_online(&mut self, username: &str) -> bool {
         self.lookup(&[username]).await["unknown"].as_array().is_some_and(Vec::is_empty)
     }
@@ -226,7 +226,7 @@ impl Client {
         self.find(&format!("the reply to request {id}"), |message| message["id"] == id).await
     }
 
-    /// Waits for the reply to a request, or the close of the link before it.
+    /// Waits for the reply to a request. Returns `None` if the connection closes first.
     pub async fn reply_unless_closed(&mut self, id: u64) -> Option<Value> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -242,19 +242,19 @@ impl Client {
         }
     }
 
-    /// Waits for the next push, whatever its subscription.
+    /// Waits for the next pushed event of any subscription.
     pub async fn push(&mut self) -> Value {
         self.find("a push", is_push).await
     }
 
-    /// Waits for the next push of this type and returns its payload.
+    /// Waits for the next pushed event, asserts that its type is `kind`, and returns its payload.
     pub async fn expect_push(&mut self, kind: &str) -> Value {
         let push = self.push().await;
         assert_eq!(push["type"], kind, "{push}");
         push["payload"].clone()
     }
 
-    /// Waits for the next push of this subscription.
+    /// Waits for the next pushed event of `subscription`.
     pub async fn push_of(&mut self, subscription: &Value) -> Value {
         let wanted = |message: &Value| {
             is_push(message) && message["payload"]["subscription"] == *subscription
@@ -262,15 +262,14 @@ impl Client {
         self.find("a push of the subscription", wanted).await
     }
 
-    /// Waits for the next error that names no request and returns its payload.
+    /// Waits for the next error without a request id, and returns its payload.
     pub async fn error_without_id(&mut self) -> Value {
         let wanted = |message: &Value| message["type"] == "Error" && message["id"].is_null();
         self.find("an error without an id", wanted).await["payload"].clone()
     }
 
-    /// Lets `actor` change a user that only this purpose knows, and returns what was pushed to the
-    /// subscription before that change showed up: everything that was due. The subscription has
-    /// to match the user named `marker`.
+    /// Returns all pending events of a subscription, using a barrier: `actor` registers the user `marker`, and the
+    /// events before that one are collected. The subscription must match `marker`.
     pub async fn pushes_until_marker(
         &mut self,
         subscription: &Value,
@@ -292,7 +291,7 @@ impl Client {
         }
     }
 
-    /// Everything that has arrived and was not asked for yet, without waiting.
+    /// The buffered messages that the test has not consumed yet.
     pub fn unread(&self) -> impl Iterator<Item = &Value> {
         self.inbox.iter()
     }
@@ -302,7 +301,7 @@ impl Client {
         self.find("a message", |_| true).await
     }
 
-    /// Waits until the server closes the link and returns the code; none if it just went away.
+    /// Waits until the server closes the connection, and returns the close code if it sent one.
     pub async fn close_code(&mut self) -> Option<u16> {
         let deadline = Instant::now() + PATIENCE;
         while self.closed.is_none() {
@@ -313,13 +312,13 @@ impl Client {
         self.closed.flatten()
     }
 
-    /// Waits until the server closes the link with this code.
+    /// Waits until the server closes the connection, and asserts the close code.
     pub async fn expect_close(&mut self, code: u16) {
         let found = self.close_code().await;
         assert_eq!(found, Some(code), "unread before the close: {:?}", self.inbox);
     }
 
-    /// Reads, and so answers the server's pings, until the server ends the link.
+    /// Keeps reading, and so answering pings, until the server closes the connection.
     pub async fn stay(mut self) {
         while self.closed.is_none() {
             if let Some(Ok(message)) = self.socket.next().await {
@@ -330,7 +329,7 @@ impl Client {
         }
     }
 
-    /// Says goodbye with this code and waits until the server has answered.
+    /// Sends a close frame with `code` and waits for the server's close.
     pub async fn leave(mut self, code: u16) {
         let frame = tokio_tungstenite::tungstenite::protocol::CloseFrame {
             code: code.into(),
@@ -357,7 +356,7 @@ impl Client {
         }
     }
 
-    /// Takes in one frame; pings of the server do not move the deadline.
+    /// Receives one frame. The deadline is absolute, so that pings do not extend it.
     async fn receive(&mut self, what: &str, deadline: Instant) -> Option<Value> {
         let Ok(next) = timeout_at(deadline, self.socket.next()).await else {
             panic!("{what} did not come; unread: {}", excerpt(&self.inbox));
@@ -378,7 +377,7 @@ impl Client {
                 let message = serde_json::from_str(&text).expect("the server sends JSON");
                 check_envelope(&message, &self.server);
                 let asked = message["id"].as_u64().and_then(|id| self.asked.remove(&id));
-                // What a test says wrong on purpose is answered so.
+                // Validate only accepted requests, because tests send invalid ones on purpose.
                 if let Some(asked) = asked.filter(|_| message["type"] != "Error") {
                     schema::check(&asked);
                 }
@@ -394,25 +393,25 @@ impl Client {
     }
 }
 
-/// The payload of a reply that must be an error with this code.
+/// Asserts that a reply is an error with `code`, and returns its payload.
 pub fn failed(code: &str, reply: &Value) -> Value {
     assert_eq!(reply["type"], "Error", "wanted {code}, got {reply}");
     assert_eq!(reply["payload"]["code"], code, "{reply}");
     reply["payload"].clone()
 }
 
-/// The payload of a reply that must be the good one for this request.
+/// Asserts that a reply has the success type for `request`, and returns its payload.
 pub fn succeeded(request: &str, reply: &Value) -> Value {
     assert_eq!(reply["type"], reply_type(request), "{request} was answered {reply}");
     reply["payload"].clone()
 }
 
-/// The revision that a payload states.
+/// The `revision` field of a payload.
 pub fn revision(payload: &Value) -> u64 {
     payload["revision"].as_u64().unwrap_or_else(|| panic!("no revision in {payload}"))
 }
 
-/// Awaits something that is due, and gives up after [`PATIENCE`].
+/// Awaits a future, and panics after [`PATIENCE`].
 pub async fn within<F: Future>(what: &str, due: F) -> F::Output {
     match timeout(PATIENCE, due).await {
         Ok(output) => output,
@@ -420,7 +419,7 @@ pub async fn within<F: Future>(what: &str, due: F) -> F::Output {
     }
 }
 
-/// Repeats a check until it holds; for what has no event to wait for.
+/// Polls `check` until it succeeds, and panics on timeout. For conditions that have no event to await.
 pub async fn eventually<T: Debug>(
     what: &str,
     mut check: impl AsyncFnMut() -> Result<T, String>,
@@ -435,12 +434,12 @@ pub async fn eventually<T: Debug>(
     }
 }
 
-/// A push has no id; neither has the error about a message whose id could not be read.
+/// A push has no request id. Errors about unparsable requests have none either, so exclude them.
 fn is_push(message: &Value) -> bool {
     message.get("id").is_none() && message["type"] != "Error"
 }
 
-/// What holds for every message of a server (contract, sections 3 and 4).
+/// Checks the rules that apply to every server message (docs/reference/websocket-protocol.md).
 pub(crate) fn check_envelope(message: &Value, server: &str) {
     schema::check(message);
     assert!(message.is_object(), "{message}");

@@ -1,8 +1,7 @@
-//! Clients that write, talk, read and watch while a test breaks things, and check every answer at once:
-//! no acknowledged write lost, no number twice, no stale read, no change or message missed or told twice.
+//! A workload that registers, sends messages, reads and subscribes while a test injects faults, and checks each
+//! response immediately: no lost write, duplicate sequence number, stale read, or missed or repeated event.
 //!
-//! Owns the workload and how far it came; the rules are in [`ledger`], the clients in `workers`.
-//! It speaks the protocol by itself, and knows nothing of what the test does.
+//! The consistency rules are in [`ledger`] and the clients in `workers`. They implement the protocol themselves.
 
 pub mod ledger;
 mod workers;
@@ -32,55 +31,55 @@ pub struct Witness {
     places: Vec<Place>,
     writers: JoinSet<Result<Roaming, String>>,
     readers: JoinSet<Verdict>,
-    /// Writers that have ended, with what keeps their sessions alive.
+    /// The clients of finished writers, kept so that their sessions stay alive.
     written: Vec<Roaming>,
     followers: JoinSet<Result<Feed, String>>,
 }
 
-/// What it did.
+/// The workload's statistics.
 #[derive(Clone, Copy, Debug)]
 pub struct Counts {
-    /// Registrations that were acknowledged.
+    /// Number of acknowledged registrations.
     pub writes: usize,
-    /// Messages that were acknowledged.
+    /// Number of acknowledged messages.
     pub messages: usize,
-    /// Numbers that were handed out.
+    /// Number of sequence numbers issued.
     pub numbers: usize,
-    /// Lookups that were answered, of all servers.
+    /// Number of successful lookups, on all servers.
     pub reads: u64,
-    /// Lookups that were refused.
+    /// Number of failed lookups.
     pub refused: u64,
-    /// Changes and messages that were pushed, to all subscribers.
+    /// Number of changes and messages pushed, to all subscribers.
     pub pushes: u64,
-    /// Times that a subscriber was shown a new picture instead of what it had missed.
+    /// Number of resumes that returned a snapshot instead of the missed events.
     pub pictures: u64,
-    /// The longest time that a writer waited from one acknowledgement to the next.
+    /// The longest time between two acknowledgements to the same writer.
     pub longest_gap: Duration,
 }
 
-/// What all clients of a witness know together.
+/// The state shared by the workload's clients.
 #[derive(Debug)]
 struct Shared {
     ledger: Mutex<Ledger>,
     progress: Mutex<Progress>,
     notes: Notes,
-    /// Whether writers say messages.
+    /// Whether writers also send messages.
     talks: bool,
 }
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// Rises with each question how the clients get on.
+    /// Incremented by each progress check.
     phase: u64,
-    /// The revision at which the phase began.
+    /// The newest known revision when the current phase started.
     revision: u64,
-    /// The newest phase in which each client began something and was served.
+    /// For each client, the latest phase in which it started an operation that succeeded.
     served: BTreeMap<Worker, u64>,
     reads: u64,
     refused: u64,
     pushes: u64,
     pictures: u64,
-    /// When each writer was last told of a write.
+    /// When each writer last received an acknowledgement.
     written: BTreeMap<usize, Instant>,
     longest_gap: Duration,
     stage: Stage,
@@ -90,19 +89,19 @@ struct Progress {
 enum Stage {
     #[default]
     Working,
-    /// Nobody begins anything new.
+    /// Clients start no new operations.
     Ending,
-    /// Subscribers end when they have seen this revision.
+    /// Subscribers stop once they reach this revision.
     Draining(u64),
 }
 
 impl Witness {
-    /// Starts clients against these servers, and waits until all are served by all of them.
+    /// Starts the workload and waits until it makes progress on every server.
     pub async fn start(places: Vec<Place>) -> Self {
         Self::begin(places, true).await
     }
 
-    /// As [`Self::start`], for a cluster with servers of a version that knows no messages.
+    /// Like [`Self::start`], for a cluster with servers too old to support messages.
     pub async fn start_without_messages(places: Vec<Place>) -> Self {
         Self::begin(places, false).await
     }
@@ -129,8 +128,8 @@ impl Witness {
         witness
     }
 
-    /// Waits until every writer was served, every subscriber told news and a lookup answered by each
-    /// of these servers, all of it asked for from now on.
+    /// Waits for new progress: every writer completes a round, every subscriber receives an event, and each of
+    /// `servers` answers a lookup.
     pub async fn goes_on(&mut self, servers: &[u64]) {
         let phase = self.begin_phase();
         let readers = servers.iter().map(|server| Worker::Reader(*server));
@@ -145,7 +144,7 @@ impl Witness {
         .await;
     }
 
-    /// What it did so far.
+    /// The workload's statistics so far.
     pub fn counts(&self) -> Counts {
         let (writes, messages, numbers) = {
             let ledger = self.shared.ledger();
@@ -156,14 +155,13 @@ impl Witness {
         Counts { writes, messages, numbers, reads, refused, pushes, pictures, longest_gap }
     }
 
-    /// Begins to measure [`Counts::longest_gap`] anew.
+    /// Resets [`Counts::longest_gap`].
     pub fn forget_gaps(&self) {
         let mut progress = self.shared.progress();
         progress.longest_gap = Duration::ZERO;
     }
 
-    /// Lets every client finish what it began, and checks that everything that was acknowledged is
-    /// there, on each of these servers and with each subscriber.
+    /// Stops the workload, and checks that each of `servers` and each subscriber has every acknowledged write.
     pub async fn finish(mut self, servers: &[u64]) -> Counts {
         self.shared.progress().stage = Stage::Ending;
         let deadline = Instant::now() + PATIENCE;
@@ -213,7 +211,7 @@ impl Witness {
         }
     }
 
-    /// Fails if a client has found a fault.
+    /// Panics if a client has detected a violation.
     fn check(&mut self) {
         while let Some(ended) = self.writers.try_join_next() {
             let client = self.judge(ended.expect("it only ends by itself"));
@@ -247,7 +245,7 @@ impl Shared {
         self.progress.lock().expect("no holder of the progress panics")
     }
 
-    /// The phase in which something begins now; none where nothing begins any more.
+    /// The current phase, or `None` once the workload is stopping.
     fn phase(&self) -> Option<u64> {
         let progress = self.progress();
         (progress.stage == Stage::Working).then_some(progress.phase)
@@ -260,7 +258,7 @@ impl Progress {
         *last = phase.max(*last);
     }
 
-    /// A writer was told of a write.
+    /// Records that a writer received an acknowledgement.
     fn wrote(&mut self, writer: usize) {
         let now = Instant::now();
         if let Some(before) = self.written.insert(writer, now) {
@@ -269,7 +267,7 @@ impl Progress {
     }
 }
 
-/// The places in their order, from one of them on.
+/// The servers, rotated to start at index `first`.
 fn from(places: &[Place], first: usize) -> Vec<Place> {
     let mut places = places.to_vec();
     let first = first % places.len();

@@ -10,7 +10,7 @@ use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::{dev, tools};
 
-/// Runs the program.
+/// Prepares the servers and runs the comparison benchmark with `args`.
 pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> {
     let mut program =
         Task::words("cargo run --locked --quiet --profile search --package rollcall-bench")
@@ -19,7 +19,7 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
     if !args.iter().any(|arg| ["--help", "-h", "--list"].contains(&arg.as_str())) {
         dev::build_release(workspace)?;
         for server in ["redis-server", "nats-server"] {
-            // The program says who is missing and measures the others.
+            // A failed installation is not fatal: the benchmark reports missing products and measures the rest.
             tools::server(workspace, "the comparison", server)
                 .unwrap_or_else(|why| eprintln!("note: {why}"));
         }
@@ -33,7 +33,7 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
     program.args(args).status(&workspace.root)
 }
 
-/// Installs the servers for Node.js; the folder of its packages.
+/// Installs Socket.IO and its Redis adapter, and returns the `node_modules` directory.
 fn packages(workspace: &Workspace) -> Result<PathBuf> {
     tools::node(workspace)?;
     let folder = workspace.root.join("target/tools/socket-io");

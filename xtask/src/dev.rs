@@ -1,6 +1,4 @@
-//! `cargo xtask dev`: builds the browser client and the server, then becomes `rollcall dev`.
-//!
-//! The cluster itself, where its console is and its end on Ctrl-C are the binary's.
+//! `cargo xtask dev`: builds the browser client and the server, then replaces itself with `rollcall dev`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -40,13 +38,13 @@ pub(crate) fn build(workspace: &Workspace) -> Result {
     Task::words(&format!("cargo build {PACKAGES} --bin rollcall")).run(&workspace.root)
 }
 
-/// Builds the `rollcall` binary as users get it.
+/// Builds the `rollcall` binary with the release profile.
 pub(crate) fn build_release(workspace: &Workspace) -> Result {
     tools::make(workspace)?;
     Task::words("cargo build --locked --release --package rollcall-cli").run(&workspace.root)
 }
 
-/// Replaces this process, so that the terminal's Ctrl-C and the exit status are the program's own.
+/// Replaces this process with the task, so that the task receives Ctrl-C directly and determines the exit status.
 #[cfg(unix)]
 pub(crate) fn become_program(task: &Task, workspace: &Workspace) -> Result<ExitCode> {
     use std::os::unix::process::CommandExt as _;
@@ -59,7 +57,7 @@ pub(crate) fn become_program(task: &Task, workspace: &Workspace) -> Result<ExitC
     task.run(&workspace.root).map(|()| ExitCode::SUCCESS)
 }
 
-/// Builds the server of a commit in a folder of its own; where its binary is.
+/// Builds the release binary of an earlier commit in a separate directory, and returns its path.
 pub(crate) fn build_earlier(workspace: &Workspace, commit: &str) -> Result<PathBuf> {
     let revision = format!("{commit}^{{commit}}");
     let revision = Task::words("git rev-parse --verify").arg(revision).output(&workspace.root)?;
@@ -73,5 +71,5 @@ pub(crate) fn build_earlier(workspace: &Workspace, commit: &str) -> Result<PathB
     Ok(folder.join("target/release/rollcall"))
 }
 
-/// The latest release.
+/// The commit of the latest release.
 pub(crate) const RELEASED: &str = "6aee268";

@@ -1,7 +1,7 @@
-//! `cargo xtask dist`: what people install, in `target/dist`: an archive for any Linux, and a Debian package.
+//! `cargo xtask dist`: builds a Linux archive and a Debian package in `target/dist`.
 //!
-//! What goes into the package is said in `cli/Cargo.toml`; the files that are written by hand are in `packaging`. The step
-//! `dist` of `cargo xtask test` makes both and looks at all of those files.
+//! `cli/Cargo.toml` lists the package's contents, and the hand-written files are in `packaging`. The `dist` step of
+//! `cargo xtask test` builds both artifacts and validates those files.
 
 use std::fs;
 use std::path::Path;
@@ -10,13 +10,13 @@ use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::{dev, tools, web};
 
-/// The folder in the archive, without version and machine.
+/// The name of the archive's top directory, before the version and architecture are appended.
 const TREE: &str = "rollcall";
 
-/// What the program may weigh, in bytes.
+/// The size limit of the stripped binary, in bytes.
 const PROGRAM_BYTES: u64 = 25_000_000;
 
-/// Files of the repository that the archive has too.
+/// Repository files that are copied into the archive.
 const BESIDE: [&str; 6] = [
     "README.md",
     "CHANGELOG.md",
@@ -50,7 +50,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     Ok(())
 }
 
-/// Makes it, and has whoever knows each kind of file look at it.
+/// Builds the packages, then validates the configuration, systemd, Docker and Kubernetes files with their
+/// respective tools.
 pub(crate) fn check(workspace: &Workspace) -> Result {
     run(workspace)?;
     let dist = workspace.root.join("target/dist");
@@ -63,7 +64,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result {
                 .run(&dist)?;
         }
     }
-    // As systemd would, but for the folder.
+    // Check the packaged configuration as the systemd unit would, but with another data directory.
     Task::new(unpacked.join("usr/bin/rollcall").display().to_string())
         .args(["check-config", "rollcall.toml", "--data-dir"])
         .arg(dist.join("data").display().to_string())
@@ -89,7 +90,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result {
     Ok(())
 }
 
-/// Writes what the archive has. The Debian package takes the manual and the completions from here, too.
+/// Writes the archive's contents to `tree`. The Debian package also takes its man pages and completions from there.
 fn fill(workspace: &Workspace, tree: &Path) -> Result {
     let (manual, completions) = (tree.join("man"), tree.join("completions"));
     fs::create_dir_all(&manual)?;

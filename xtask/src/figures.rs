@@ -1,6 +1,4 @@
-//! `cargo xtask figures`: builds the server as users get it, and has a program measure it.
-//!
-//! What is measured, and how, is that program's: `bench/src/bin/figures`.
+//! `cargo xtask figures`: builds the release server and runs the benchmarks in `bench/src/bin/figures`.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -25,7 +23,8 @@ pub(crate) fn run(
     program.args(args).status(&workspace.root)
 }
 
-/// The measuring program; built with optimizations too, as it shares the machine with the servers.
+/// The command that runs a benchmark program against `server`. The program is optimized because it shares the
+/// machine with the servers.
 pub(crate) fn program(server: &Path, name: &str) -> Task {
     Task::words("cargo run --locked --quiet --profile search --package rollcall-bench --bin")
         .args([name, "--"])

@@ -1,6 +1,6 @@
-//! `cargo xtask fuzz`: searches for bytes that break what reads those of strangers.
+//! `cargo xtask fuzz`: fuzzes the parsers of untrusted input.
 //!
-//! What is read, and what it begins with, is in `tests/fuzz`; a short search is part of `cargo xtask test`.
+//! The fuzz targets and their seed inputs are in `tests/fuzz`. `cargo xtask test` includes a short run.
 
 use std::process::ExitCode;
 
@@ -49,11 +49,11 @@ impl Fuzz {
     }
 }
 
-/// Builds the search with counters of what is reached.
+/// Builds the fuzzer with coverage instrumentation, and returns its path.
 fn build(workspace: &Workspace) -> Result<String> {
     let version = Task::words("rustc --version --verbose").output(&workspace.root)?;
     let host = version.lines().find_map(|line| line.strip_prefix("host: "));
-    // With a target of its own, programs that only help to build have no counters.
+    // An explicit `--target` keeps build scripts and procedural macros uninstrumented.
     let host = host.ok_or("rustc does not say for what it builds")?;
     let target = workspace.target.join("fuzz-build");
     Task::words(
@@ -66,7 +66,7 @@ fn build(workspace: &Workspace) -> Result<String> {
     Ok(target.join(host).join("search/search").display().to_string())
 }
 
-/// What libFuzzer needs of the compiler.
+/// The compiler flags for libFuzzer's coverage instrumentation.
 const COUNTERS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares -Cdebug-assertions -Ccodegen-units=1 -Clto=off";

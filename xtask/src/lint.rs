@@ -32,7 +32,7 @@ pub(crate) fn javascript(workspace: &Workspace) -> Result {
     let files = files(workspace, "*.js *.mjs *.cjs *.jsx")?;
     let tool = |file| javascript::package(workspace, file).display().to_string();
     let node = Task::new(javascript::NODE.program(workspace)?);
-    // The configuration imports packages, so it has to be beside them.
+    // The ESLint configuration imports packages, so it must be next to `node_modules`.
     let config = tool("../eslint.config.mjs");
     fs::write(&config, include_str!("../lint/eslint.config.mjs"))?;
     node.clone()

@@ -16,7 +16,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
         tools::virtualenv(workspace, "zig", &["cargo-zigbuild==0.24.1", "ziglang==0.15.2"])?;
     Task::new(Path::new(&python).with_file_name("cargo-zigbuild").display().to_string())
         .args(["clippy", "--bin", "rollcall", "--target", TARGET])
-        // The selection of the development build, whose compiled macros are then reused.
+        // Select the same packages as the development build, to reuse its compiled macros.
         .args(dev::PACKAGES.split(' '))
         .args(["--", "-D", "warnings"])
         .env("CARGO_INCREMENTAL", "0")

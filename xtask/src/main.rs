@@ -1,6 +1,6 @@
-//! `cargo xtask`: builds, runs and tests Rollcall with nothing but Rust installed.
+//! `cargo xtask`: builds, runs and tests Rollcall, with Rust as the only prerequisite.
 //!
-//! Here is the command line only; each command lives in the module of its name.
+//! This file defines only the command line. Each command is implemented in its own module.
 
 mod bench;
 mod dev;
@@ -73,7 +73,7 @@ enum Command {
     Site,
 }
 
-/// Arguments of another program, which has its own --help.
+/// Arguments for another program, which has its own --help.
 #[derive(clap::Args)]
 struct Args {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

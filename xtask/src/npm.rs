@@ -1,6 +1,6 @@
 //! `cargo xtask npm`: writes the browser client as the npm package `rollcall-client`.
 //!
-//! It publishes nothing and needs no npm.
+//! It publishes nothing and does not require npm.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,16 +24,16 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     Ok(())
 }
 
-/// What installs the package from its folder. Without the flag npm makes a link, and development servers
-/// serve nothing from outside of the application.
+/// The command that installs the package from its directory. Without `--install-links` npm creates a symlink, and
+/// development servers refuse to serve files outside the application.
 const INSTALL: &str = "npm install --install-links";
 
-/// Where the package is written; as the contract says, the same with every `CARGO_TARGET_DIR`.
+/// The package's output directory. It ignores `CARGO_TARGET_DIR`, so that the documented path always holds.
 pub(crate) fn folder(workspace: &Workspace) -> PathBuf {
     workspace.root.join("target/npm/rollcall-client")
 }
 
-/// Installs the package in `project` as people do.
+/// Installs the package into `project` with the documented command.
 pub(crate) fn install(workspace: &Workspace, project: &Path) -> Result {
     Task::words(INSTALL)
         .args("--offline --no-save --no-package-lock --no-audit --no-fund".split(' '))
@@ -51,9 +51,10 @@ fn add(workspace: &Workspace, files: &mut Files, name: &'static str, source: &st
     Ok(())
 }
 
-/// `package.json`. It is text because order matters in `exports`: the first condition that holds
-/// wins. The entries have side effects (they start the module), so bundlers must not skip them.
-/// A version range for React would make npm refuse the whole package beside an older React.
+/// Generates `package.json` as text, because the first matching condition in `exports` wins, so order matters.
+///
+/// The entry points initialize the WebAssembly module, so they are listed as side effects that bundlers must keep.
+/// React has no version range, because npm would refuse the whole package next to an older React.
 fn manifest() -> String {
     let version = env!("CARGO_PKG_VERSION");
     format!(

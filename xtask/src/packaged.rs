@@ -1,7 +1,7 @@
-//! The step `packaged` of `cargo xtask test`: an application that has the npm package installed, in
-//! `target/packaged`, and what a bundler makes of it, in `target/packaged/dist`.
+//! The `packaged` step of `cargo xtask test`: installs the npm package into a test application in
+//! `target/packaged`, and bundles it into `target/packaged/dist`.
 //!
-//! Its programs are in `client-wasm/packaged`. They are run by the tests `npm` and `end_to_end`.
+//! The application's sources are in `client-wasm/packaged`. The `npm` and `end_to_end` tests run them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use crate::web::{self, Files};
 use crate::workspace::Workspace;
 use crate::{javascript, npm};
 
-/// The application's files.
+/// The test application's source files.
 const SOURCES: [&str; 7] =
     ["esbuild.js", "expose.js", "index.html", "main.js", "runtime.js", "work.js", "worker.js"];
 
@@ -32,7 +32,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     bundle(workspace, &project)
 }
 
-/// Fails unless npm packs exactly what the package's folder holds.
+/// Checks that `npm pack` includes exactly the files in the package's directory.
 fn packs(workspace: &Workspace) -> Result {
     let folder = npm::folder(workspace);
     let said = Task::words("npm pack --dry-run --json --ignore-scripts").output(&folder)?;
@@ -49,7 +49,7 @@ fn packs(workspace: &Workspace) -> Result {
     }
 }
 
-/// Names and sizes of the files that npm says it would pack; prints them.
+/// Parses and prints the file names and sizes in the JSON output of `npm pack`.
 fn packed(said: &str) -> Result<BTreeMap<String, u64>> {
     let said: Value = serde_json::from_str(said)?;
     let package = &said[0];
@@ -72,7 +72,7 @@ fn sources(folder: &Path) -> Result<Files> {
     Ok(files)
 }
 
-/// How the program `runtime.js` is started, by the names of what runs it.
+/// The command line that runs `runtime.js` in each JavaScript runtime, keyed by the runtime's name.
 fn runtimes(workspace: &Workspace) -> Result<Value> {
     let mut commands = serde_json::Map::new();
     for runtime in javascript::RUNTIMES {
@@ -88,7 +88,7 @@ fn runtimes(workspace: &Workspace) -> Result<Value> {
     Ok(commands.into())
 }
 
-/// Builds the application as it stands: there is no configuration and no plugin.
+/// Bundles the application with Vite, without any configuration or plugin.
 fn bundle(workspace: &Workspace, project: &Path) -> Result {
     Task::new(javascript::NODE.program(workspace)?)
         .arg(javascript::package(workspace, "vite/bin/vite.js").display().to_string())
@@ -105,11 +105,11 @@ fn bundle(workspace: &Workspace, project: &Path) -> Result {
             found += 1;
         }
     }
-    // The page and the worker share it.
+    // The page and the worker must share one WebAssembly file.
     if found == 1 { Ok(()) } else { Err(format!("the bundle has {found} modules, not 1").into()) }
 }
 
-/// The application's: an ES module, as the package is.
+/// The test application's `package.json`. Like the package, it is an ES module.
 const MANIFEST: &str = r#"{ "private": true, "type": "module" }"#;
 
 #[cfg(test)]

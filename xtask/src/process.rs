@@ -1,6 +1,4 @@
-//! One command to run: how it is built, run, and printed so that a person can run it again.
-//!
-//! It knows no command in particular.
+//! Builds and runs external commands, and prints them in a form that can be pasted into a shell.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -22,7 +20,7 @@ thread_local! {
 /// A command line with its environment.
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
-    /// What is run; [`fmt::Display`] shows its last path component only for cargo.
+    /// The executable's name or path.
     program: String,
     args: Vec<String>,
     env: Vec<(&'static str, String)>,
@@ -33,7 +31,7 @@ impl Task {
         Self { program: program.into(), args: Vec::new(), env: Vec::new() }
     }
 
-    /// A command given as words without spaces in them.
+    /// Builds a task from a command line that is split at whitespace, without quoting.
     pub(crate) fn words(line: &str) -> Self {
         let mut words = line.split_whitespace();
         Self::new(words.next().unwrap_or_default()).args(words)
@@ -54,9 +52,9 @@ impl Task {
         self
     }
 
-    /// The command, to be run in `dir`.
+    /// Builds the `Command` that runs this task in `dir`.
     pub(crate) fn command(&self, dir: &Path) -> Command {
-        // The cargo that runs us, so that the toolchain stays the same.
+        // Use the cargo that started xtask, so that the toolchain stays the same.
         let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
         let program = if self.program == "cargo" { &cargo } else { &self.program };
         let mut command = Command::new(BACKGROUND.get().map_or(program.as_str(), |_| "nice"));
@@ -75,8 +73,8 @@ impl Task {
         command
     }
 
-    /// Runs it to its end, its output going where ours goes. Where that is no terminal the error has
-    /// the last lines of it: whoever reads a log may have its end only.
+    /// Runs the task to completion and passes its output through. Unless the output goes to a terminal, the error
+    /// repeats the last lines, because a log's reader may see only its end.
     pub(crate) fn run(&self, dir: &Path) -> Result {
         eprintln!("$ {self}");
         let mut command = self.command(dir);
@@ -93,14 +91,14 @@ impl Task {
         Err(format!("failed ({status}): {self}{last}").into())
     }
 
-    /// Runs it to its end, its output going where ours goes; how it ended.
+    /// Runs the task to completion with inherited output, and returns its exit code.
     pub(crate) fn status(&self, dir: &Path) -> Result<ExitCode> {
         let status = self.command(dir).status().map_err(|error| self.not_started(&error))?;
         let code = status.code().and_then(|code| u8::try_from(code).ok());
         Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
     }
 
-    /// Runs it to its end and returns what it wrote to standard output.
+    /// Runs the task to completion and returns its standard output.
     pub(crate) fn output(&self, dir: &Path) -> Result<String> {
         let output = self
             .command(dir)
@@ -113,7 +111,7 @@ impl Task {
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    /// Whether it starts and succeeds, without a word.
+    /// Runs the task silently and returns whether it succeeded.
     pub(crate) fn succeeds(&self, dir: &Path) -> bool {
         self.command(dir)
             .stdin(Stdio::null())
@@ -128,11 +126,11 @@ impl Task {
     }
 }
 
-/// What is repeated of a command that failed: the first panics, then the last lines.
+/// The output to repeat when a command fails: the first panics, then the last lines.
 #[derive(Default)]
 struct Kept {
     panics: Vec<String>,
-    /// How many more lines belong to the last panic.
+    /// The number of further lines to keep for the most recent panic.
     belong: usize,
     last: VecDeque<String>,
 }
@@ -142,7 +140,7 @@ impl Kept {
         if self.last.len() == LAST_LINES
             && let Some(line) = self.last.pop_front()
         {
-            // What is among the last lines still need not be said twice.
+            // Look for panics only in lines that leave the tail, so that none is printed twice.
             if line.contains(" panicked at ") {
                 self.belong = PANIC_LINES;
             }
@@ -159,7 +157,7 @@ impl Kept {
     }
 }
 
-/// Runs a command to its end; what it writes goes where ours goes. Returns what is to be repeated of it.
+/// Runs a command to completion and forwards its output. Returns its status and the excerpt to repeat on failure.
 fn watched(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let kept = Arc::<Mutex<Kept>>::default();
@@ -173,26 +171,26 @@ fn watched(command: &mut Command) -> io::Result<(ExitStatus, String)> {
         let (kept, done) = (Arc::clone(&kept), done.clone());
         std::thread::spawn(move || {
             pass_on(pipe, &kept, is_quiet);
-            // Whoever waited may have given up.
+            // The receiver may have timed out.
             let _ = done.send(());
         });
     }
     let status = child.wait()?;
     for _ in 0..2 {
-        // What the command started and left behind may hold its pipes: it is not waited for.
+        // Use a timeout, because a leftover child process of the command may keep the pipes open.
         let _ = all_read.recv_timeout(REST);
     }
     let kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
     Ok((status, kept.text()))
 }
 
-/// Writes what comes through a pipe to standard error, and keeps what may be repeated.
+/// Copies a pipe to standard error unless `is_quiet`, and records its lines for the failure excerpt.
 fn pass_on(pipe: impl Read, kept: &Mutex<Kept>, is_quiet: bool) {
     let mut pipe = BufReader::new(pipe);
     let mut line = Vec::new();
     while pipe.read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
         if !is_quiet {
-            // Nobody may be there to read it, which is no reason to stop.
+            // A closed standard error is no reason to stop reading.
             let _ = io::stderr().write_all(&line);
         }
         let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -201,14 +199,14 @@ fn pass_on(pipe: impl Read, kept: &Mutex<Kept>, is_quiet: bool) {
     }
 }
 
-/// How many lines of a command that failed are repeated; as many again may be of panics before them.
+/// The number of final output lines repeated for a failed command, and the limit on panic lines before them.
 const LAST_LINES: usize = 60;
-/// How many lines of a panic are repeated.
+/// The number of lines repeated for each panic.
 const PANIC_LINES: usize = 8;
-/// How long what a command wrote may take to arrive after its end.
+/// How long to wait for a command's remaining output after it exits.
 const REST: Duration = Duration::from_secs(5);
 
-/// As one would type it in the workspace's folder.
+/// Formats the task as a shell command to be run in the workspace root.
 impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, value) in &self.env {
@@ -219,7 +217,7 @@ impl fmt::Display for Task {
     }
 }
 
-/// The word as a POSIX shell reads it back.
+/// Quotes a word for a POSIX shell, if necessary.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@+%".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

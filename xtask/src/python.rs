@@ -1,7 +1,7 @@
-//! The step `python` of `cargo xtask test`: the Python client's unit tests and its package, which is left in
+//! The `python` step of `cargo xtask test`: runs the Python client's unit tests and builds its wheel in
 //! `target/python`.
 //!
-//! With servers it is tested by the test `python`, which runs in the same environment.
+//! The `python` integration test uses the same virtual environment to test the client against servers.
 
 use crate::process::{Result, Task};
 use crate::tools;

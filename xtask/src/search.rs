@@ -1,23 +1,21 @@
-//! The searches for faults of the replication protocol: simulated clusters from seeds, and models
-//! explored whole. Their long forms are commands of their own, their short ones steps of
-//! `cargo xtask test`.
+//! Commands for the simulator and the model checker, which search for bugs in the replication protocol.
 //!
-//! What is searched is the packages' own business.
+//! Long runs have their own xtask commands, and short runs are steps of `cargo xtask test`.
 
 use std::path::Path;
 
 use crate::process::{Result, Task};
 
-/// The packages that search. Their tests are built with the profile `search`: fast, with all
+/// The simulator and model checker packages. Their tests use the `search` profile, which is optimized but keeps all
 /// assertions.
 pub(crate) const PACKAGES: [&str; 2] = ["rollcall-simulation", "rollcall-checker"];
 
-/// Simulates clusters.
+/// The command that runs the cluster simulator.
 pub(crate) fn simulation<A: Into<String>>(args: impl IntoIterator<Item = A>) -> Task {
     cargo("run", &["rollcall-simulation"]).args(["--quiet", "--bin", "simulate", "--"]).args(args)
 }
 
-/// Explores the models with these names, or all.
+/// The command that checks the named models, or all models if none is named.
 pub(crate) fn models<A: Into<String>>(names: impl IntoIterator<Item = A>) -> Task {
     cargo("run", &["rollcall-checker"]).args(["--quiet", "--bin", "check", "--"]).args(names)
 }
@@ -32,7 +30,7 @@ pub(crate) fn check_seeds(root: &Path, target: &Path) -> Result {
         .run(root)
 }
 
-/// Runs the test targets with this name.
+/// The command that runs the simulator's and model checker's test targets with this name.
 pub(crate) fn test(name: &str) -> Task {
     cargo("test", &PACKAGES).args(["--no-fail-fast", "--test", name, "--", "--nocapture"])
 }

@@ -1,7 +1,8 @@
-//! `cargo xtask site`: the documentation as a site, in `target/site`, made by mdBook.
+//! `cargo xtask site`: builds the documentation with mdBook into `target/site`.
 //!
-//! Its pages are the very files that a code host shows. They are copied with what they link to, each in its place, so
-//! that every link leads to the same. `docs/SUMMARY.md` has their order, `docs/book.toml` the settings.
+//! The pages are the Markdown files that a code host displays. They and the files that they link to are copied with
+//! their paths intact, so links work the same in both. `docs/SUMMARY.md` orders the pages, and `docs/book.toml` has
+//! the settings.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use crate::process::{Result, Task};
 use crate::tools;
 use crate::workspace::Workspace;
 
-/// What the site has: pages, and files that they link to.
+/// The paths copied into the site: pages, and the files that they link to.
 const PARTS: [&str; 10] = [
     "CONTRIBUTING.md",
     "SECURITY.md",
@@ -46,12 +47,12 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     Ok(())
 }
 
-/// The links of a page in `docs` as they are in the folder above.
+/// Rewrites links that are relative to `docs` to be relative to the repository root.
 fn from_above(page: &str) -> String {
     page.replace("](", "](docs/").replace("](docs/../", "](")
 }
 
-/// Fails with every page that is in no chapter, and every link that leads nowhere.
+/// Fails with a list of all broken links and all pages missing from `docs/SUMMARY.md`.
 fn check(source: &Path, site: &Path) -> Result {
     let mut faults = Vec::new();
     for page in files(source, "md")? {
@@ -71,12 +72,12 @@ fn check(source: &Path, site: &Path) -> Result {
             }
         }
     }
-    // A picture is there twice: small, and large for whoever taps it.
+    // mdBook includes each image twice, inline and enlarged.
     faults.dedup();
     if faults.is_empty() { Ok(()) } else { Err(faults.join("\n").into()) }
 }
 
-/// What HTML links to and shows within the site.
+/// The site-internal `href` and `src` targets in an HTML fragment.
 fn links(html: &str) -> Vec<&str> {
     let of = |attribute| html.split(attribute).skip(1).filter_map(|rest| rest.split('"').next());
     of(" href=\"").chain(of(" src=\"")).filter(|link| !link.contains(':')).collect()
@@ -89,7 +90,7 @@ fn leads_somewhere(page: &Path, link: &str) -> bool {
     target.is_file() && (place.is_empty() || has(&format!(" id=\"{place}\"")))
 }
 
-/// All files below a folder whose names end so.
+/// Lists all files with this extension under a directory, recursively.
 fn files(folder: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {

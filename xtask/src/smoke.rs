@@ -1,7 +1,7 @@
-//! The test of `cargo xtask dev` itself: started as a user does it, asked for its pages over HTTP,
-//! ended by Ctrl-C.
+//! A smoke test of `cargo xtask dev`: starts it as a user would, fetches its pages over HTTP, and stops it with
+//! Ctrl-C.
 //!
-//! What the pages and messages say in detail is tested elsewhere.
+//! Other tests check the contents of pages and messages in detail.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -14,15 +14,15 @@ use crate::dev;
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 
-/// From the start to `ready`, with everything built.
+/// The time limit from launch to the `ready` line, once everything is built.
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// From Ctrl-C to the end.
+/// The time limit from Ctrl-C to exit.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
-/// For one HTTP answer.
+/// The time limit for one HTTP response.
 const HTTP_LIMIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(workspace: &Workspace) -> Result {
-    // First, so that the limits above are about starting, not about compiling.
+    // Build first, so that the startup time limit does not include compilation.
     dev::build(workspace)?;
     let mut cluster = Cluster::start(workspace)?;
     let servers = cluster.wait_until_ready()?;
@@ -49,7 +49,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     Ok(())
 }
 
-/// The port in `server 1 pid 4242 ws://127.0.0.1:7101/ws`.
+/// Extracts the port from a line such as `server 1 pid 4242 ws://127.0.0.1:7101/ws`.
 fn port_of(line: &str) -> Option<u16> {
     line.rsplit_once(':')?.1.strip_suffix("/ws")?.parse().ok()
 }
@@ -76,7 +76,7 @@ fn check_pages(port: u16) -> Result {
     expect("/readyz", "", b"", "")
 }
 
-/// An HTTP answer; the head is in lower case.
+/// An HTTP response, with its status line and headers in lowercase.
 struct Page {
     status: u16,
     head: String,
@@ -88,7 +88,7 @@ impl Page {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let mut stream = TcpStream::connect_timeout(&address, HTTP_LIMIT)?;
         stream.set_read_timeout(Some(HTTP_LIMIT))?;
-        // HTTP/1.0: the answer ends with the connection and comes in no chunks.
+        // With HTTP/1.0, the response is not chunked and ends when the connection closes.
         write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).map_err(|error| format!("GET {path}: {error}"))?;
@@ -103,7 +103,7 @@ impl Page {
     }
 }
 
-/// `cargo xtask dev` in a process group of its own, as a shell starts it; killed when dropped.
+/// `cargo xtask dev` running in its own process group, as under a shell. Killed on drop.
 struct Cluster {
     child: Child,
     lines: Receiver<String>,
@@ -111,7 +111,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// On free ports, so that a cluster of the user's own does not get in the way.
+    /// Starts the cluster on free ports, so that it does not conflict with one that the developer is running.
     fn start(workspace: &Workspace) -> Result<Self> {
         let task = Task::words("cargo xtask dev --base-port 0");
         eprintln!("$ {task}");
@@ -123,7 +123,7 @@ impl Cluster {
         Ok(Self { child, lines, gone: false })
     }
 
-    /// Reads its output up to `ready` and returns the lines that name a server.
+    /// Reads the cluster's output up to `ready`, and returns the servers' startup lines.
     fn wait_until_ready(&self) -> Result<Vec<String>> {
         let deadline = Instant::now() + START_LIMIT;
         let mut servers = Vec::new();
@@ -142,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// What a terminal does on Ctrl-C: the signal goes to every process of the group.
+    /// Sends SIGINT to the whole process group, as a terminal does on Ctrl-C.
     fn interrupt(&self, workspace: &Workspace) -> Result {
         self.signal("INT").run(&workspace.root)
     }
@@ -160,13 +160,14 @@ impl Cluster {
         }
     }
 
-    /// Whether any process of the group is left.
+    /// Whether any process in the cluster's process group is still running.
     fn is_alive(&mut self, workspace: &Workspace) -> bool {
         self.gone = !self.signal("0").succeeds(&workspace.root);
         !self.gone
     }
 
-    /// The shell's `kill` is there wherever a shell is; a program of that name is not.
+    /// The command that signals the process group. It uses the shell's built-in `kill`, because a `kill` executable
+    /// may be missing.
     fn signal(&self, name: &str) -> Task {
         Task::words("sh -c").arg(format!("kill -s {name} -- -{}", self.child.id()))
     }
@@ -181,12 +182,12 @@ impl Drop for Cluster {
     }
 }
 
-/// Hands on the lines of a pipe until it closes.
+/// Forwards a pipe's lines to a channel until the pipe closes.
 fn read_lines(pipe: ChildStdout) -> Receiver<String> {
     let (sender, receiver) = channel();
     thread::spawn(move || {
         for line in BufReader::new(pipe).lines().map_while(std::result::Result::ok) {
-            // Nobody listens after `ready`; the pipe is drained all the same.
+            // Ignore send errors, so that the pipe is still drained once the receiver is gone.
             let _ = sender.send(line);
         }
     });

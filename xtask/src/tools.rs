@@ -1,7 +1,7 @@
-//! What the other commands need beside Rust: each function makes one thing be there, installing it
-//! where it can, or fails with what a person has to do.
+//! Provides the tools that other commands need besides Rust. Each function installs one tool if it is missing, or
+//! fails with instructions for installing it by hand.
 //!
-//! It installs into the toolchain, the system's packages or `target/tools`, nowhere else.
+//! Tools are installed only into the Rust toolchain, as system packages, or into `target/tools`.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,11 +15,11 @@ const WASM: &str = "wasm32-unknown-unknown";
 const CARGO_DENY: CargoTool =
     CargoTool { name: "cargo-deny", version: "0.19.0", flags: &[], is_packaged: true };
 
-/// Packages for Debian.
+/// The tool that builds the Debian package.
 const CARGO_DEB: CargoTool =
     CargoTool { name: "cargo-deb", version: "3.8.0", flags: &[], is_packaged: false };
 
-/// The documentation as a site. Without its own server, which would double what is built.
+/// The documentation site generator, without its web server, which would double the build.
 const MDBOOK: CargoTool = CargoTool {
     name: "mdbook",
     version: "0.5.2",
@@ -27,18 +27,18 @@ const MDBOOK: CargoTool = CargoTool {
     flags: &["--no-default-features", "--features", "search"],
 };
 
-/// A program that cargo installs, of just this version.
+/// A tool that `cargo install` provides, pinned to one version.
 struct CargoTool {
     name: &'static str,
     version: &'static str,
-    /// What `cargo install` is told besides.
+    /// Extra flags for `cargo install`.
     flags: &'static [&'static str],
     /// Whether conda-forge has this version, which saves compiling it where micromamba is installed.
     is_packaged: bool,
 }
 
-/// What is installed beside our own Python: what the Python client needs, what checks its types, and what knows the files
-/// for containers.
+/// The packages of the main virtual environment: dependencies of the Python client and tests, linters, and
+/// validators for container files.
 const PYTHON_PACKAGES: [&str; 9] = [
     "pusher==3.3.4",
     "cryptography==51.0.1",
@@ -51,14 +51,14 @@ const PYTHON_PACKAGES: [&str; 9] = [
     "kubernetes-validate==1.37.0",
 ];
 
-/// How many megabytes are free on the file system of `folder`, where `df` can tell.
+/// The free space in megabytes on the file system of `folder`, if `df` reports it.
 pub(crate) fn free_megabytes(folder: &Path) -> Option<u64> {
     let folder = folder.ancestors().find(|folder| folder.is_dir())?;
     let table = Task::words("df -Pm .").output(folder).ok()?;
     table.lines().nth(1)?.split_whitespace().nth(3)?.parse().ok()
 }
 
-/// Makes the compiler know the target of browsers.
+/// Installs the WebAssembly compilation target.
 pub(crate) fn wasm_target(workspace: &Workspace) -> Result {
     rust_target(workspace, WASM)
 }
@@ -90,13 +90,13 @@ pub(crate) fn rust_target(workspace: &Workspace, target: &str) -> Result {
     }
 }
 
-/// Makes Chromium and its WebDriver be on the `PATH`.
+/// Ensures that Chromium and its WebDriver are on the `PATH`.
 pub(crate) fn chromium(workspace: &Workspace) -> Result {
     let programs = ["chromium", "chromedriver"];
     on_path_or_installed(workspace, "the browser tests", &programs, "chromium chromium-driver")
 }
 
-/// Makes what builds the server's allocator, which is written in C, be on the `PATH`.
+/// Ensures that a C compiler and `make`, which build the server's allocator, are on the `PATH`.
 pub(crate) fn make(workspace: &Workspace) -> Result {
     on_path_or_installed(
         workspace,
@@ -106,30 +106,30 @@ pub(crate) fn make(workspace: &Workspace) -> Result {
     )
 }
 
-/// Makes what spoils disks for servers under test be on the `PATH`.
+/// Ensures that the tools for injecting disk faults are on the `PATH`.
 pub(crate) fn strace(workspace: &Workspace) -> Result {
     let programs = ["strace", "unshare", "mount"];
     on_path_or_installed(workspace, "the durability test", &programs, "strace util-linux mount")
 }
 
-/// Makes Node.js and npm be on the `PATH`.
+/// Ensures that Node.js and npm are on the `PATH`.
 pub(crate) fn node(workspace: &Workspace) -> Result {
-    // Where Node.js did not come from Debian, Debian's npm would bring a second one.
+    // If Node.js did not come from Debian, Debian's npm package brings in a second copy.
     let packages = if on_path("node") { "npm" } else { "nodejs npm" };
     on_path_or_installed(workspace, "the check of the types", &["node", "npm"], packages)
 }
 
-/// Makes what checks units of systemd be there.
+/// Ensures that `systemd-analyze`, which validates unit files, is installed.
 pub(crate) fn systemd(workspace: &Workspace) -> Result {
     on_path_or_installed(workspace, "the check of the package", &["systemd-analyze"], "systemd")
 }
 
-/// Makes etcd be there.
+/// Ensures that etcd is installed.
 pub(crate) fn etcd(workspace: &Workspace) -> Result {
     server(workspace, "the test of the log in etcd", "etcd")
 }
 
-/// Makes PostgreSQL be there, where Debian puts it.
+/// Ensures that PostgreSQL is installed in Debian's location.
 pub(crate) fn postgresql(workspace: &Workspace) -> Result {
     let is_there = || {
         let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
@@ -144,12 +144,10 @@ pub(crate) fn postgresql(workspace: &Workspace) -> Result {
     Ok(())
 }
 
-/// Installs curl.
 pub(crate) fn curl(workspace: &Workspace) -> Result {
     on_path_or_installed(workspace, "the samples test", &["curl"], "curl")
 }
 
-/// Installs nginx.
 pub(crate) fn nginx(workspace: &Workspace) -> Result {
     server(workspace, "the load balancer test", "nginx")
 }
@@ -160,12 +158,12 @@ pub(crate) fn pgbouncer(workspace: &Workspace) -> Result {
     server(workspace, "the database test", "pgbouncer")
 }
 
-/// Makes Prometheus be there, and what checks its rules.
+/// Ensures that Prometheus and its rule checker are installed.
 pub(crate) fn prometheus(workspace: &Workspace) -> Result {
     server(workspace, "the test of the alerts", "prometheus")
 }
 
-/// Makes a server of somebody else be there, which `who` needs.
+/// Ensures that another product's server is installed. `who` names what needs it, for the error message.
 pub(crate) fn server(workspace: &Workspace, who: &str, program: &str) -> Result {
     let is_there = || on_path(program) || Path::new(SERVERS).join(program).is_file();
     if is_there() {
@@ -177,7 +175,7 @@ pub(crate) fn server(workspace: &Workspace, who: &str, program: &str) -> Result 
     if is_there() { Ok(()) } else { installed }
 }
 
-/// Debian starts what it installs, which nobody has asked for.
+/// Stops and disables a service, because Debian starts services when it installs them.
 fn not_started(workspace: &Workspace, service: &str) {
     if let Some(root) = root_prefix(&workspace.root) {
         let stop = format!("{root} systemctl disable --now {service}");
@@ -185,10 +183,10 @@ fn not_started(workspace: &Workspace, service: &str) {
     }
 }
 
-/// Where Debian puts servers, which is on root's `PATH` only.
+/// Debian's directory for server executables, which is only on root's `PATH`.
 pub(crate) const SERVERS: &str = "/usr/sbin";
 
-/// Makes a Python of our own be there, with [`PYTHON_PACKAGES`]; returns where it is.
+/// Ensures a virtual environment with [`PYTHON_PACKAGES`], and returns its interpreter.
 pub(crate) fn python(workspace: &Workspace) -> Result<String> {
     virtualenv(workspace, "python", &PYTHON_PACKAGES)
 }
@@ -209,7 +207,7 @@ pub(crate) fn virtualenv(workspace: &Workspace, name: &str, packages: &[&str]) -
     if is_there && Task::words(&format!("{python} --version")).succeeds(root) {
         return Ok(python);
     }
-    // Debian has the module `venv` without what it needs to install packages.
+    // Debian ships `venv` without `ensurepip`, which it needs to install packages.
     let can_make = || Task::words("python3 -c").arg("import ensurepip, venv").succeeds(root);
     let by_hand = "the tests need `python3` with the module `venv`";
     there_or_installed(workspace, by_hand, can_make, "python3 python3-venv")?;
@@ -222,7 +220,8 @@ pub(crate) fn virtualenv(workspace: &Workspace, name: &str, packages: &[&str]) -
     Ok(python)
 }
 
-/// Makes programs be on the `PATH`, by Debian's packages where they are not; `who` needs them.
+/// Ensures that `programs` are on the `PATH`, installing Debian `packages` if not. `who` names what needs them, for
+/// the error message.
 fn on_path_or_installed(
     workspace: &Workspace,
     who: &str,
@@ -234,7 +233,7 @@ fn on_path_or_installed(
     there_or_installed(workspace, &by_hand, are_there, packages)
 }
 
-/// Installs Debian's packages unless `are_there` says that there is no need; `by_hand` says what is needed.
+/// Installs Debian packages unless `are_there` returns true. `by_hand` describes the requirement in error messages.
 fn there_or_installed(
     workspace: &Workspace,
     by_hand: &str,
@@ -270,7 +269,7 @@ fn there_or_installed(
 
 static APT_IS_UPDATED: AtomicBool = AtomicBool::new(false);
 
-/// What to put before a command for it to run as root; none where that needs a password.
+/// The prefix that runs a command as root, or `None` if that would need a password.
 pub(crate) fn root_prefix(dir: &Path) -> Option<&'static str> {
     let is_root = Task::words("id -u").output(dir).is_ok_and(|id| id.trim() == "0");
     if is_root {
@@ -279,22 +278,22 @@ pub(crate) fn root_prefix(dir: &Path) -> Option<&'static str> {
     Task::words("sudo -n true").succeeds(dir).then_some("sudo -n")
 }
 
-/// Makes cargo-deny be there.
+/// Ensures that cargo-deny is installed.
 pub(crate) fn cargo_deny(workspace: &Workspace) -> Result {
     CARGO_DENY.install(workspace)
 }
 
-/// Makes cargo-deb be there.
+/// Ensures that cargo-deb is installed.
 pub(crate) fn cargo_deb(workspace: &Workspace) -> Result {
     CARGO_DEB.install(workspace)
 }
 
-/// Makes mdBook be there.
+/// Ensures that mdBook is installed.
 pub(crate) fn mdbook(workspace: &Workspace) -> Result {
     MDBOOK.install(workspace)
 }
 
-/// Has mdBook, which must be there, make a site of a folder of pages.
+/// Builds a site from a directory of pages. mdBook must already be installed.
 pub(crate) fn build_book(workspace: &Workspace, source: &Path, site: &Path) -> Result {
     MDBOOK
         .task(workspace)?
@@ -303,7 +302,7 @@ pub(crate) fn build_book(workspace: &Workspace, source: &Path, site: &Path) -> R
         .run(&workspace.root)
 }
 
-/// Writes the Debian package of what is built already to `folder`.
+/// Writes a Debian package of the existing release build to `folder`.
 pub(crate) fn package_for_debian(workspace: &Workspace, folder: &Path) -> Result {
     CARGO_DEB
         .task(workspace)?
@@ -312,8 +311,8 @@ pub(crate) fn package_for_debian(workspace: &Workspace, folder: &Path) -> Result
         .run(&workspace.root)
 }
 
-/// Runs cargo-deny, which must be there, on `deny.toml`. Advisories change daily and need the
-/// network; they are no part of the tests.
+/// Runs cargo-deny, which must already be installed, with `deny.toml`. Advisories are not checked, because they
+/// change daily and need the network.
 pub(crate) fn check_dependencies(workspace: &Workspace) -> Result {
     CARGO_DENY
         .task(workspace)?
@@ -336,13 +335,13 @@ impl CargoTool {
                 Err(error) => eprintln!("note: compiling {} instead: {error}", self.name),
             }
         }
-        // Unoptimized: each tool runs for seconds, and optimizing it takes minutes.
+        // Build without optimization: each tool runs for seconds, and optimizing it takes minutes.
         Task::words("cargo install --locked --debug")
             .env("CARGO_PROFILE_DEV_DEBUG", "false")
             .args(self.flags.iter().copied())
             .args([self.name, "--version", self.version, "--root"])
             .arg(tools.display().to_string())
-            // Kept until it succeeds, so that an interrupted build goes on where it was.
+            // Keep the build directory until the installation succeeds, so that an interrupted build can resume.
             .arg("--target-dir")
             .arg(tools.join("build").display().to_string())
             .run(&workspace.root)?;
@@ -360,7 +359,7 @@ impl CargoTool {
         Ok(Task::new(program.display().to_string()))
     }
 
-    /// The one of the right version: our own, else that on the `PATH`.
+    /// Finds the pinned version of the tool, in `target/tools` or else on the `PATH`.
     fn find(&self, workspace: &Workspace) -> Option<PathBuf> {
         let own = self.prefix(workspace).join("bin").join(self.name);
         [own, PathBuf::from(self.name)].into_iter().find(|program| {

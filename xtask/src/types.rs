@@ -1,7 +1,8 @@
-//! The step `types` of `cargo xtask test`: strict TypeScript compiles programs that use the npm
-//! package as an application does, and refuses the mistakes it has to refuse.
+//! The `types` step of `cargo xtask test`: checks in strict TypeScript that correct uses of the npm package compile
+//! and that incorrect ones are rejected.
 //!
-//! The programs are in `client-wasm/types`; the package is `npm`'s and the compiler `javascript`'s.
+//! The test programs are in `client-wasm/types`. The `npm` module builds the package, and the `javascript` module
+//! installs the compiler.
 
 use std::fs;
 use std::path::Path;
@@ -11,11 +12,11 @@ use crate::web::{self, Files};
 use crate::workspace::Workspace;
 use crate::{javascript, npm};
 
-/// The programs and their settings.
+/// The TypeScript test programs and their compiler settings.
 const SOURCES: [&str; 4] = ["exact.ts", "refused.ts", "surface.ts", "tsconfig.json"];
 
-/// The ways in which applications find a package and what is around it: Node.js with nothing but
-/// the language, and a bundler with all of the browser.
+/// Compiler flags for the two environments to check: Node.js module resolution without DOM types, and bundler
+/// resolution with them.
 const WAYS: [&[&str]; 2] = [
     &["--module", "nodenext", "--moduleResolution", "nodenext"],
     &["--module", "esnext", "--moduleResolution", "bundler", "--lib", "es2022,dom,dom.iterable"],
@@ -35,7 +36,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     import(&project)
 }
 
-/// Runs a program of Node.js that imports the package by its name and calls it.
+/// Runs a Node.js script that imports the package by name and calls it, and checks the output.
 fn import(project: &Path) -> Result {
     let said = Task::words("node --input-type=module --eval").arg(IMPORT).output(project)?;
     match IMPORTED.iter().find(|part| !said.contains(*part)) {
@@ -44,7 +45,7 @@ fn import(project: &Path) -> Result {
     }
 }
 
-/// Makes `project` an application that has the package installed.
+/// Creates a test application in `project` and installs the package into it.
 fn lay_out(workspace: &Workspace, project: &Path) -> Result {
     web::write_folder(project, &sources(&workspace.root.join("client-wasm/types"))?)?;
     let readme = fs::read_to_string(npm::folder(workspace).join("README.md"))?;
@@ -52,7 +53,7 @@ fn lay_out(workspace: &Workspace, project: &Path) -> Result {
     npm::install(workspace, project)
 }
 
-/// The first example of the package's README, as TypeScript.
+/// Extracts the first example in the package's README as a TypeScript module.
 fn example(readme: &str) -> Result<String> {
     let code = readme.split_once("```js\n").and_then(|(_, rest)| rest.split_once("```"));
     let (code, _) = code.ok_or("the package's README has no example in JavaScript")?;
@@ -71,8 +72,8 @@ fn sources(folder: &Path) -> Result<Files> {
     Ok(files)
 }
 
-/// A call that the WebAssembly module refuses, for which no server is needed; then one that panics, as the
-/// host's promises are broken.
+/// A script with two calls that need no server: one that the WebAssembly module rejects, and one that panics
+/// because the script has broken the global `Promise`.
 const IMPORT: &str = "import { Rollcall } from 'rollcall-client'; \
     const refused = await Rollcall.connect({ servers: [] }).catch((error) => error); \
     console.log(refused.code, refused.field); \
@@ -80,13 +81,13 @@ const IMPORT: &str = "import { Rollcall } from 'rollcall-client'; \
     globalThis.Promise = function () {}; \
     try { await Rollcall.connect({ servers: ['ws://127.0.0.1:1'] }) } catch {}";
 
-/// What it has to say; the panic is told on the console.
+/// The expected output of the import script: the error, and the panic message on the console.
 const IMPORTED: [&str; 2] = [
     "invalid_argument servers\n",
     ":\na promise calls its executor before its constructor returns\n",
 ];
 
-/// The application's: an ES module, as the package is.
+/// The test application's `package.json`. Like the package, it is an ES module.
 const MANIFEST: &str = r#"{ "private": true, "type": "module" }"#;
 
 #[cfg(test)]

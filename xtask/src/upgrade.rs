@@ -1,7 +1,5 @@
-//! `cargo xtask upgrade`: builds an earlier version beside this one, and has a program replace the servers
-//! of a cluster by one another.
-//!
-//! What is done and what must hold is that program's: `bench/src/bin/upgrade.rs`.
+//! `cargo xtask upgrade`: builds an earlier version and the current one, and runs the rolling upgrade test in
+//! `bench/src/bin/upgrade.rs`.
 
 use std::process::ExitCode;
 

@@ -1,6 +1,6 @@
-//! `cargo xtask web`: compiles the browser client to WebAssembly and writes its JavaScript side.
+//! `cargo xtask web`: compiles the browser client to WebAssembly and generates its JavaScript bindings.
 //!
-//! The entry files written by hand are in `client-wasm/js`; the npm package is `npm`'s.
+//! The hand-written modules are in `client-wasm/js`. The `npm` module builds the npm package.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,7 +13,7 @@ use crate::process::{Result, Task};
 use crate::tools;
 use crate::workspace::Workspace;
 
-/// What a page loads, wasm and JavaScript together, may weigh gzipped, in bytes.
+/// The limit on the total gzipped size of the WebAssembly and JavaScript that a page loads, in bytes.
 const GZIP_LIMIT: usize = 100_000;
 
 /// The hand-written modules that every page loads.
@@ -28,15 +28,15 @@ const MODULES: [&str; 8] = [
     "roster.js",
 ];
 
-/// Everything that a page with a room loads.
+/// The names of all files that a page loads to join a room.
 fn loaded() -> impl Iterator<Item = &'static str> {
     MODULES.into_iter().chain(["rollcall_bindings.js", "rollcall_bg.wasm"])
 }
 
-/// Names and contents of a folder's files.
+/// The names and contents of a directory's files.
 pub(crate) type Files = BTreeMap<&'static str, Vec<u8>>;
 
-/// Reads the files of a folder, all of which are to be among `names`.
+/// Reads the named files from a directory, and fails if it contains any others.
 pub(crate) fn read_all(folder: &Path, names: &[&'static str]) -> Result<Files> {
     let mut files = Files::new();
     for name in names {
@@ -61,7 +61,7 @@ pub(crate) fn check_size(workspace: &Workspace) -> Result {
     weigh(&build(workspace)?)
 }
 
-/// Builds the browser client and returns what is to be served under `/client/`.
+/// Builds the browser client and returns the files that the server serves under `/client/`.
 pub(crate) fn build(workspace: &Workspace) -> Result<Files> {
     tools::wasm_target(workspace)?;
     let mut files = bindings(&compile(workspace)?)?;
@@ -69,7 +69,8 @@ pub(crate) fn build(workspace: &Workspace) -> Result<Files> {
     files.insert("order.d.ts", fs::read(sources.join("order.d.ts"))?);
     for name in MODULES.into_iter().chain(["order.js"]) {
         let text = fs::read_to_string(sources.join(name))?;
-        // Where there is one, the first line says where the types are, to whom that is more than a comment.
+        // Keep a leading `// @` directive, which tells some runtimes where the types are and which the minifier
+        // would remove.
         let types = text.lines().next().filter(|line| line.starts_with("// @"));
         let code = minifier::js::minify(&text)?.to_string();
         files.insert(
@@ -82,8 +83,7 @@ pub(crate) fn build(workspace: &Workspace) -> Result<Files> {
 
 /// Compiles `client-wasm` and returns the module's path.
 fn compile(workspace: &Workspace) -> Result<PathBuf> {
-    // Only the crate type that browsers get: beside an `rlib`, cargo links without LTO, and the
-    // module is twice as large.
+    // Build only the `cdylib`. If an `rlib` is built too, cargo links without LTO and the module is twice as large.
     cargo("rustc --lib --crate-type cdylib")
         // The client does not recurse. Static data follows the stack, so its addresses get shorter too.
         .args(["--", "-Clink-arg=-zstack-size=262144"])
@@ -100,12 +100,12 @@ pub(crate) fn cargo(command: &str) -> Task {
     let Some(home) = home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))) else {
         return task;
     };
-    // Panic messages name files: not in this machine's folders, so that the module is the same everywhere.
+    // Remap the paths in panic messages, so that the module is identical on every machine.
     let flag = format!("--remap-path-prefix={}=crates", home.join("registry/src").display());
     task.arg("--config").arg(format!("target.wasm32-unknown-unknown.rustflags=[{flag:?}]"))
 }
 
-/// What wasm-bindgen makes of a module: the final one, its JavaScript side and the types.
+/// Runs wasm-bindgen, and returns the final module, its JavaScript bindings and the type declarations.
 fn bindings(module: &Path) -> Result<Files> {
     let describe = |error| format!("wasm-bindgen: {error:#}");
     let mut output = Bindgen::new()
@@ -114,7 +114,7 @@ fn bindings(module: &Path) -> Result<Files> {
         .web(true)
         .map_err(describe)?
         .typescript(true)
-        // Whatever runs the module has it; without this, code comes for what lacks it.
+        // Every supported runtime has `TextEncoder.encodeInto`, so omit the fallback code.
         .encode_into(EncodeInto::Always)
         .remove_name_section(true)
         .remove_producers_section(true)
@@ -122,11 +122,11 @@ fn bindings(module: &Path) -> Result<Files> {
         .map_err(describe)?;
     let inline = output.snippets().values().any(|list| !list.is_empty());
     if inline || !output.local_modules().is_empty() {
-        // They would need to be served, packaged and weighed too.
+        // Inline snippets would also have to be served, packaged and counted toward the size limit.
         return Err("client-wasm brings inline JavaScript; put it into client-wasm/js".into());
     }
     let types = output.ts().and_then(|types| types.split_once("export type InitInput ="));
-    // The entry files load the module, so nobody needs the types of that.
+    // Drop the types of the init functions, because the entry points load the module themselves.
     let (types, _loading) = types.ok_or("wasm-bindgen's types do not end in those of loading")?;
     let types = types.into();
     let mut script = minifier::js::minify(output.js())?.to_string();
@@ -151,8 +151,8 @@ fn short_import(name: &str) -> Option<String> {
     (hash.len() == 16).then(|| format!("_{}", &hash[11..]))
 }
 
-/// Makes `folder` hold exactly `files`; one that is right already keeps its time, so that nothing
-/// is rebuilt for it.
+/// Makes `folder` contain exactly `files`. Unchanged files keep their modification time, so that they trigger no
+/// rebuild.
 pub(crate) fn write_folder(folder: &Path, files: &Files) -> Result {
     fs::create_dir_all(folder)?;
     for entry in fs::read_dir(folder)? {
@@ -173,7 +173,7 @@ pub(crate) fn write_folder(folder: &Path, files: &Files) -> Result {
     Ok(())
 }
 
-/// Prints what the files weigh gzipped, and fails where a page would load too much.
+/// Prints the files' raw and gzipped sizes, and fails if the total exceeds the limit.
 fn weigh(files: &Files) -> Result {
     let mut sum = (0, 0);
     eprintln!("{:<24}{:>10}{:>10}", "browser client, bytes", "raw", "gzip");
@@ -190,7 +190,7 @@ fn weigh(files: &Files) -> Result {
     Ok(())
 }
 
-/// The size in which the server sends a file (`server/build.rs`).
+/// A file's gzipped size, with the same compression as the server uses (`server/build.rs`).
 fn gzip_size(content: &[u8]) -> Result<usize> {
     let mut compressor = Compressor::new(CompressionLvl::best());
     let mut buffer = vec![0; compressor.gzip_compress_bound(content.len())];

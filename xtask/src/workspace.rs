@@ -1,6 +1,4 @@
-//! Where things are: the workspace's folders and its test targets, as cargo tells them.
-//!
-//! It builds nothing.
+//! The workspace's directories and test targets, from `cargo metadata`.
 
 use std::path::{Path, PathBuf};
 
@@ -11,11 +9,12 @@ use crate::search;
 
 #[derive(Debug)]
 pub(crate) struct Workspace {
-    /// The folder of the workspace's `Cargo.toml`.
+    /// The directory of the workspace's `Cargo.toml`.
     pub root: PathBuf,
-    /// Where cargo puts what it builds: `target`, unless `CARGO_TARGET_DIR` says otherwise.
+    /// Cargo's build directory: `target`, unless `CARGO_TARGET_DIR` is set.
     pub target: PathBuf,
-    /// Names of the integration tests of all packages, sorted; without xtask's and those that search.
+    /// The sorted names of the integration tests, except those of xtask, the benchmarks, the simulator and the
+    /// model checker.
     pub tests: Vec<String>,
 }
 
@@ -32,13 +31,13 @@ impl Workspace {
         Ok(Self { root, target, tests: integration_tests(&metadata) })
     }
 
-    /// The folder of the browser client; the server's build script looks there, so it is the same
-    /// with every `CARGO_TARGET_DIR`.
+    /// The browser client's output directory. It ignores `CARGO_TARGET_DIR`, because the server's build script
+    /// reads this path.
     pub(crate) fn client(&self) -> PathBuf {
         self.root.join("target/web/client")
     }
 
-    /// The `rollcall` binary of a profile's folder (`debug`, `release`).
+    /// The path of the `rollcall` binary for a profile, `debug` or `release`.
     pub(crate) fn binary(&self, profile: &str) -> PathBuf {
         let name = format!("rollcall{}", std::env::consts::EXE_SUFFIX);
         self.target.join(profile).join(name)
@@ -61,7 +60,7 @@ fn integration_tests(metadata: &Value) -> Vec<String> {
     names
 }
 
-/// Whether a package's tests are searches: they are steps of their own.
+/// Whether a package is the simulator or the model checker, whose tests run as separate steps.
 fn searches(package: &Value) -> bool {
     search::PACKAGES.iter().any(|name| package["name"] == *name)
 }

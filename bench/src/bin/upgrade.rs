@@ -1,14 +1,14 @@
-//! `cargo xtask upgrade`: replaces the servers of a cluster by those of another version, one after the
-//! other, and back, while clients write, read and watch.
+//! `cargo xtask upgrade`: performs a rolling upgrade and a partial rollback of a cluster while clients write, read
+//! and subscribe.
 //!
-//! Owns the order of it. That nothing acknowledged is lost and nothing told wrongly is judged by
-//! [`Witness`].
+//! This module orders the steps. [`Witness`] checks that no acknowledged write is lost and that no response or
+//! event is wrong.
 
 use std::{path::Path, process::ExitCode, time::Duration};
 
 use rollcall_tests::{cluster::Cluster, say, server::binary, witness::Witness};
 
-/// The longest that a client may wait from one acknowledged write to the next.
+/// The longest allowed gap between a client's acknowledged writes.
 const LONGEST: Duration = Duration::from_secs(1);
 
 #[tokio::main]
@@ -37,7 +37,7 @@ async fn main() -> ExitCode {
         say(format_args!("{what}: no write for {} ms", gap.as_millis()));
         longest = longest.max(gap);
     }
-    // What the cluster has gone over to is nothing that the old version would take for damage.
+    // The old version must either read the upgraded data or report it as newer, never as corrupt.
     cluster.terminate(1);
     cluster.exited(1).await;
     let server = cluster.server_mut(1);

@@ -1,42 +1,42 @@
-//! How much may happen in a model, and the models that are worth exploring.
+//! The predefined models and their bounds on servers, writes and faults.
 
-/// What is explored: all runs with at most this much trouble.
+/// The bounds of a model. The checker explores every run that stays within them.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// What it is called on the command line.
+    /// The model's name on the command line.
     pub name: &'static str,
-    /// How many servers.
+    /// Number of servers.
     pub members: u32,
-    /// How they change once, if they do.
+    /// The one membership change that may occur, if any.
     pub change: Option<Change>,
-    /// The epochs that their leaders may try to lead, besides 0, which is led at the beginning.
+    /// The epochs for which servers may campaign. Epoch 0 has a leader from the start.
     pub epochs: &'static [u64],
-    /// How many writes leaders may take, all together.
+    /// Maximum number of writes, across all leaders.
     pub writes: u32,
-    /// How many links may break; all messages on their way are lost then.
+    /// Maximum number of broken connections. A break loses the messages in flight.
     pub breaks: u32,
-    /// How many processes may crash and start again.
+    /// Maximum number of crashes, each followed by a restart.
     pub crashes: u32,
-    /// How many of these lose their disk.
+    /// Maximum number of crashes that also lose the disk.
     pub lost_disks: u32,
-    /// Whether records take a while to be durable, so that a crash may lose them.
+    /// Whether syncing is a separate step, so that a crash can lose unsynced records.
     pub slow_disks: bool,
-    /// Whether it begins with a server that holds a backup, and others that hold nothing yet.
+    /// Whether the run starts with one server restored from a backup and the others empty.
     pub restored: bool,
-    /// Whether it is explored in the time that a test may take.
+    /// Whether the model is small enough to explore exhaustively in a test.
     pub short: bool,
 }
 
-/// A change of the members, which a leader may name at any time (R40).
+/// A membership change, which a leader may propose at any time (R40).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The highest id joins; at the beginning it is a guest that has copied the log.
+    /// The server with the highest id joins. It starts as a non-voting guest that has copied the log.
     Joins,
-    /// This server leaves.
+    /// The server with this id is removed.
     Leaves(u32),
 }
 
-/// The first epoch of the servers that there are after a change.
+/// The first epoch after a membership change.
 pub const CHANGED: u64 = 1_000_000_000;
 
 const QUIET: Bounds = Bounds {
@@ -64,7 +64,7 @@ const LESS_ONE: Bounds =
 const ALL_AT_ONCE: Bounds =
     Bounds { writes: 3, breaks: 2, crashes: 2, lost_disks: 1, slow_disks: true, ..QUIET };
 
-/// The models, by size of the cluster.
+/// All models.
 pub const ALL: [Bounds; 31] = [
     Bounds { name: "pair", epochs: &[1, 2, 3], writes: 2, breaks: 1, ..PAIR },
     Bounds { name: "pair-crash", epochs: &[1, 2, 3], crashes: 2, slow_disks: true, ..PAIR },
@@ -105,13 +105,13 @@ pub const ALL: [Bounds; 31] = [
 ];
 
 impl Bounds {
-    /// The model with this name.
+    /// Looks up a model by name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         ALL.into_iter().find(|bounds| bounds.name == name)
     }
 
-    /// What is explored, for a person.
+    /// Describes the bounds for the help text.
     #[must_use]
     pub fn words(&self) -> String {
         let some = |count: u32, what: &str| match count {
@@ -137,7 +137,7 @@ impl Bounds {
         )
     }
 
-    /// The last epoch that anyone may try to lead.
+    /// The highest epoch for which a server may campaign.
     #[must_use]
     pub fn last_epoch(&self) -> u64 {
         self.epochs.last().copied().unwrap_or(0)

@@ -1,13 +1,12 @@
-//! Every order of events, within bounds: model checking of the consensus core.
+//! Bounded model checking of the consensus core.
 //!
-//! The servers in the model are [`rollcall_replica::consensus::Consensus`], the very code that
-//! production runs. What a run of it may meet is explored whole: any server may try to lead at any
-//! time, any message may be late for ever, links break, processes and disks are lost, each at most
-//! as often as [`Bounds`] says. In every state the safety properties of [`truth`] hold.
+//! The model's servers run the production [`rollcall_replica::consensus::Consensus`]. The checker explores every
+//! order of events: any server may campaign at any time, any message may be delayed forever, and connections,
+//! processes and disks fail as often as [`Bounds`] allows. The safety invariants in [`truth`] must hold in every
+//! state.
 //!
-//! Leases are set to nothing here, so time has no meaning in the model; leases, sessions and
-//! snapshots are held to their rules by the simulator in `tests/simulation`. Owns no rule of the
-//! protocol.
+//! Leases have zero length, so time plays no part. Leases, sessions and snapshots are checked by the simulator in
+//! `tests/simulation`.
 
 pub mod bounds;
 pub mod model;

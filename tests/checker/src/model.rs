@@ -1,4 +1,4 @@
-//! The cluster as a model: its states, and what may happen in each.
+//! The cluster model: its states and the actions enabled in each.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -19,22 +19,22 @@ use crate::bounds::{Bounds, CHANGED, Change};
 use crate::server::{Server, url};
 use crate::truth::Truth;
 
-/// All servers and what is on its way between them.
+/// A model state: all servers and the messages in flight between them.
 #[derive(Clone)]
 pub struct State {
     servers: Vec<Arc<Server>>,
     digests: Vec<u64>,
-    /// Messages by sender and receiver, with their digests; each queue is first in, first out.
+    /// FIFO queues of messages with their digests, by sender and receiver.
     wires: BTreeMap<(u32, u32), VecDeque<(u64, Message)>>,
     links: BTreeMap<(u32, u32), PeerLink>,
     truth: Truth,
     left: Left,
     next_write: u64,
-    /// What does not hold in this state.
+    /// The invariant violated in this state, if any.
     pub violation: Option<String>,
 }
 
-/// How much trouble may still come.
+/// The remaining budget of writes, faults and membership changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Left {
     writes: u32,
@@ -44,37 +44,36 @@ struct Left {
     changes: u32,
 }
 
-/// What may happen next.
+/// A state transition of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The oldest message arrives.
+    /// Delivers the oldest message in flight between two servers.
     Deliver { from: u32, to: u32 },
-    /// A server tries to lead.
+    /// A server campaigns for an epoch.
     Campaign { server: u32, epoch: u64 },
-    /// A leader takes a write.
+    /// A leader accepts a write.
     Write { server: u32 },
-    /// A leader names other members.
+    /// A leader proposes the membership change.
     Change { server: u32 },
-    /// The link of two servers breaks, with all that is on it, and there is a new one.
+    /// Replaces the connection between two servers, losing the messages in flight.
     Break { one: u32, other: u32 },
-    /// A process ends, and starts again.
+    /// A server crashes and restarts.
     Crash { server: u32, kept: usize, lose_disk: bool },
-    /// A disk is done.
+    /// A server's pending records become durable.
     Sync { server: u32 },
 }
 
-/// The model.
+/// The `stateright` model of a cluster.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// What is explored.
     pub bounds: Bounds,
-    /// Which rule is broken, to see that it is found.
+    /// A planted fault that the checker is expected to detect.
     #[cfg(feature = "faults")]
     pub fault: Option<rollcall_replica::fault::Fault>,
 }
 
 impl Cluster {
-    /// The model within `bounds`.
+    /// Creates a model without a planted fault.
     #[must_use]
     pub const fn new(bounds: Bounds) -> Self {
         Self {
@@ -84,7 +83,7 @@ impl Cluster {
         }
     }
 
-    /// Breaks the rule on this thread: the checker has many.
+    /// Enables the planted fault, which is thread-local, on the current checker thread.
     fn plant(&self) {
         #[cfg(feature = "faults")]
         rollcall_replica::fault::plant(self.fault);
@@ -131,7 +130,7 @@ impl Model for Cluster {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("safe", |_, state: &State| state.violation.is_none()),
-            // That the bounds leave room for what is to be explored.
+            // Coverage goals: the bounds must allow the interesting states to be reached.
             Property::sometimes("the last epoch is led", |model, state: &State| {
                 let last = Epoch(model.bounds.last_epoch());
                 state.servers.iter().any(|server| {
@@ -184,9 +183,9 @@ impl Cluster {
 }
 
 impl State {
-    /// A cluster that has begun and was used: all servers are voters, the highest id leads epoch 0,
-    /// and nothing is on its way. One that begins with a backup has just begun: the highest id has it,
-    /// and leads epoch 0. A server that is to join has copied the log.
+    /// The initial state: a bootstrapped cluster with one committed write, in which all members are voters, the
+    /// highest id leads epoch 0 and no message is in flight. A joining server has copied the log. A restored
+    /// cluster starts earlier, as soon as the highest id, which holds the backup, leads epoch 0.
     fn begun(bounds: &Bounds) -> Self {
         let first = bounds.members - u32::from(bounds.change == Some(Change::Joins));
         let new = |id: u32| Server::new(id, id.max(first), bounds.restored && id == first);
@@ -237,7 +236,7 @@ impl State {
         state
     }
 
-    /// Whether anything was on its way.
+    /// Delivers one message. Returns `false` if none was in flight.
     fn deliver_one(&mut self, bounds: &Bounds) -> bool {
         let pending = self.wires.iter().find(|(_, wire)| !wire.is_empty()).map(|(pair, _)| *pair);
         pending.is_some_and(|(from, to)| self.act(Action::Deliver { from, to }, bounds))
@@ -247,7 +246,7 @@ impl State {
         &self.servers[id as usize - 1]
     }
 
-    /// Does what `action` says; whether it was anything.
+    /// Performs `action`. Returns `false` if it is not possible in this state.
     fn act(&mut self, action: Action, bounds: &Bounds) -> bool {
         match action {
             Action::Deliver { from, to } => {
@@ -316,7 +315,7 @@ impl State {
         }
     }
 
-    /// There is a new link between two servers; what the old one carried is lost.
+    /// Connects two servers, dropping the messages on their previous connection.
     fn link(&mut self, one: u32, other: u32) {
         let last = self.links.values().max().map_or(0, |link| link.0);
         let link = PeerLink(last + 1);
@@ -327,7 +326,7 @@ impl State {
         self.with(other, |server| server.link(one, link));
     }
 
-    /// Lets a server do something, puts what it says on the wires, and looks at it.
+    /// Runs a closure on a server, queues the messages that it sends, and checks the invariants.
     fn with<T>(&mut self, id: u32, what: impl FnOnce(&mut Server) -> T) -> T {
         let at = id as usize - 1;
         let server = Arc::make_mut(&mut self.servers[at]);
@@ -344,7 +343,8 @@ impl State {
             self.violation.get_or_insert(what);
         }
         for (other, why) in closed {
-            // Who has learned of its cluster, or of other members, says so on a new link; nothing else ends one.
+            // A server reconnects to announce a new cluster id or member list. Closing for a protocol violation is
+            // a bug.
             if let CloseReason::Violation(violation) = why {
                 self.violation
                     .get_or_insert_with(|| format!("{id} accuses {other}: {violation:?}"));

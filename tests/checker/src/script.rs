@@ -1,12 +1,11 @@
-//! Runs that a test writes down step by step, through the same model: for what random walks come to
-//! only once in millions.
+//! Scripted runs of the model, for scenarios that random walks reach only once in millions of tries.
 
 use stateright::Model;
 
 use crate::bounds::Bounds;
 use crate::model::{Action, Cluster, State};
 
-/// A run on its way.
+/// A scripted run in progress.
 #[derive(Clone, Debug)]
 pub struct Script<'a> {
     model: &'a Cluster,
@@ -14,31 +13,31 @@ pub struct Script<'a> {
 }
 
 impl<'a> Script<'a> {
-    /// The model at its beginning.
+    /// Starts a run at the model's initial state.
     ///
     /// # Panics
-    /// Never: every model begins somewhere.
+    /// Never: every model has an initial state.
     #[must_use]
     pub fn new(model: &'a Cluster) -> Self {
         Self { model, state: model.init_states().pop().expect("a model has a first state") }
     }
 
-    /// What does not hold at the end.
+    /// The invariant violated in the current state, if any.
     #[must_use]
     pub fn violation(&self) -> Option<&str> {
         self.state.violation.as_deref()
     }
 
-    /// Something happens.
+    /// Performs one action.
     ///
     /// # Panics
-    /// When it cannot happen here: the script is wrong.
+    /// If the action is not possible in the current state, which means that the script is wrong.
     pub fn act(&mut self, action: Action) {
         let next = self.model.next_state(&self.state, action);
         self.state = next.unwrap_or_else(|| panic!("{action:?} does not happen here"));
     }
 
-    /// All that two servers have to say to each other arrives, and nothing else.
+    /// Delivers messages between two servers until none is left. Other messages stay in flight.
     pub fn exchange(&mut self, one: u32, other: u32) {
         while let Some(action) = self.next_between(one, other) {
             self.act(action);
@@ -56,8 +55,8 @@ impl<'a> Script<'a> {
     }
 }
 
-/// R28: server 3 asks for epoch 1 and has the promise of server 1, which then loses its disk, is
-/// admitted again and helps epoch 0 to commit a write. Its old promise elects nobody.
+/// R28: server 1 promises epoch 1 to server 3, loses its disk, is readmitted and helps epoch 0 commit a write. Its
+/// old promise must not count toward the election.
 #[must_use]
 pub fn promise_of_a_replaced_server(model: &Cluster) -> Script<'_> {
     let mut script = Script::new(model);
@@ -73,10 +72,10 @@ pub fn promise_of_a_replaced_server(model: &Cluster) -> Script<'_> {
     script
 }
 
-/// What [`promise_of_a_replaced_server`] needs.
+/// The bounds for [`promise_of_a_replaced_server`].
 ///
 /// # Panics
-/// Never: there is such a model.
+/// Never: the named model exists.
 #[must_use]
 pub fn bounds_of_a_replaced_server() -> Bounds {
     Bounds::named("four-disk").expect("there is such a model")

@@ -1,5 +1,5 @@
-//! A server of the model: its process and its disk. It does what it must at once; only messages, and
-//! records where disks are slow, wait.
+//! A model server: its consensus state machine and its disk. Outputs take effect immediately, except for messages
+//! and, with slow disks, journal records.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -20,34 +20,34 @@ use rollcall_replica::directory::{Bounds as DirectoryBounds, Directory};
 use rollcall_shared::id::{NodeId, Revision};
 use rollcall_shared::time::Instant;
 
-/// A process with its disk.
+/// A server process and its disk.
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// Its process.
+    /// The consensus state machine of the current process.
     pub core: Consensus,
-    /// The servers it is told of when it starts, those with ids up to this one.
+    /// The highest server id in the configured member list.
     told: u32,
-    /// The last entry that it has applied; of commands only one matters here, that which names other members.
+    /// The last applied index. Only membership changes have an effect in this model.
     applied: Index,
-    /// Which start of it, and which disk.
+    /// Counts process starts, as `boot` counts disks.
     pub process: u64,
     boot: u64,
-    /// Why it ended for good, if it did.
+    /// Why the server stopped permanently, if it did.
     pub ended: Option<StopReason>,
     durable: Stored,
-    /// Records that are not durable yet, and how many of this process are.
+    /// Records that are not durable yet. `synced` counts the durable records of this process.
     waiting: Vec<Record>,
     synced: u64,
     slow: bool,
     now: Instant,
-    /// What it said to others since it was asked last, in order.
+    /// Outgoing messages and their recipients, in order, until the model collects them.
     said: Vec<(u32, Message)>,
-    /// The links it closed.
+    /// Connections that the server closed, until the model collects them.
     closed: Vec<(u32, CloseReason)>,
 }
 
 impl Server {
-    /// The first start of server `me`, which is told of those up to `told`, and which a backup was restored to or not.
+    /// Starts server `me` for the first time, with members 1 to `told` and, if `restored`, a backup on its disk.
     #[must_use]
     pub fn new(me: u32, told: u32, restored: bool) -> Self {
         let backup = || Directory::new(Revision(1), DirectoryBounds::default());
@@ -73,12 +73,12 @@ impl Server {
         server
     }
 
-    /// From here on records wait for [`Server::sync`].
+    /// Makes later records wait for [`Server::sync`].
     pub const fn slow_down(&mut self) {
         self.slow = true;
     }
 
-    /// Its state as a number; equal ones need not be explored twice.
+    /// A hash of the server's state, used to avoid exploring equal states twice.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut hasher = AHasher::default();
@@ -87,30 +87,30 @@ impl Server {
         hasher.finish()
     }
 
-    /// A later time: nothing here depends on how much later.
+    /// Advances the clock. The amount is irrelevant to the model.
     fn later(&mut self) -> Instant {
         self.now = self.now + Duration::from_secs(3_600);
         self.now
     }
 
-    /// There is a new link to `peer`; what the old one carried is lost.
+    /// Reports a new connection to `peer`, which replaces the old one.
     pub fn link(&mut self, peer: u32, link: PeerLink) {
         let now = self.later();
         self.core.handle(now, Input::LinkUp { peer: NodeId(peer), link, format: Format::NEWEST });
         self.drain();
     }
 
-    /// A message of `peer` arrives.
+    /// Delivers a message from `peer`.
     pub fn receive(&mut self, peer: u32, link: PeerLink, message: Message) {
         let peer = NodeId(peer);
-        // Messages that mean nothing here are left out of the model, so the numbers are made anew.
+        // The model drops irrelevant messages, so renumber frames to avoid gaps.
         let frame = Frame { number: self.core.received_from(peer), message };
         let now = self.later();
         self.core.handle(now, Input::Received { peer, link, frame });
         self.drain();
     }
 
-    /// Does `action` and all that follows from it at once.
+    /// Runs `action` on the state machine and processes its outputs.
     pub fn act<T>(&mut self, action: impl FnOnce(&mut Consensus, Instant) -> T) -> T {
         let now = self.later();
         let result = action(&mut self.core, now);
@@ -118,13 +118,13 @@ impl Server {
         result
     }
 
-    /// How many records wait to be durable.
+    /// Number of records that are not durable yet.
     #[must_use]
     pub const fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// All records that wait become durable.
+    /// Makes all pending records durable.
     pub fn sync(&mut self) {
         for record in std::mem::take(&mut self.waiting) {
             self.durable.apply(&record);
@@ -135,7 +135,7 @@ impl Server {
         self.drain();
     }
 
-    /// The process ends; of the records that wait, `kept` have reached the disk. It starts again.
+    /// Crashes and restarts the server. The first `kept` pending records survive, unless the disk is lost.
     pub fn crash(&mut self, kept: usize, lose_disk: bool) {
         let me = self.core.me().0;
         for record in std::mem::take(&mut self.waiting).into_iter().take(kept) {
@@ -155,12 +155,12 @@ impl Server {
         self.drain();
     }
 
-    /// What it said to others since it was asked last.
+    /// Takes the messages sent since the last call.
     pub fn said(&mut self) -> Vec<(u32, Message)> {
         std::mem::take(&mut self.said)
     }
 
-    /// The links it closed since it was asked last.
+    /// Takes the connections closed since the last call.
     pub fn closed(&mut self) -> Vec<(u32, CloseReason)> {
         std::mem::take(&mut self.closed)
     }
@@ -182,13 +182,13 @@ impl Server {
             if !self.core.is_running(Timer::Commit) {
                 return;
             }
-            // There are no leases, so there is nothing to wait for.
+            // Leases have zero length, so the commit timer can fire immediately.
             let now = self.later();
             self.core.expire(now, Timer::Commit);
         }
     }
 
-    /// Applies what is committed, as far as it matters here: the members may be others then.
+    /// Applies committed entries. Only membership changes have an effect.
     fn apply(&mut self, until: Index) {
         while self.applied < until {
             self.applied = self.applied.next();
@@ -212,8 +212,8 @@ impl Server {
     }
 }
 
-/// Whether a message can change what a model without time explores: anyone may try to lead at any
-/// time, so who suspects whom does not matter, and there are no leases.
+/// Whether a message is relevant to a model without time. Any server may campaign at any time and leases have zero
+/// length, so failure detection, pre-votes, reads and sessions are left out.
 const fn matters(message: &Message) -> bool {
     !matches!(
         message,
@@ -229,7 +229,7 @@ const fn matters(message: &Message) -> bool {
     )
 }
 
-/// Where others reach a server: nobody asks.
+/// A placeholder peer URL, which is never dialed.
 #[must_use]
 pub fn url(id: u32) -> String {
     format!("ws://{id}")

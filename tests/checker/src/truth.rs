@@ -1,5 +1,5 @@
-//! What must hold in every state (section 11 of docs/internals/replication.md, 1 to 5): what was committed
-//! once stays, whoever leads.
+//! Safety invariants 1 to 5 (section 11 of docs/internals/replication.md), checked in every state: committed
+//! entries survive any leader change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use rollcall_replica::consensus::{Consensus, RoleKind};
 
 use crate::server::Server;
 
-/// What has happened so far, as nobody in the model can forget it.
+/// The global history of commits and leaders, which survives crashes and lost disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Truth {
-    /// The committed entries after the base.
+    /// The committed entries after `base`.
     committed: Vec<Arc<Entry>>,
-    /// The last entry of the setup: the same everywhere.
+    /// The last entry committed during setup, which is identical on all servers.
     base: Index,
-    /// Which process led each epoch.
+    /// The server and process that led each epoch.
     led: BTreeMap<Epoch, (u32, u64)>,
 }
 
 impl Truth {
-    /// All that is committed up to `base` is the same everywhere.
+    /// Creates a history in which all servers agree on the entries up to `base`.
     #[must_use]
     pub const fn new(base: Index) -> Self {
         Self { committed: Vec::new(), base, led: BTreeMap::new() }
@@ -36,10 +36,10 @@ impl Truth {
         self.committed.get(usize::try_from(index.0.checked_sub(self.base.0 + 1)?).ok()?)
     }
 
-    /// Looks at a server that has just done something.
+    /// Checks the invariants after `server` has taken a step.
     ///
     /// # Errors
-    /// The property that does not hold.
+    /// Describes the violated invariant.
     pub fn look(&mut self, server: &Server, all: &[Arc<Server>]) -> Result<(), String> {
         let core = &server.core;
         if core.role() == RoleKind::Leader {
@@ -54,7 +54,7 @@ impl Truth {
         all.iter().try_for_each(|other| equal_prefixes(core, &other.core))
     }
 
-    /// 1: what this server has committed is what any other had, and the other way round.
+    /// Invariant 1: this server's committed entries match those committed on any other server.
     fn agree(&mut self, core: &Consensus) -> Result<(), String> {
         let mut index = self.base.next();
         while index <= core.commit() {
@@ -71,8 +71,8 @@ impl Truth {
         Ok(())
     }
 
-    /// 2: a leader has all that was committed in lower epochs. One that was replaced unheard may
-    /// lack what came later.
+    /// Invariant 2: a leader has every entry committed in lower epochs. A leader that was replaced without noticing
+    /// may lack later entries.
     fn has_all(&self, core: &Consensus) -> Result<(), String> {
         if self.led.keys().any(|epoch| *epoch > core.epoch()) {
             return Ok(());
@@ -89,7 +89,7 @@ impl Truth {
     }
 }
 
-/// 4: what is established was promised, and what is pending lies between.
+/// Invariant 4: the established epoch is at most the promised one, and pending epochs lie between them.
 fn promises(core: &Consensus) -> Result<(), String> {
     let stored = core.stored();
     let between = |epoch: &Epoch| *epoch > stored.established && *epoch <= stored.promised;
@@ -99,7 +99,7 @@ fn promises(core: &Consensus) -> Result<(), String> {
     Ok(())
 }
 
-/// 5: equal stamps are equal entries with equal prefixes.
+/// Invariant 5: entries with equal epoch and index are equal, and so are the logs before them.
 fn equal_prefixes(one: &Consensus, other: &Consensus) -> Result<(), String> {
     let mut index = one.last().min(other.last());
     let mut equal = false;

@@ -1,32 +1,33 @@
-//! Random walks through models that are too large to explore whole: each from its number, so that it
-//! can be walked again.
+//! Random walks through models that are too large to explore exhaustively. A walk's number is its seed, so it can
+//! be replayed.
 
 use stateright::Model;
 
 use crate::model::{Action, Cluster, State};
 
-/// A walk through a model.
+/// A random walk through a model.
 #[derive(Clone, Debug)]
 pub struct Walk<'a> {
     model: &'a Cluster,
     random: u64,
-    /// Directions whose messages are late, a bit each: orders that even odds would hardly come to.
+    /// One bit per sender and receiver pair whose messages are delayed, to reach orders that a uniform choice
+    /// rarely would.
     late: u64,
     state: State,
 }
 
 impl<'a> Walk<'a> {
-    /// The walk with this number, at its beginning.
+    /// Starts the walk with seed `number` at the model's initial state.
     ///
     /// # Panics
-    /// Never: every model begins somewhere.
+    /// Never: every model has an initial state.
     #[must_use]
     pub fn new(model: &'a Cluster, number: u64) -> Self {
         let state = model.init_states().pop().expect("a model has a first state");
         Self::from(model, state, number)
     }
 
-    /// The walk with this number from `state` on.
+    /// Starts the walk with seed `number` at `state`.
     #[must_use]
     pub fn from(model: &'a Cluster, state: State, number: u64) -> Self {
         let random = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -37,13 +38,12 @@ impl<'a> Walk<'a> {
         walk
     }
 
-    /// Where it has come to.
     #[must_use]
     pub const fn state(&self) -> &State {
         &self.state
     }
 
-    /// One step on; what happened, or nothing where nothing can.
+    /// Performs a random action and returns it, or `None` if no action is possible.
     pub fn step(&mut self) -> Option<Action> {
         let mut actions = Vec::new();
         self.model.actions(&self.state, &mut actions);
@@ -66,12 +66,12 @@ impl<'a> Walk<'a> {
         self.late >> (8 * (from % 8) + to % 8) & 1 == 1
     }
 
-    /// A number below `end`.
+    /// A random number below `end`.
     fn below(&mut self, end: usize) -> usize {
         usize::try_from(self.any() % end as u64).unwrap_or(0)
     }
 
-    /// Any number: SplitMix64 (Steele, Lea, Flood 2014), enough to choose by.
+    /// The next random number, from SplitMix64 (Steele, Lea, Flood 2014).
     const fn any(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random;
@@ -81,7 +81,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Walks once, at most `steps` far. Gives back what is wrong where it ends, if anything.
+/// Runs one walk of at most `steps` actions and returns the first violation, if any.
 #[must_use]
 pub fn walk(model: &Cluster, first: &State, number: u64, steps: usize) -> Option<String> {
     let mut walk = Walk::from(model, first.clone(), number);

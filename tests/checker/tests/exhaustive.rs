@@ -1,7 +1,7 @@
-//! The short models, explored whole, and what the exploring rests on: that states which count as
-//! equal go on equally.
+//! Explores the short models exhaustively, and checks the assumption behind state deduplication: states with equal
+//! digests behave identically.
 
-// What was found, and after how much, is for a person to read.
+// The tests print state counts.
 #![allow(clippy::print_stdout)]
 
 use std::collections::{BTreeMap, HashMap};
@@ -21,7 +21,7 @@ fn every_run_of_the_short_models_is_safe() {
     }
 }
 
-/// What is too large to be explored in a test is walked through.
+/// Covers the models that are too large to explore exhaustively in a test.
 #[test]
 fn random_walks_through_the_large_models_are_safe() {
     for bounds in bounds::ALL.into_iter().filter(|bounds| !bounds.short) {
@@ -46,7 +46,7 @@ fn digest(state: &State) -> u64 {
     hasher.finish()
 }
 
-/// What can happen next, and where it leads.
+/// The enabled actions and the digests of their successor states.
 fn next(model: &Cluster, state: &State) -> BTreeMap<String, Option<u64>> {
     let mut actions = Vec::new();
     model.actions(state, &mut actions);
@@ -54,8 +54,8 @@ fn next(model: &Cluster, state: &State) -> BTreeMap<String, Option<u64>> {
     actions.into_iter().map(|action| (format!("{action:?}"), after(action))).collect()
 }
 
-/// The digest leaves much out. If anything of that mattered, two states with one digest would go on
-/// differently, and the exploring would miss one of the two.
+/// The digest omits much of the state. If an omitted part mattered, two states with the same digest would diverge,
+/// and the checker would explore only one of them.
 #[test]
 fn states_with_equal_digests_go_on_equally() {
     for name in ["pair-crash", "pair-disk", "three-two-breaks", "three-two-disks", "four-rivals"] {

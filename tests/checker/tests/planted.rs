@@ -1,10 +1,10 @@
-//! The checker finds what it must: planted faults of the consensus are found by exploring a small model whole,
-//! by random walks through a larger one, or by a run written down.
+//! Verifies that the model checker detects planted consensus faults, by exhaustive exploration, random walks or a
+//! scripted run.
 //!
-//! `cargo xtask test 'planted faults'` prints how each was found. Faults of leases, sessions and
-//! snapshots are the simulator's to find.
+//! `cargo xtask test 'planted faults'` prints how each was found. Faults in leases, sessions and snapshots are left
+//! to the simulator.
 
-// What was found, and after how much, is for a person to read.
+// The test prints how each fault was found.
 #![allow(clippy::print_stdout)]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,7 +16,7 @@ use rollcall_checker::{Bounds, Cluster, script};
 use rollcall_replica::fault::Fault::{self, *};
 use stateright::{Checker, HasDiscoveries, Model};
 
-/// Faults that a model shows when it is explored whole.
+/// Faults found by exhaustive exploration, each with its model.
 const EXPLORED: [(Fault, &str); 17] = [
     (ElectWithoutQuorum, "pair"),
     (OldEpochsObeyed, "three"),
@@ -37,7 +37,7 @@ const EXPLORED: [(Fault, &str); 17] = [
     (RemovedCounts, "three-less-one-twice"),
 ];
 
-/// Faults that random walks show, and how many must be enough.
+/// Faults found by random walks, each with its model and the maximum number of walks.
 const WALKED: [(Fault, &str, u64); 2] =
     [(AdmitCountsItself, "four-disk", 400_000), (AckBeforeDurable, "three-crash", 200_000)];
 
@@ -45,7 +45,7 @@ fn model(fault: Fault, name: &str) -> Cluster {
     Cluster { bounds: Bounds::named(name).expect("there is such a model"), fault: Some(fault) }
 }
 
-/// After how many states the exploring finds something, and what.
+/// Returns the number of states explored and the violation found, if any.
 fn explore(fault: Fault, name: &str) -> Option<(usize, String)> {
     let checker = model(fault, name).checker().threads(2);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_dfs().join();
@@ -53,7 +53,7 @@ fn explore(fault: Fault, name: &str) -> Option<(usize, String)> {
     Some((checker.unique_state_count(), end.violation?))
 }
 
-/// After how many walks something is found, and what.
+/// Returns the number of walks needed and the violation found, if any.
 fn wander(fault: Fault, name: &str, walks: u64) -> Option<(u64, String)> {
     let model = model(fault, name);
     let first = model.init_states().pop()?;
@@ -78,7 +78,7 @@ fn wander(fault: Fault, name: &str, walks: u64) -> Option<(u64, String)> {
 
 const STEPS: usize = 60;
 
-/// Runs `check` without the messages of panics, which are findings here.
+/// Runs `check` with panic messages suppressed, because planted faults are expected to cause panics.
 fn quietly<T>(check: impl FnOnce() -> T) -> T {
     std::panic::set_hook(Box::new(|_| {}));
     let result = catch_unwind(AssertUnwindSafe(check));

@@ -1,4 +1,5 @@
-//! Applies a sequence of stored commands. No checksum shields them, unlike in a journal or a backup.
+//! Fuzz target that applies a sequence of stored commands. Unlike in a journal or backup, no checksum rejects
+//! mutated input.
 
 use rollcall_replica::command::{
     Call, CallId, Command, Idempotency, MessageOptions, Publication, Submitted,
@@ -17,7 +18,7 @@ pub(crate) fn apply(bytes: &[u8]) {
     }
 }
 
-/// A log of calls, and a restore of the state that they lead to.
+/// Two seed inputs: a log of calls, and the commands that restore the resulting state.
 pub(crate) fn seeds() -> [Vec<u8>; 2] {
     let valid = "the name is valid";
     let (name, events) = ("app".to_owned(), EventType::ALL.into_iter().collect());

@@ -1,8 +1,8 @@
-//! All that reads what strangers send or what was stored, each as a function of some bytes that may do anything but
-//! panic, hang or take much memory.
+//! Fuzz targets for every parser of untrusted or stored input. A target must not panic, hang or use excessive
+//! memory.
 //!
-//! `cargo xtask fuzz` searches for bytes that break one; the test `short` tries the kept ones and some thousand like
-//! them. What broke something once belongs into `seeds/NAME`.
+//! `cargo xtask fuzz` runs the fuzzer, and the test `short` runs the seeds and a few thousand mutations of them.
+//! Add inputs that caused a failure to `seeds/NAME`.
 
 mod commands;
 mod mutation;
@@ -29,16 +29,16 @@ use tempfile::TempDir;
 
 pub use mutation::Mutations;
 
-/// Something that reads bytes.
+/// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// What the command line calls it, and the folder of its seeds.
+    /// The target's name on the command line, and of its seed directory.
     pub name: &'static str,
-    /// Reads them.
+    /// Runs the target on one input.
     pub read: fn(&[u8]),
 }
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: [Target; 12] = [
     Target { name: "client-messages", read: client_messages },
     Target { name: "server-messages", read: server_messages },
@@ -55,16 +55,16 @@ pub const TARGETS: [Target; 12] = [
 ];
 
 impl Target {
-    /// The one with this name.
+    /// Looks up a target by name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         TARGETS.into_iter().find(|target| target.name == name)
     }
 
-    /// What to begin with: the kept ones, and what earlier builds wrote.
+    /// The seed inputs: checked-in files, generated commands and data written by earlier releases.
     ///
     /// # Panics
-    /// If the files of this crate are missing.
+    /// If a seed file cannot be read.
     #[must_use]
     pub fn seeds(&self) -> Vec<Vec<u8>> {
         let kept = fs::read_dir(here().join("seeds").join(self.name)).into_iter().flatten();
@@ -82,20 +82,20 @@ impl Target {
     }
 }
 
-/// What a server makes of what a client sends.
+/// Fuzzes the server's parser for client requests.
 fn client_messages(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(incoming) = Incoming::parse(text)
         && let Ok(request) = incoming.request()
     {
-        // What was understood can be said again, and means the same.
+        // A parsed request must survive a round trip.
         let again = request.encode(None, incoming.id);
         let again = Incoming::parse(&again).ok().and_then(|it| it.request().ok());
         assert_eq!(again, Some(request));
     }
 }
 
-/// What a client makes of what a server sends.
+/// Fuzzes the client's parser for server messages.
 fn server_messages(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Some(incoming) = codec::Incoming::decode(text) else { return };
@@ -108,7 +108,7 @@ fn server_messages(bytes: &[u8]) {
     let _ = incoming.read::<MessageDeleted>();
 }
 
-/// What a server makes of what another one sends: the first byte says in which format.
+/// Fuzzes the decoder for peer frames. The first byte selects the format.
 fn frames(bytes: &[u8]) {
     let Some((format, bytes)) = bytes.split_first() else { return };
     let format = Format(1 + u32::from(*format) % Format::NEWEST.0);
@@ -118,7 +118,7 @@ fn frames(bytes: &[u8]) {
     }
 }
 
-/// What a server finds in its folder.
+/// Fuzzes recovery from a journal segment.
 fn journal(bytes: &[u8]) {
     static SNAPSHOT: OnceLock<Vec<u8>> = OnceLock::new();
     let snapshot = SNAPSHOT.get_or_init(|| unpacked("server-1/snapshot-0000000001.gz"));
@@ -128,12 +128,12 @@ fn journal(bytes: &[u8]) {
     let _ = recover(&folder, NodeId(1));
 }
 
-/// What a restore makes of a backup, which has the form of a snapshot.
+/// Fuzzes the reader for backups, which use the snapshot encoding.
 fn snapshot(bytes: &[u8]) {
     let _ = backup::read("some file", bytes);
 }
 
-/// What a server makes of a token.
+/// Fuzzes token verification.
 fn tokens(bytes: &[u8]) {
     static JUDGE: OnceLock<Judge> = OnceLock::new();
     let judge =
@@ -142,12 +142,12 @@ fn tokens(bytes: &[u8]) {
     assert!(judge.judge(token).is_err(), "{token} was made by nobody");
 }
 
-/// What a server makes of a file of keys.
+/// Fuzzes the parser for key files.
 fn keys(bytes: &[u8]) {
     let _ = judge_by(bytes);
 }
 
-/// What it makes of the table `[auth]` in its settings.
+/// Fuzzes the parser for the `[auth]` table of the configuration file.
 fn auth(bytes: &[u8]) {
     let _ = Judge::open(&written("settings.toml", bytes));
 }
@@ -158,7 +158,7 @@ fn judge_by(keys: &[u8]) -> Result<Judge, AuthError> {
     Judge::open(&written("auth.toml", table.as_bytes()))
 }
 
-/// A file that says this.
+/// Writes `bytes` to a temporary file and returns its path.
 fn written(name: &str, bytes: &[u8]) -> PathBuf {
     static FOLDER: OnceLock<TempDir> = OnceLock::new();
     let folder = FOLDER.get_or_init(|| TempDir::new().expect("the temporary folder is writable"));
@@ -167,7 +167,7 @@ fn written(name: &str, bytes: &[u8]) -> PathBuf {
     file
 }
 
-/// What is made of texts of settings that reach further than to their own server.
+/// Fuzzes the validation of URL and origin settings, whose values reach other servers and clients.
 fn settings(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     for check in [config::websocket_url, config::peer_url, config::origin] {
@@ -177,13 +177,13 @@ fn settings(bytes: &[u8]) {
     }
 }
 
-/// The frames of all kinds that a build of the first format sent.
+/// Sample peer frames of all kinds, recorded from a format 1 release.
 fn frames_of_format_1() -> Vec<Vec<u8>> {
     let (all, mut frames) = (unpacked("frames.gz"), Vec::new());
     let mut rest = &all[..];
     while let Some((length, more)) = rest.split_first_chunk() {
         let (frame, more) = more.split_at(u32::from_le_bytes(*length) as usize);
-        // Those that carry a whole state are long, and say nothing new.
+        // Skip frames that carry snapshots, which are long and add no coverage.
         if frame.len() < 1024 && frames.len() < 200 {
             frames.push([&[0], frame].concat());
         }
@@ -204,10 +204,10 @@ fn here() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).to_owned()
 }
 
-/// A key for ES256 whose other half was thrown away.
+/// An ES256 public key whose private key was discarded, so no token can be valid.
 const KEYS: &str = include_str!("../keys.json");
 
-/// What a request is called; here so that a new one is not forgotten among the seeds.
+/// The names of all requests, so that a test can check that each has a seed.
 pub fn requests() -> impl Iterator<Item = &'static str> {
     RequestKind::ALL.iter().copied().map(RequestKind::as_str)
 }

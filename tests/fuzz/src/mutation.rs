@@ -1,7 +1,6 @@
-//! Inputs like those that are there: bytes changed, cut out, doubled, and the beginning of one before the end of
-//! another.
+//! Mutates seed inputs by changing, removing or duplicating bytes, and by splicing two seeds.
 
-/// Makes them, the same ones each time.
+/// A deterministic iterator over mutated inputs.
 #[derive(Clone, Debug)]
 pub struct Mutations {
     seeds: Vec<Vec<u8>>,
@@ -9,13 +8,13 @@ pub struct Mutations {
 }
 
 impl Mutations {
-    /// Those of these.
+    /// Creates an iterator over mutations of `seeds`.
     #[must_use]
     pub const fn of(seeds: Vec<Vec<u8>>) -> Self {
         Self { seeds, random: 1 }
     }
 
-    /// A number below this.
+    /// A random number below `end`.
     fn below(&mut self, end: usize) -> usize {
         // SplitMix64.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -1,8 +1,8 @@
-//! A short search: the seeds of every target, and some thousand like them.
+//! A short fuzz run: every target's seeds and a few thousand mutations of them.
 
 use rollcall_fuzz::{Mutations, TARGETS, Target, requests};
 
-/// Mutations per target, whatever the machine's speed. Expensive parsers get fewer.
+/// Number of mutations for a target, independent of machine speed. Expensive parsers get fewer.
 fn tries(target: &Target) -> usize {
     match target.name {
         "journal" | "snapshot" => 500,

@@ -1,5 +1,5 @@
-//! What must hold, one property each (section 11 of docs/internals/replication.md). The simulator tells
-//! each of them what happens; each says whether that may be.
+//! The invariants of section 11 of docs/internals/replication.md, one per module. The simulator passes every event
+//! to each of them.
 
 mod agreement;
 mod applied_once;
@@ -37,189 +37,115 @@ use crate::sim::{Answer, Operation, Trial};
 pub use storage::{Given, same};
 pub use truth::{Truth, fingerprint, online};
 
-/// What happens.
+/// An event that the simulator reports to the invariants.
 pub enum Event<'a> {
-    /// A server's process has started from this state.
-    Started {
-        /// Which server.
-        node: u32,
-        /// What it found.
-        stored: &'a Stored,
-        /// Its replica.
-        replica: &'a Replica,
-    },
-    /// A server gave a record to its disk.
-    Record {
-        /// Which server.
-        node: u32,
-        /// The record.
-        record: &'a Record,
-    },
-    /// The folder of a server was read, after a crash or by a start.
+    /// A server process started from its recovered state.
+    Started { node: u32, stored: &'a Stored, replica: &'a Replica },
+    /// A server submitted a record to its journal.
+    Record { node: u32, record: &'a Record },
+    /// Recovery ran on a server's data directory, after a crash or at startup.
     Found {
-        /// Which server.
         node: u32,
-        /// What it was given.
+        /// The data that the server had submitted to storage.
         given: Given<'a>,
-        /// What is there.
+        /// The result of recovery.
         found: Result<&'a Stored, &'a OpenError>,
     },
-    /// A file of a server that is down was damaged.
+    /// A file of a stopped server was corrupted.
     Damaged {
-        /// Which server.
         node: u32,
-        /// The file.
         file: &'a str,
-        /// What was there before.
+        /// The stored state before the corruption.
         before: &'a Stored,
-        /// The last records of it, if nothing behind them says that they were ever whole.
+        /// The journal's last records, if no later marker proves that they were written completely.
         unproven: &'a [Record],
-        /// What is there now.
+        /// The result of recovery after the corruption.
         found: Result<&'a Stored, &'a OpenError>,
     },
     /// A server lost its disk.
-    LostDisk {
-        /// Which server.
-        node: u32,
-    },
-    /// A server has done a step.
+    LostDisk { node: u32 },
+    /// A server finished a step.
     Step {
-        /// Which server.
         node: u32,
-        /// Which start of its process.
+        /// Distinguishes the server's process starts.
         process: u64,
-        /// Its replica.
         replica: &'a Replica,
     },
-    /// An entry is known to be committed, and is part of the truth now.
-    Committed {
-        /// Which entry.
-        index: Index,
-    },
-    /// By its own lease, a server could answer now from the state after an entry.
-    ReadPoint {
-        /// Which server.
-        node: u32,
-        /// The entry.
-        point: Index,
-    },
-    /// A server said something to its clients or shards.
-    Said {
-        /// Which server.
-        node: u32,
-        /// What.
-        output: &'a Output,
-        /// Its replica.
-        replica: &'a Replica,
-    },
-    /// A server begins with a state, or gets another one in place of its own.
-    Shows {
-        /// Which server.
-        node: u32,
-        /// The revision of the state.
-        revision: Revision,
-    },
-    /// The state of a server changed.
-    Changes {
-        /// Which server.
-        node: u32,
-        /// By what.
-        change: &'a Change,
-    },
-    /// A client sends a write, for the first time or once more.
-    Sent {
-        /// Which client.
-        client: &'a ClientId,
-        /// Its number.
-        request: RequestId,
-        /// On which link.
-        link: LinkId,
-    },
-    /// A client asks for the first time.
-    Asked {
-        /// What.
-        operation: &'a Operation,
-    },
-    /// A client has its answer.
-    Answered {
-        /// To what.
-        operation: &'a Operation,
-        /// The answer.
-        answer: &'a Answer,
-    },
+    /// An entry was first seen committed and was added to the reference log.
+    Committed { index: Index },
+    /// A server's lease lets it answer reads from the state after entry `point`.
+    ReadPoint { node: u32, point: Index },
+    /// A server's replica produced an output for its clients or shards.
+    Said { node: u32, output: &'a Output, replica: &'a Replica },
+    /// A server published a whole state, at startup or after installing a snapshot.
+    Shows { node: u32, revision: Revision },
+    /// A server applied a change to its directory.
+    Changes { node: u32, change: &'a Change },
+    /// A client sent or resent a write.
+    Sent { client: &'a ClientId, request: RequestId, link: LinkId },
+    /// A client started an operation or repeated a completed one. Retries after a timeout are not reported.
+    Asked { operation: &'a Operation },
+    /// A client received the response to an operation.
+    Answered { operation: &'a Operation, answer: &'a Answer },
     /// A server completed a call.
-    Called {
-        /// The call.
-        id: CallId,
-        /// Its result.
-        result: Result<Called, Refused>,
-    },
+    Called { id: CallId, result: Result<Called, Refused> },
     /// The webhook receiver got a request.
     Webhook {
-        /// The events, as JSON.
+        /// The webhook events, as JSON.
         events: &'a [String],
     },
-    /// A server has begun a subscription for all users, when its state was this.
+    /// A server started a subscription to all users.
     Subscribed {
-        /// Whose.
+        /// The subscriber's index.
         watcher: usize,
-        /// The revision after which it goes on, if it does.
+        /// The revision after which the subscription resumes, or `None` if it starts with a snapshot.
         recovered: Option<Revision>,
-        /// The state of the server.
+        /// The server's state when the subscription started.
         directory: &'a Directory,
     },
-    /// A subscriber is told of a change.
+    /// A subscriber received a change.
     Pushed {
-        /// Who is.
+        /// The subscriber's index.
         watcher: usize,
-        /// The change.
         change: &'a Change,
     },
-    /// A session has ended while its client holds an answered link to a server that is awake.
-    EndedWhileLinked {
-        /// Which client.
-        client: &'a str,
-    },
-    /// A session is live though its client has had no link for too long.
+    /// A session ended while its client had an attached connection to a server that was not paused.
+    EndedWhileLinked { client: &'a str },
+    /// A session is still live although its client has been disconnected for too long.
     Outlived {
-        /// Which client.
         client: &'a str,
-        /// How long, in microseconds.
+        /// Time since the last disconnect or leader change, in microseconds.
         by: u64,
     },
-    /// A client with a link to a server that is well believes in a session that is not its own.
+    /// A client connected to a healthy server holds a session number other than that of its live session.
     ToldOther {
-        /// Which client.
         client: &'a str,
-        /// The session it was told of.
+        /// The session number that the client received.
         told: SessionNumber,
-        /// The session it has.
+        /// The client's live session in the committed state.
         live: Option<SessionNumber>,
     },
-    /// All was well; now some servers are cut off.
-    TrialBegins {
-        /// Which.
-        trial: &'a Trial,
-    },
-    /// From here on it counts who answers.
+    /// A partition trial started: some servers of a healthy cluster were cut off.
+    TrialBegins { trial: &'a Trial },
+    /// The partition trial's settling time is over, and responses count from here on.
     TrialCounts,
-    /// The cut is over.
+    /// The trial's partition healed.
     TrialEnds,
 }
 
-/// A property.
+/// A property that must hold throughout a simulation.
 pub trait Invariant {
-    /// Its number in section 11 of docs/internals/replication.md, and its name.
+    /// The invariant's number in section 11 of docs/internals/replication.md, and its name.
     fn name(&self) -> &'static str;
 
-    /// Takes in what happens; says what is wrong with it, if something is.
+    /// Checks one event against the invariant.
     ///
     /// # Errors
-    /// What is wrong, for a person to read.
+    /// Describes the violation.
     fn observe(&mut self, truth: &Truth, event: &Event<'_>) -> Result<(), String>;
 }
 
-/// All properties, new.
+/// Creates all invariants.
 #[must_use]
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
@@ -248,7 +174,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// Those that clients can see, whoever serves them.
+/// Creates the client-visible invariants, which hold for both clusters and gateways.
 #[must_use]
 pub fn of_clients() -> Vec<Box<dyn Invariant>> {
     vec![
@@ -265,16 +191,16 @@ pub fn of_clients() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// Those that hold for each server by itself, whatever becomes of the cluster.
+/// Creates the storage invariants, which hold on each server regardless of the cluster's state.
 #[must_use]
 pub fn of_disks() -> Vec<Box<dyn Invariant>> {
     vec![Box::<storage::Storage>::default(), Box::<damage::Damaged>::default()]
 }
 
-/// Shows all of them what happens; which one does not hold, and what is wrong.
+/// Passes an event to all invariants.
 ///
 /// # Errors
-/// The name of the property, and what is wrong.
+/// The name of the violated invariant and a description of the violation.
 pub fn observe(
     invariants: &mut [Box<dyn Invariant>],
     truth: &Truth,

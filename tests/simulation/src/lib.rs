@@ -1,11 +1,9 @@
-//! A made-up world for the replicas of a cluster: links, disks, clocks, processes and clients, all
-//! from one seed, and the properties that must hold in it (section 11 of docs/internals/replication.md).
+//! A deterministic cluster simulator. Connections, disks, clocks, processes and clients all derive from one seed,
+//! and equal seeds give identical runs.
 //!
-//! The servers in it are [`rollcall_replica::Replica`], the very code that production runs. A run
-//! breaks things for a while and checks every property after every step; then it heals all and
-//! demands progress. Equal seeds give equal runs, step by step.
-//!
-//! Owns no rule of the protocol.
+//! The simulated servers run the production [`rollcall_replica::Replica`]. A run injects faults for a while and
+//! checks the invariants (section 11 of docs/internals/replication.md) after every step. It then heals all faults
+//! and requires progress.
 
 pub mod invariants;
 pub mod random;

@@ -1,7 +1,6 @@
-//! The world of one run: its events in order of simulated time, and what each does.
+//! The simulator's event loop, and the parts common to clusters and gateways.
 //!
-//! Owns the loop, and what all worlds have: clients, subscribers, and what they are told. What clients do is in `crowd` and
-//! `watch`; who serves them is a `World`.
+//! Client behavior is in `crowd` and `watch`. A `World` provides the servers.
 
 mod attendance;
 mod backend;
@@ -50,41 +49,41 @@ use watch::{Front, Watcher};
 /// Why a run failed.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Which property, or `progress`.
+    /// The name of the violated invariant, or `progress`.
     pub property: String,
-    /// What is wrong.
+    /// A description of the violation.
     pub what: String,
-    /// When, in microseconds of simulated time.
+    /// Simulated time of the failure, in microseconds.
     pub at: u64,
-    /// After how many steps.
+    /// Number of steps before the failure.
     pub steps: u64,
 }
 
-/// How a run went.
+/// Statistics of a successful run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// How many events were handled.
+    /// Number of events handled.
     pub steps: u64,
-    /// A number that is equal for equal runs only.
+    /// A hash of the run's events, for checking determinism.
     pub trace: u64,
-    /// What happened how often.
+    /// How often each kind of event occurred.
     pub counts: Counts,
-    /// How many entries were committed.
+    /// Number of committed entries.
     pub committed: u64,
-    /// The highest epoch.
+    /// The highest epoch in which an entry was committed.
     pub epochs: u64,
 }
 
-/// How a run ended.
+/// The result of a simulation run.
 #[derive(Debug)]
 pub struct Run {
-    /// How it went, or the first property that did not hold, or that no progress was made once all was well.
+    /// The report, or the first failure: a violated invariant, or no progress after the faults healed.
     pub end: Result<Report, Failure>,
-    /// What was written down.
+    /// The event log, which is empty unless logging was requested.
     pub log: Vec<String>,
 }
 
-/// Runs a plan to its end; with `logged`, every event is written down for a person.
+/// Runs a plan to completion. With `logged`, also records a readable line for every event.
 #[must_use]
 pub fn run(plan: Plan, logged: bool) -> Run {
     match plan.kind {
@@ -93,40 +92,40 @@ pub fn run(plan: Plan, logged: bool) -> Run {
     }
 }
 
-/// Who serves the clients of a run, and all that can happen to them.
+/// The simulated servers, either a cluster or gateways, and their faults.
 pub(crate) trait World: Sized {
-    /// What happens next.
+    /// The type of scheduled events.
     type Next: Copy + Ord + fmt::Debug;
 
     fn new(plan: &Plan, random: &mut Random) -> Self;
 
-    /// What must hold in it.
+    /// The invariants that apply to this world.
     fn invariants() -> Vec<Box<dyn Invariant>>;
 
-    /// A client goes on.
+    /// The event for a client's next step.
     fn client(client: usize) -> Self::Next;
 
-    /// A subscriber goes on.
+    /// The event for a subscriber's next step.
     fn watcher(watcher: usize) -> Self::Next;
 
-    /// Plans how it begins.
+    /// Schedules the initial events.
     fn set_out(sim: &mut Sim<Self>);
 
-    /// Plans what goes wrong.
+    /// Schedules the faults.
     fn plan_troubles(sim: &mut Sim<Self>);
 
     fn handle(sim: &mut Sim<Self>, next: Self::Next) -> Outcome;
 
-    /// Nothing breaks any more: now all must become well.
+    /// Stops injecting faults and checks that the servers recover.
     fn finish(sim: &mut Sim<Self>) -> Outcome;
 
-    /// Gives a server what a client wants, and does all it says.
+    /// Passes a client input to a server and processes the resulting outputs.
     fn tell(sim: &mut Sim<Self>, node: u32, input: ClientInput) -> Outcome;
 
-    /// The same, and what it says is done when it goes on.
+    /// Passes a client input to a server, leaving the outputs for the server's next step.
     fn tell_later(sim: &mut Sim<Self>, node: u32, input: ClientInput);
 
-    /// Starts a call on a server that is awake.
+    /// Starts a call (a write without a session) on a server that is not paused.
     fn call(
         sim: &mut Sim<Self>,
         node: u32,
@@ -135,30 +134,30 @@ pub(crate) trait World: Sized {
         token: Option<Token>,
     ) -> Outcome;
 
-    /// The next result of a server's calls.
+    /// Takes the next result of a server's calls.
     fn poll_called(&mut self, node: u32) -> Option<(CallId, Result<Called, Refused>)>;
 
     /// Whether a server believes that it is the webhook sender.
     fn sends_webhooks(&self, node: u32) -> bool;
 
-    /// The servers that run.
+    /// The ids of the running servers.
     fn running(&self) -> Vec<u32>;
 
-    /// The state of one that runs.
+    /// A server's directory, if the server is running.
     fn directory(&self, node: u32) -> Option<&Directory>;
 
-    /// Whether clients may ask all there is.
+    /// Whether clients may use every kind of request.
     fn says_all(&self) -> bool {
         true
     }
 
-    /// Whether reads may be answered from what a server shows, without asking it.
+    /// Whether a server may answer reads from its published state, without asking for a read point.
     fn shows(&self, _node: u32, _now: u64) -> bool {
         false
     }
 }
 
-/// One run.
+/// The state of one simulation run.
 pub(crate) struct Sim<W: World = Cluster> {
     plan: Plan,
     random: Random,
@@ -168,12 +167,12 @@ pub(crate) struct Sim<W: World = Cluster> {
     world: W,
     clients: Vec<Client>,
     watchers: Vec<Watcher>,
-    /// What servers keep for subscribers.
+    /// Each server's state for serving subscriptions.
     fronts: BTreeMap<u32, Front>,
     truth: Truth,
     invariants: Vec<Box<dyn Invariant>>,
     breaking: bool,
-    /// Whether there is nothing more to look at.
+    /// Whether the run has ended early because nothing is left to check.
     is_over: bool,
     last_client_link: u64,
     last_read: u64,
@@ -262,7 +261,7 @@ impl<W: World> Sim<W> {
         Ok(())
     }
 
-    /// Plans this for some time from now on, after so many milliseconds on average; never where that is 0.
+    /// Schedules `next` after a random delay that averages `mean` milliseconds. Does nothing if `mean` is 0.
     fn some_time(&mut self, mean: u64, next: W::Next) {
         if mean > 0 {
             let at = self.now + self.random.between(1, 2 * mean * 1_000);

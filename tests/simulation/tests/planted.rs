@@ -1,9 +1,9 @@
-//! The simulator finds what it must: every planted fault is found within a stated number of seeds, by a
-//! property that does not hold or by an assertion of the core.
+//! Verifies that the simulator detects every planted fault within a stated number of seeds, through an invariant or
+//! an assertion in the replica.
 //!
 //! `cargo xtask test 'planted faults'` prints how many seeds each took.
 
-// What was found, and after how much, is for a person to read.
+// The tests print how each fault was found.
 #![allow(clippy::print_stdout)]
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use rollcall_replica::fault::plant;
 use rollcall_simulation::Kind::{self, *};
 use rollcall_simulation::{Count, Counts, Plan, run};
 
-/// The kind of run that shows each fault, and how many seeds must be enough.
+/// Each fault, the kind of run that exposes it, and the maximum number of seeds.
 const FAULTS: [(Fault, Kind, u64); 47] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
@@ -67,10 +67,10 @@ const FAULTS: [(Fault, Kind, u64); 47] = [
     (RevokedCallApplied, Gateways, 50),
 ];
 
-/// Those that the checker finds sooner: `tests/checker/tests/planted.rs` holds it to them.
+/// Faults that the model checker finds faster. `tests/checker/tests/planted.rs` covers them.
 const BY_THE_CHECKER: [Fault; 3] = [LogByLastEntry, AdmitCountsItself, SupersededPromise];
 
-/// After how many seeds a fault is found, and by what.
+/// Returns the number of seeds needed to find a fault, and the check that found it.
 fn find(fault: Fault, kind: Kind, seeds: u64) -> Option<(u64, String)> {
     plant(Some(fault));
     let found = (0..seeds).find_map(|seed| {
@@ -138,7 +138,7 @@ fn without_a_fault_nothing_is_found() {
     }
 }
 
-/// What happens to disks, even in so few runs.
+/// Disk events that must occur even in a few hundred runs.
 const OF_DISKS: [Count; 11] = [
     Count::LostDisk,
     Count::FailedDisk,

@@ -1,4 +1,4 @@
-//! The program in Rust of the guide for back ends, as `build.rs` finds it there.
+//! The Rust example from the back-end integration guide, as extracted by `build.rs`.
 #![expect(clippy::print_stdout, reason = "it talks to whoever reads the guide")]
 
 include!(concat!(env!("OUT_DIR"), "/sample.rs"));

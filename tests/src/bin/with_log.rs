@@ -1,4 +1,5 @@
-//! Runs a command while somebody is there who keeps logs, for tests that run on gateways: `ROLLCALL_TEST_LOG` says where.
+//! Starts etcd or PostgreSQL and runs a command with its address in `ROLLCALL_TEST_LOG`, so that tests run on
+//! gateways.
 
 use std::process::{Command, ExitCode};
 

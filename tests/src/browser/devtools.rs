@@ -1,7 +1,6 @@
-//! Chromium's DevTools protocol, which its driver passes on, and what it can make happen to a page that
-//! the driver itself cannot: it is hidden, frozen, offline.
+//! Hides or freezes a page, or takes it offline, through the DevTools protocol, because WebDriver cannot.
 //!
-//! Pages see what they would see in a person's browser, events and all.
+//! The page receives the same events as in a user's browser.
 
 use fantoccini::wd::WebDriverCompatibleCommand;
 use http::Method;
@@ -11,13 +10,13 @@ use url::{ParseError, Url};
 use super::Browser;
 
 impl Browser {
-    /// Hides the page, as somebody does who minimises the window.
+    /// Hides the page by minimizing the window.
     pub async fn hide(&self) {
         self.set_window("minimized").await;
         self.wait_true("a hidden page", "return document.hidden").await;
     }
 
-    /// Shows the page again.
+    /// Restores the window, so that the page is visible again.
     pub async fn show(&self) {
         self.set_window("normal").await;
         self.wait_true("a page in view", "return !document.hidden").await;
@@ -29,23 +28,23 @@ impl Browser {
         self.devtools("Browser.setWindowBounds", change).await;
     }
 
-    /// Freezes the page: nothing of its own runs any more. What a test asks of it does.
+    /// Freezes the page. Its own scripts stop, but scripts from the test still run.
     pub async fn freeze(&self) {
         self.devtools("Page.setWebLifecycleState", json!({ "state": "frozen" })).await;
     }
 
-    /// Lets a frozen page go on.
+    /// Resumes a frozen page.
     pub async fn thaw(&self) {
         self.devtools("Page.setWebLifecycleState", json!({ "state": "active" })).await;
     }
 
-    /// Takes the page off the network: it opens no connection any more, and is told so. WebSockets that
-    /// are open stay.
+    /// Takes the page offline: it receives the `offline` event and cannot open connections. Open WebSockets stay
+    /// open.
     pub async fn go_offline(&self) {
         self.set_network(true).await;
     }
 
-    /// Lets the page on the network again.
+    /// Takes the page back online.
     pub async fn go_online(&self) {
         self.set_network(false).await;
     }
@@ -61,7 +60,7 @@ impl Browser {
         self.devtools("Network.emulateNetworkConditions", network).await;
     }
 
-    /// Takes every certificate for good from now on.
+    /// Makes the browser accept any TLS certificate.
     pub async fn trust_everybody(&self) {
         self.devtools("Security.setIgnoreCertificateErrors", json!({ "ignore": true })).await;
     }
@@ -72,7 +71,7 @@ impl Browser {
     }
 }
 
-/// A command with its parameters.
+/// A DevTools command and its parameters, as JSON.
 #[derive(Debug)]
 struct Devtools(String);
 

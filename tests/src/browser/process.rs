@@ -1,6 +1,5 @@
-//! The processes behind a browser: chromedriver on a free port, and the Chromium it starts.
-//!
-//! Owns that all of them are gone in the end, whatever happened; WebDriver itself is the parent's.
+//! Starts chromedriver on a free port, and ensures that it and its Chromium processes are killed when the test
+//! ends.
 
 use std::{
     collections::BTreeSet,
@@ -19,17 +18,17 @@ use tempfile::TempDir;
 
 use crate::{PATIENCE, process::is_alive, server::send_signal};
 
-/// What to do where the browser is missing.
+/// Installation advice for when the browser is missing.
 pub(super) const HOW_TO_INSTALL: &str = "the browser tests need `chromium` and `chromedriver` on \
     the PATH: run `cargo xtask test`, which installs them on Debian, or \
     `apt-get install chromium chromium-driver`";
 
-/// A chromedriver and everything it started.
+/// A chromedriver process and its descendants.
 #[derive(Debug)]
 pub(super) struct Driver {
     child: Child,
     port: u16,
-    /// Profile and temporary files of the browser.
+    /// The browser's profile and temporary files.
     folder: TempDir,
 }
 
@@ -43,8 +42,8 @@ impl Driver {
         Self::try_start().expect("chromedriver says on which port it listens")
     }
 
-    /// Starts a driver; none if it ended at once. It takes a free port of IPv6, and then the same one
-    /// of IPv4, which may be one of a server under test.
+    /// Starts chromedriver, or returns `None` if it exits immediately. It picks a free IPv6 port and then binds the
+    /// same IPv4 port, which a server under test may be using.
     fn try_start() -> Option<Self> {
         let folder = TempDir::with_prefix("rollcall-browser-").expect("a temporary folder");
         let spawned = Command::new("chromedriver")
@@ -63,17 +62,17 @@ impl Driver {
         };
         let lines = BufReader::new(child.stdout.take().expect("standard output is piped"));
         let (sender, port) = mpsc::channel();
-        // It reads to the end, so that the driver never blocks on what it prints.
+        // Drain stdout, so that chromedriver never blocks on it.
         thread::spawn(move || {
             for line in lines.lines().map_while(Result::ok) {
                 if let Some(port) = port_of(&line) {
-                    // Nobody listens any more once the port is known.
+                    // The receiver is dropped once the port is known.
                     let _ = sender.send(port);
                 }
             }
         });
         let port = port.recv_timeout(PATIENCE);
-        // From here on the processes are ended by dropping.
+        // Construct the driver first, so that an early return kills the process.
         let mut driver = Self { child, port: 0, folder };
         driver.port = port.ok()?;
         Some(driver)
@@ -83,7 +82,7 @@ impl Driver {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// What to ask of a new session; chromedriver leaves these switches out, which it adds by itself.
+    /// The capabilities for a new WebDriver session. `without` lists default switches that chromedriver must omit.
     pub(super) fn capabilities(&self, without: &[&str]) -> Value {
         let profile = format!("--user-data-dir={}", self.folder.path().join("profile").display());
         let arguments: Vec<&str> = FLAGS.iter().copied().chain([profile.as_str()]).collect();
@@ -99,10 +98,10 @@ impl Driver {
         })
     }
 
-    /// Kills the driver and all that it started, and waits until they are gone.
+    /// Kills chromedriver and its descendants, and waits for them to exit.
     pub(super) fn kill(&mut self) {
         let mut started = descendants(self.child.id());
-        // An error means that it has ended already. Without it nothing new starts.
+        // Kill chromedriver first, so that it starts nothing new. An error means that it has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
         for &pid in &started {
@@ -125,12 +124,12 @@ impl Drop for Driver {
     }
 }
 
-/// Reads `ChromeDriver was started successfully on port 36123.`
+/// Parses the port from `ChromeDriver was started successfully on port 36123.`
 fn port_of(line: &str) -> Option<u16> {
     line.split_once("started successfully on port ")?.1.trim_end_matches('.').parse().ok()
 }
 
-/// Chromium's executable on the `PATH`.
+/// Finds the Chromium executable on the `PATH`.
 fn chromium() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|folder| folder.join("chromium"));
@@ -140,7 +139,7 @@ fn chromium() -> PathBuf {
         .unwrap_or_else(|| panic!("chromium is missing; {HOW_TO_INSTALL}"))
 }
 
-/// All processes below one, as they are now.
+/// The process ids of all current descendants of `root`.
 fn descendants(root: u32) -> BTreeSet<u32> {
     let parents: Vec<(u32, u32)> = processes().collect();
     let mut found = BTreeSet::from([root]);
@@ -156,23 +155,23 @@ fn descendants(root: u32) -> BTreeSet<u32> {
     }
 }
 
-/// The id of every process with its parent's.
+/// The id and parent id of every process.
 fn processes() -> impl Iterator<Item = (u32, u32)> {
     let entries = fs::read_dir("/proc").expect("Linux has /proc");
     entries.flatten().filter_map(|entry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
-        // After the name, which may hold anything: state, then parent.
+        // The state and parent id follow the process name, which can contain any character.
         let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
         let parent = stat.rsplit(") ").next()?.split(' ').nth(1)?.parse().ok()?;
         Some((pid, parent))
     })
 }
 
-/// How often to try to start a driver.
+/// Number of attempts to start chromedriver.
 const STARTS: usize = 5;
 
-/// What chromedriver adds for tests that want nothing to happen to hidden pages and to those that were
-/// left: without these, Chromium throttles timers and keeps pages for the way back, headless as well.
+/// Default chromedriver switches that disable background throttling and the back/forward cache. Without them, even
+/// a headless Chromium behaves like a user's browser.
 pub(super) const COMFORTS: [&str; 4] = [
     "disable-background-timer-throttling",
     "disable-renderer-backgrounding",
@@ -180,8 +179,8 @@ pub(super) const COMFORTS: [&str; 4] = [
     "disable-back-forward-cache",
 ];
 
-/// Headless, alone and quiet: no service of its own, no first steps, no sandbox (tests run as root
-/// in containers, and see only our own pages).
+/// Flags for a headless Chromium without background services, first-run setup or a sandbox. Tests run as root in
+/// containers and load only their own pages.
 const FLAGS: [&str; 13] = [
     "--headless",
     "--no-sandbox",

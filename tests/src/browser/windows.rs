@@ -1,12 +1,11 @@
-//! Several windows of one browser: pages of one profile, which share storage and channels.
+//! Multiple windows of one browser profile, which share storage and broadcast channels.
 
 use fantoccini::wd::WindowHandle;
 
 use super::Browser;
 
 impl Browser {
-    /// Opens a page in a window of its own, which is the present one from then on. Returns the one
-    /// before and the new one.
+    /// Opens a page in a new window and switches to it. Returns the previous window and the new one.
     pub async fn open_window(&self, url: &str) -> [WindowHandle; 2] {
         let before = self.run("name the window", self.client.window()).await;
         let opened = self.run("open a window", self.client.new_window(false)).await.handle;
@@ -15,8 +14,8 @@ impl Browser {
         [before, opened]
     }
 
-    /// Lets the present page open another one, as somebody who duplicates its tab: that one gets a copy
-    /// of what the tab has stored. Returns both as above.
+    /// Opens a page with `window.open`, which copies the session storage as duplicating a tab does, and switches to
+    /// it. Returns the previous window and the new one.
     pub async fn open_copy(&self, url: &str) -> [WindowHandle; 2] {
         let before = self.run("name the window", self.client.window()).await;
         let known = self.run("name the windows", self.client.windows()).await;
@@ -29,12 +28,12 @@ impl Browser {
         [before, opened]
     }
 
-    /// Closes the present window; another one has to be made the present one then.
+    /// Closes the current window. The caller must then switch to another one.
     pub async fn close_window(&self) {
         self.run("close the window", self.client.close_window()).await;
     }
 
-    /// Makes a window the one that everything else is about.
+    /// Makes `window` the target of later commands.
     pub async fn switch_to(&self, window: &WindowHandle) {
         self.run("switch windows", self.client.switch_to_window(window.clone())).await;
     }

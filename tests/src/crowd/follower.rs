@@ -1,5 +1,4 @@
-//! One who watches and checks each change as it comes: every one once, in order, and nobody gone who
-//! stays.
+//! A subscriber that checks that each change arrives once and in order, and that no permanent user goes offline.
 
 use std::collections::BTreeMap;
 
@@ -9,45 +8,45 @@ use tokio::{sync::watch, task::JoinHandle};
 
 use crate::wire::within;
 
-/// Everybody who is there, by name.
+/// The addresses of all online users, by username.
 pub type Directory = BTreeMap<String, Vec<Address>>;
 
-/// Names of this beginning come and go; all others stay once they are there.
+/// The prefix of users that may go offline. All others must stay online once registered.
 pub const FLEETING: &str = "temp-";
 
-/// Names of this beginning have one device, whose port rises by one with each change.
+/// The prefix of counter users, which have one device whose port increases by one with each change.
 pub const COUNTING: &str = "user-";
 
-/// A watch of everybody, or of those who count.
+/// A checked subscription to all users or to some counter users.
 #[derive(Debug)]
 pub struct Follower {
     filter: Filter,
-    /// The revision to follow to.
+    /// Sends the revision at which the subscriber stops.
     end: watch::Sender<Option<u64>>,
     task: JoinHandle<Followed>,
 }
 
-/// What a follower saw.
+/// What a subscriber observed.
 #[derive(Debug, Default)]
 pub struct Followed {
     pub changes: usize,
-    /// How often the client said that it might have missed something. It also does so where it comes
-    /// to a server that began anew after the last change that this watch was told.
+    /// Number of `Resync` events, which report possibly missed changes. One also occurs when the client reaches a
+    /// server that restarted after this subscription's last change.
     pub resyncs: usize,
     pub directory: Directory,
     pub faults: Vec<String>,
-    /// The last port of each who counts.
+    /// The last port of each counter user.
     counts: BTreeMap<String, u16>,
 }
 
 impl Follower {
-    /// Watches everybody; the subscription must be granted.
+    /// Subscribes to all users, and panics if that fails.
     pub async fn start(client: &Client) -> Self {
         Self::of(client, Filter::All).await
     }
 
-    /// The same with another filter. A prefix has to be of those who count, as only their number
-    /// says without a gap in revisions whether one was missed.
+    /// Subscribes with `filter`. A prefix must select counter users: its revisions have gaps, so only their ports
+    /// can reveal a missed change.
     pub(super) async fn of(client: &Client, filter: Filter) -> Self {
         let events = client.events();
         let watch = client.subscribe(filter.clone()).await.expect("a subscription is granted");
@@ -56,14 +55,14 @@ impl Follower {
         Self { filter, end, task }
     }
 
-    /// Waits until it has seen this revision; what it saw.
+    /// Waits until the subscriber reaches `revision`, and returns its observations.
     pub async fn until(self, revision: u64) -> Followed {
         self.end.send_replace(Some(revision));
         within(&format!("revision {revision} at a follower"), self.task).await.expect("no panic")
     }
 
-    /// Waits until it has seen the last change of whom it watches; what it saw, which has to be this
-    /// directory in the end.
+    /// Waits for the last change that matches the filter, and returns the observations. Records a fault if the view
+    /// differs from the directory `there`.
     pub(super) async fn until_it_shows(self, there: &Directory, revision: u64) -> Followed {
         let wanted = match &self.filter {
             Filter::Prefix(prefix) => {
@@ -74,7 +73,7 @@ impl Follower {
         };
         let revision = match self.filter {
             Filter::All => revision,
-            // They all stay, so that the last change of them stands with one of them.
+            // These users never go offline, so the last matching change is the newest of their revisions.
             _ => newest(&wanted),
         };
         let mut followed = self.until(revision).await;
@@ -123,7 +122,7 @@ impl Followed {
         self.changes += 1;
         let told = change.change.revision.0;
         let name = change.change.username.to_string();
-        // Differences after a resync have revisions of their own, and leave changes out.
+        // The changes that a client derives from a resync skip updates and may share a revision.
         let whole = self.resyncs == 0;
         let follows = match (whole, sees_all) {
             (true, true) => told == seen + 1,
@@ -146,7 +145,7 @@ impl Followed {
     }
 }
 
-/// Users by their names.
+/// Indexes users by username.
 pub fn directory(users: &[User]) -> Directory {
     users.iter().map(|user| (user.username.to_string(), user.addresses.clone())).collect()
 }
@@ -155,13 +154,13 @@ fn cloned((name, addresses): (&String, &Vec<Address>)) -> (String, Vec<Address>)
     (name.clone(), addresses.clone())
 }
 
-/// The revision of the last change that stands in a directory.
+/// The highest revision of any registration in a directory.
 fn newest(directory: &Directory) -> u64 {
     let revisions = directory.values().flatten().map(|address| address.revision.0);
     revisions.max().unwrap_or(0)
 }
 
-/// The first few names that differ.
+/// Describes the first few users that differ between two directories.
 pub fn difference(found: &Directory, wanted: &Directory) -> String {
     let names = found.keys().chain(wanted.keys().filter(|name| !found.contains_key(*name)));
     let differing = names.filter(|name| found.get(*name) != wanted.get(*name)).take(5);

@@ -1,18 +1,18 @@
-//! How long callers waited, by what was done to a server meanwhile.
+//! Call latencies, grouped by the fault that was active at the time.
 
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
-/// One call: when it began, counted from the start, and how long it took.
+/// A call's start time, relative to the start of the workload, and its duration.
 #[derive(Clone, Copy, Debug)]
 pub struct Call {
     pub began: Duration,
     pub took: Duration,
 }
 
-/// What was done when, and what callers waited.
+/// The labeled periods of a test, and the calls made in them.
 #[derive(Debug, Default)]
 pub struct Waits {
-    /// Each with its beginning, in order; it lasts until the next one.
+    /// The label and start time of each period, in order. A period lasts until the next one starts.
     spans: Vec<(&'static str, Duration)>,
     callers: Vec<Caller>,
 }
@@ -23,33 +23,33 @@ struct Caller {
     calls: Vec<Call>,
 }
 
-/// What callers of one kind waited in all spans of one name.
+/// The latencies of one kind of caller in all periods with the same label.
 #[derive(Debug, Default)]
 struct Row {
     calls: Vec<Duration>,
-    /// The longest call of each caller in each span.
+    /// The longest call of each caller in each period.
     longest: Vec<Duration>,
 }
 
 impl Waits {
-    /// From now on this happens to a server.
+    /// Starts a new labeled period.
     pub(super) fn begin(&mut self, name: &'static str, now: Duration) {
         self.spans.push((name, now));
     }
 
-    /// Adds somebody who called; `kind` stands in the table.
+    /// Adds one caller's calls. `kind` labels the caller in the table.
     pub fn add(&mut self, kind: &'static str, calls: Vec<Call>) {
         self.callers.push(Caller { kind, calls });
     }
 
-    /// How long calls took in the spans of this name.
+    /// The durations of all calls in periods labeled `name`.
     pub fn of(&self, name: &str) -> Vec<Duration> {
         let rows = self.rows().into_iter().filter(|((found, _), _)| *found == name);
         rows.flat_map(|(_, row)| row.calls).collect()
     }
 
-    /// The table of all: p50 and p99 of all calls; p50, p99 and the most of each caller's longest in
-    /// one span.
+    /// Formats the latency table: p50 and p99 of all calls, and p50, p99 and maximum of each caller's longest call
+    /// per period.
     pub fn table(&self) -> String {
         let mut table = format!("{:<36}{:<17}longest of each caller\n", "times in ms", "all calls");
         let columns = ["calls", "p50", "p99", "p50", "p99", "max"];
@@ -85,14 +85,14 @@ impl Waits {
         rows
     }
 
-    /// A call that was under way when something began waited because of that.
+    /// A call belongs to the period in which it ends, because a fault also delays calls already in flight.
     fn span_of(&self, call: Call) -> Option<usize> {
         let end = call.began + call.took;
         self.spans.partition_point(|(_, from)| *from <= end).checked_sub(1)
     }
 }
 
-/// The time that such a share of all, in percent, did not exceed; none is no time.
+/// The nearest-rank percentile `share` of `times`, or zero if there are none.
 pub fn percentile(times: &[Duration], share: usize) -> Duration {
     let mut sorted = times.to_vec();
     sorted.sort_unstable();
@@ -100,7 +100,6 @@ pub fn percentile(times: &[Duration], share: usize) -> Duration {
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or_default()
 }
 
-/// A time in milliseconds.
 pub fn millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }

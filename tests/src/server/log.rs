@@ -1,4 +1,4 @@
-//! What a child process writes: its lines one by one, and the last of them for whoever looks into a failure.
+//! Captures a child process's output: as a stream of lines, or as a tail for diagnosing failures.
 
 use std::{
     collections::VecDeque,
@@ -7,19 +7,19 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-/// Reads a pipe to its end, so that the writer never blocks, and passes the lines on.
+/// Sends a pipe's lines to a channel. Always drains the pipe, so that the writer never blocks.
 pub(super) fn follow_lines(pipe: impl Read + Send + 'static) -> mpsc::Receiver<String> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         for line in BufReader::new(pipe).lines().map_while(Result::ok) {
-            // Nobody listens any more once the first line was read.
+            // The receiver may have been dropped.
             let _ = sender.send(line);
         }
     });
     receiver
 }
 
-/// The end of what a process wrote, at most [`LOG_LINES_MAX`] lines.
+/// The last [`LOG_LINES_MAX`] lines that a process wrote.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     lines: Arc<Mutex<VecDeque<String>>>,
@@ -40,14 +40,14 @@ impl Log {
         }));
     }
 
-    /// Waits for the last line of a process that has ended.
+    /// Waits until all output of an exited process has been read.
     pub(super) fn finish(&mut self) {
         for reader in self.readers.drain(..) {
             reader.join().expect("no reader panics");
         }
     }
 
-    /// What follows is of another process.
+    /// Appends the marker that separates the output of two process starts.
     pub(super) fn begin_anew(&mut self) {
         self.finish();
         let mut lines = self.lines.lock().expect("no holder of the log panics");
@@ -61,5 +61,5 @@ impl Log {
 }
 
 const LOG_LINES_MAX: usize = 400;
-/// Stands in a log where a server was started again.
+/// The line that marks a server restart in its captured log.
 pub(super) const ANEW: &str = "--- started again ---\n";

@@ -1,8 +1,8 @@
-//! What clients were told, and what follows from that for everything they are told later.
+//! An online consistency checker: it records every response and checks later ones against them.
 //!
-//! Owns the rules and no client: whoever asks says so before it sends, which fixes what the answer
-//! may not fall behind. An answer that breaks a rule is an error that says which. What holds for
-//! messages alone is in [`messages`].
+//! A client reports each request before sending it, which fixes the oldest state that the response may reflect. A
+//! response that breaks a rule produces an error that describes it. The rules specific to messages are in
+//! [`messages`].
 
 pub mod messages;
 
@@ -15,31 +15,31 @@ use std::{
 
 use serde_json::{Value, json};
 
-/// Everything that clients were told so far.
+/// Everything that clients have observed so far.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// Numbers that were handed out.
+    /// The sequence numbers issued.
     numbers: BTreeSet<u64>,
-    /// The largest revision that any answer or push stated.
+    /// The highest revision in any response or push.
     revision: u64,
-    /// What each name was registered with.
+    /// The registration history of each username.
     people: BTreeMap<String, Series>,
-    /// What each name said.
+    /// The message history of each username.
     speakers: BTreeMap<String, Series>,
-    /// What happened at each revision, as far as anybody was told.
+    /// The write at each observed revision.
     steps: BTreeMap<u64, Step>,
-    /// When the message at each revision was said, as far as anybody was told.
+    /// The `sent_at_ms` of each observed message, by revision.
     times: BTreeMap<u64, u64>,
 }
 
-/// What a writer does under its name: it registers, or it says something.
+/// The kind of a write: a registration or a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Act {
     Registers,
     Says,
 }
 
-/// A name was registered with a value, or said it.
+/// One write: a username was registered with a value, or sent it as a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Step {
     act: Act,
@@ -47,54 +47,56 @@ struct Step {
     value: u64,
 }
 
-/// All that one name does of one kind. One writer owns it, and its value grows with every write.
+/// The writes of one kind under one username. A single writer owns them, and each write increments the value.
 #[derive(Debug, Default)]
 struct Series {
-    /// The newest value that a write was sent for.
+    /// The newest value sent.
     sent: u64,
-    /// The newest value that was acknowledged, or that anybody was shown.
+    /// The newest value that was acknowledged or observed by any client.
     known: u64,
-    /// At which revision each value was written, as far as that was said.
+    /// The revision at which each value was written, where known.
     revisions: BTreeMap<u64, u64>,
     /// The values whose writes were acknowledged.
     acknowledged: BTreeSet<u64>,
 }
 
-/// A write that is being sent, perhaps again and again.
+/// A write in flight, possibly across retries.
 #[derive(Clone, Debug)]
 pub struct Write {
     step: Step,
     after: u64,
 }
 
-/// A lookup that is being sent, once.
+/// A lookup in flight. Each attempt needs a new one.
 #[derive(Clone, Debug)]
 pub struct Lookup {
     after: u64,
     known: BTreeMap<String, u64>,
 }
 
-/// What one subscriber was told.
+/// The events that one subscriber has received.
 #[derive(Clone, Debug, Default)]
 pub struct Feed {
-    /// The revision up to which it was told everything.
+    /// The revision up to which the subscriber is current.
     pub since: u64,
-    /// The revisions of what it was told one by one.
+    /// The revisions received as individual events.
     told: BTreeSet<u64>,
-    /// Of which kind, and at which revisions, it need not have been told one by one.
+    /// For each kind of write, the revision ranges that the subscriber was allowed to skip, such as those covered
+    /// by a snapshot.
     gaps: Vec<(Act, Range<u64>)>,
 }
 
-/// What is wrong, if anything is.
+/// The result of a check, with a description of any violation.
 pub type Verdict = Result<(), String>;
 
 impl Ledger {
-    /// The largest number handed out so far; one that is asked for from now on is larger.
+    /// The highest sequence number issued so far. Any later request must get a higher one.
     pub fn ask_number(&self) -> u64 {
         self.numbers.last().copied().unwrap_or(0)
     }
 
-    /// Takes in `SequenceNumber` for a request before whose first copy [`Self::ask_number`] said so.
+    /// Checks a `SequenceNumber` reply. `after` is the result of [`Self::ask_number`] before the request's first
+    /// attempt.
     pub fn take_numbers(&mut self, after: u64, payload: &Value) -> Verdict {
         let (first, count) = (number(payload, "first")?, number(payload, "count")?);
         for number in first..first + count {
@@ -104,12 +106,12 @@ impl Ledger {
         Ok(())
     }
 
-    /// The next registration of a name.
+    /// Starts the next registration of a username.
     pub fn write(&mut self, name: &str) -> Write {
         self.next_write(Act::Registers, name)
     }
 
-    /// Takes in the answer to a write, each time that it is answered.
+    /// Checks the reply to a write. Call it for every reply, including those to retries.
     pub fn acknowledge(&mut self, write: &Write, payload: &Value) -> Verdict {
         let Write { step, after } = write;
         let revision = number(payload, "revision")?;
@@ -121,13 +123,13 @@ impl Ledger {
         Ok(())
     }
 
-    /// A lookup of all names that anything was written to.
+    /// Starts a lookup of all usernames written so far.
     pub fn lookup(&self) -> Lookup {
         let known = self.people.iter().map(|(name, person)| (name.clone(), person.known));
         Lookup { after: self.revision, known: known.collect() }
     }
 
-    /// Takes in `UserAddress`.
+    /// Checks a `UserAddress` reply.
     pub fn answer(&mut self, lookup: &Lookup, payload: &Value) -> Verdict {
         let revision = number(payload, "revision")?;
         check(revision >= lookup.after, || {
@@ -139,8 +141,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Takes in `Subscribed` to all names with the prefix of the names written to; `lookup` was made
-    /// before it was sent.
+    /// Checks the `Subscribed` reply of a subscription that covers all written usernames. `lookup` must have been
+    /// created before the request was sent.
     pub fn subscribed(&mut self, feed: &mut Feed, lookup: &Lookup, payload: &Value) -> Verdict {
         let revision = number(payload, "revision")?;
         check(payload["more"] != true, || "more people than this was made for".to_owned())?;
@@ -163,7 +165,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Takes in a change or a message that was pushed; returns its revision.
+    /// Checks a pushed change or message, and returns its revision.
     pub fn push(&mut self, feed: &mut Feed, message: &Value) -> Result<u64, String> {
         let revision = number(&message["payload"], "revision")?;
         check(revision > feed.since, || {
@@ -174,7 +176,7 @@ impl Ledger {
         } else {
             self.see_change(message, revision)?;
         }
-        // All that the writers do is due to every subscriber, in one order.
+        // Every subscriber must receive every write, in the same order.
         let skipped = self.steps.range(feed.since + 1..revision).next();
         check(skipped.is_none(), || format!("{message} was pushed before {skipped:?}"))?;
         feed.since = revision;
@@ -182,28 +184,28 @@ impl Ledger {
         Ok(revision)
     }
 
-    /// The revision of the newest write that anybody was told of.
+    /// The revision of the newest observed write.
     pub fn newest_write(&self) -> u64 {
         self.steps.last_key_value().map_or(0, |(revision, _)| *revision)
     }
 
-    /// The largest revision that was stated.
+    /// The highest revision observed.
     pub const fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// How many registrations were acknowledged.
+    /// Number of acknowledged registrations.
     pub fn writes(&self) -> usize {
         self.people.values().map(|series| series.acknowledged.len()).sum()
     }
 
-    /// How many numbers were handed out.
+    /// Number of sequence numbers issued.
     pub fn numbers(&self) -> usize {
         self.numbers.len()
     }
 
-    /// Whether a subscriber was told every write, after all writes were acknowledged. That it was told
-    /// none twice, and nothing else, was checked as it was told.
+    /// Checks that a subscriber received every write, once all are acknowledged. Duplicate and unexpected events
+    /// were already checked on arrival.
     pub fn compare(&self, feed: &Feed) -> Verdict {
         let excused = |act: Act, revision: &u64| {
             feed.gaps.iter().any(|(of, gap)| *of == act && gap.contains(revision))
@@ -222,7 +224,7 @@ impl Ledger {
         Write { step, after: self.revision }
     }
 
-    /// Checks what is shown of all names, at one revision.
+    /// Checks the values of all usernames in a lookup or snapshot at `revision`.
     fn show(&mut self, lookup: &Lookup, shown: &Shown, revision: u64) -> Verdict {
         for (name, known) in &lookup.known {
             let (value, written) = shown.get(name).copied().unwrap_or((0, 0));
@@ -246,7 +248,7 @@ impl Ledger {
         self.see(&Step { act: Act::Registers, name, value }, revision)
     }
 
-    /// Somebody was told that this happened at a revision.
+    /// Records that a client observed `step` at `revision`, and checks it against earlier observations.
     fn see(&mut self, step: &Step, revision: u64) -> Verdict {
         let Step { value, .. } = *step;
         let series = self.series(step)?;
@@ -288,11 +290,11 @@ impl fmt::Display for Step {
     }
 }
 
-/// Of each name that is shown, its value and the revision it was written at.
+/// For each username in a response, its value and the revision at which it was written.
 type Shown = BTreeMap<String, (u64, u64)>;
 
 impl Write {
-    /// The payload that writes it.
+    /// The request payload for this write.
     pub fn payload(&self) -> Value {
         let Step { act, name, value } = &self.step;
         match act {
@@ -306,25 +308,25 @@ impl Write {
 }
 
 impl Lookup {
-    /// The payload that asks for it.
+    /// The request payload for this lookup.
     pub fn payload(&self) -> Value {
         json!({ "usernames": self.known.keys().collect::<Vec<_>>() })
     }
 
-    /// Whether there is anything to ask for.
+    /// Whether the lookup has no usernames.
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
 }
 
-/// The address that stands for a value.
+/// Encodes a value as an IP address and port.
 fn address_of(value: u64) -> (Ipv4Addr, u16) {
     let (high, low) = (value / PORTS, value % PORTS);
     let high = u32::try_from(high).expect("no test writes that often");
     (Ipv4Addr::from(u32::from(BASE) + high), low as u16 + 1)
 }
 
-/// The value whose address an object has.
+/// Decodes the value from an object's `ip` and `port`.
 fn value_at(object: &Value) -> Result<u64, String> {
     let ip: Option<Ipv4Addr> = object["ip"].as_str().and_then(|ip| ip.parse().ok());
     let high = ip.and_then(|ip| u32::from(ip).checked_sub(u32::from(BASE)));
@@ -362,7 +364,7 @@ fn check(holds: bool, fault: impl FnOnce() -> String) -> Verdict {
 }
 
 const BASE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 0);
-/// How many values share an IP address.
+/// Number of values encoded per IP address.
 const PORTS: u64 = 30_000;
 
 #[cfg(test)]

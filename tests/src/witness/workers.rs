@@ -1,8 +1,7 @@
-//! The clients of a witness: writers that move about, readers that stay with one server, subscribers
-//! that follow from server to server.
+//! The workload's clients: writers and subscribers that move between servers, and one reader per server.
 //!
-//! Each says to the ledger what it asks before it asks, and what it heard when it heard it. A fault
-//! ends it.
+//! Each reports requests to the ledger before sending them, and responses on arrival. A client exits when it
+//! detects a violation.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +17,7 @@ use crate::{
     roaming::{ATTEMPT, Heard, Link, PAUSE, Place, Roaming, Trouble, refusal},
 };
 
-/// One client, by its number; a reader by its server.
+/// Identifies a client: writers and subscribers by index, and readers by server id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Worker {
     Writer(usize),
@@ -26,8 +25,8 @@ pub(super) enum Worker {
     Follower(usize),
 }
 
-/// Writes a name of its own, takes numbers and says something now and then, wherever it is served.
-/// Gives back the client: what it wrote stands for as long as that has a link.
+/// Runs a writer, which registers its own username, requests sequence numbers and sometimes sends a message, on any
+/// available server. Returns the client, because its registration lasts only while it stays connected.
 pub(super) async fn write(
     shared: Arc<Shared>,
     number: usize,
@@ -41,7 +40,7 @@ pub(super) async fn write(
         let Some(phase) = shared.phase() else { break };
         if round.is_multiple_of(ROUNDS_AT_A_SERVER) {
             client.move_on();
-            // As if the answer had been lost: it is said once all the same.
+            // Resend the last message as if its reply had been lost. It must still be applied only once.
             if let Some((id, message)) = &last_said {
                 say(&shared, &mut client, Some(*id), message).await?;
             }
@@ -70,10 +69,10 @@ pub(super) async fn write(
     Ok(client)
 }
 
-/// Says a message, or says it again under the id that its request had; returns that id.
+/// Sends a message, or resends it under the request id `id`. Returns the request id.
 ///
-/// No refusal is right here, `not_owner` neither: the name was registered by the same session, and where
-/// a server has lost that, [`Roaming`] reports it as soon as it is back.
+/// Any error reply is a violation, even `not_owner`: the same session registered the username, and [`Roaming`]
+/// reports a lost session when it reconnects.
 async fn say(
     shared: &Shared,
     client: &mut Roaming,
@@ -90,7 +89,7 @@ async fn say(
     Ok(reply["id"].as_u64().expect("it answers a request"))
 }
 
-/// Looks up all names at one server, again and again.
+/// Runs a reader, which repeatedly looks up all usernames on one server.
 pub(super) async fn read(shared: Arc<Shared>, place: Place) -> Verdict {
     let worker = Worker::Reader(place.id);
     let mut link = None;
@@ -113,7 +112,7 @@ pub(super) async fn read(shared: Arc<Shared>, place: Place) -> Verdict {
     Ok(())
 }
 
-/// Has one server tell everything it knows: all names, and what was said lately.
+/// Checks one server's whole state: all usernames and the recent messages.
 pub(super) async fn read_once(shared: &Shared, place: Place) -> Verdict {
     let deadline = Instant::now() + PATIENCE;
     while let Err(trouble) = read_all(shared, place).await? {
@@ -143,7 +142,7 @@ async fn read_at(
     id: u64,
 ) -> Result<Result<(), Trouble>, String> {
     if link.is_none() {
-        // Without a name: it reads only, so that a server that is cut off keeps the link.
+        // Connect without a client id, so that a partitioned server keeps this read-only connection open.
         *link = Link::open(place, None).await;
     }
     let Some(open) = link else { return Ok(Err(Trouble::Unreachable)) };
@@ -166,7 +165,8 @@ async fn read_at(
     answer.map(Ok).map_err(|fault| format!("server {}: {fault}", place.id))
 }
 
-/// Follows all changes and messages of the witness's names from server to server, to the end.
+/// Runs a subscriber, which follows all changes and messages of the workload and resumes on the next server after a
+/// failure.
 pub(super) async fn follow(
     shared: Arc<Shared>,
     number: usize,
@@ -189,7 +189,7 @@ pub(super) async fn follow(
     Ok(feed)
 }
 
-/// Follows on one link until that fails; none where the end has come.
+/// Subscribes on one connection and returns why it failed, or `None` when the workload has finished.
 async fn follow_at(
     shared: &Shared,
     number: usize,
@@ -257,7 +257,7 @@ async fn subscribe(
     Ok(Ok(()))
 }
 
-/// Whether a subscriber has been told everything, and nothing more will come.
+/// Whether the writers have finished and the subscriber has received their last write.
 fn has_ended(shared: &Shared, feed: &Feed) -> bool {
     matches!(shared.progress().stage, Stage::Draining(newest) if feed.since >= newest)
 }
@@ -266,13 +266,13 @@ fn expect(kind: &str, reply: &Value) -> Verdict {
     if reply["type"] == kind { Ok(()) } else { Err(format!("{kind} was due, and came {reply}")) }
 }
 
-/// What all names of a witness begin with.
+/// The prefix of all usernames in the workload.
 const PREFIX: &str = "witness-";
-/// After so many rounds a writer moves to another server for no reason at all.
+/// A writer switches servers after this many rounds, even without a failure.
 const ROUNDS_AT_A_SERVER: u64 = 40;
-/// A writer talks once in so many rounds. Each takes longer than [`PACE`], so that it says less than a
-/// session may.
+/// A writer sends one message per this many rounds. Each round takes longer than [`PACE`], so it stays below the
+/// session's rate limit.
 const ROUNDS_A_MESSAGE: u64 = 6;
-/// Between two requests of one client. Not for anything to happen: without it the clients would take
-/// the time of the processor that the servers need to stay in touch.
+/// The pause between a client's rounds. Without it, the clients would take the CPU time that the servers need for
+/// heartbeats.
 const PACE: Duration = Duration::from_millis(4);

@@ -60,7 +60,7 @@ async fn shows(page: &Browser, css: &str, expected: &str) {
     page.wait_equal(css, &script, expected).await;
 }
 
-/// Fails on console errors, except those about a killed server and those that contain an expected text.
+/// Fails on browser console errors, except failed WebSocket connections and errors that contain an expected text.
 async fn assert_no_errors(page: &Browser, expected: &[&str]) {
     let mut errors = page.complaints().await;
     errors.retain(|error| !error.contains("WebSocket connection to"));

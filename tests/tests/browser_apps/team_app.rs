@@ -81,7 +81,7 @@ fn the_guide_quotes_the_application() {
         "app.py realtime.py rollcall.toml src/main.jsx src/Workspace.jsx src/Chat.jsx".split(' ');
     let source: String =
         files.map(|file| compact(&read(&format!("examples/team-app/{file}")))).collect();
-    // The first block is the command that starts it.
+    // Skip the first code block, which is the command that starts the application.
     for block in read("docs/guides/team-app.md").split("```").skip(3).step_by(2) {
         let (_language, code) = block.split_once('\n').expect("the block has code");
         assert!(source.contains(&compact(code)), "{code}");
@@ -104,7 +104,7 @@ async fn sign_in(name: &str, line: &str) -> Browser {
     page
 }
 
-/// Returns the room's messages.
+/// Ann invites Bob and both chat. Returns the room's messages.
 async fn invite_and_chat(ann: &Browser, bob: &Browser) -> Vec<String> {
     submit(ann, ".invite", "bob").await;
     shows(bob, NOTIFICATION, "ann invited you to Launch").await;
@@ -134,7 +134,7 @@ async fn invite_and_chat(ann: &Browser, bob: &Browser) -> Vec<String> {
     messages
 }
 
-/// Ann sends continuously before, during and after the election. Returns her messages.
+/// Ann sends continuously before, during and after a leader election. Returns her messages.
 async fn send_while_the_leader_dies(
     ann: &Browser,
     bob: &Browser,
@@ -173,7 +173,7 @@ async fn kick(ann: &Browser, bob: &Browser, server: &Node) {
     shows(bob, MESSAGES, "still here").await;
 }
 
-/// Both the back end and Rollcall refuse a user who is not a member.
+/// Asserts that both the back end and Rollcall refuse a user who is not a room member.
 async fn assert_is_locked_out(page: &Browser, room: &str, server: &Node) {
     let path = format!("/api/rooms/{room}");
     assert_eq!(call(page, "GET", &format!("{path}/archive"), "undefined").await, 403);
@@ -185,7 +185,7 @@ async fn assert_is_locked_out(page: &Browser, room: &str, server: &Node) {
     client.refused("GetMessages", json!({ "room": room }), "forbidden").await;
 }
 
-/// Delivers the archived events again. A new leader may do so, but only with the right timing.
+/// Repeats the webhook delivery of the archived events. A new leader may do the same, but only with rare timing.
 async fn redeliver(page: &Browser, room: &str, data: &Path, server: &Node) {
     let events = call(page, "GET", &format!("/api/rooms/{room}/archive"), "undefined").await;
     let status = http::status(server.address, "").await.expect("the server is running");
@@ -207,7 +207,7 @@ async fn submit(page: &Browser, form: &str, text: &str) {
     page.fill(&format!("{form} input"), &format!("{text}\u{e007}")).await;
 }
 
-/// Calls the back end as the page's user. Returns the body, or the status of an error.
+/// Calls the back end as the page's user. Returns the response body, or the HTTP status on an error.
 async fn call(page: &Browser, method: &str, path: &str, body: &str) -> Value {
     page.value(&format!(
         "return fetch('{path}', {{ method: '{method}', body: JSON.stringify({body}), \

@@ -1,5 +1,5 @@
-//! `backup`, `rescue` and `restore`: what was acknowledged comes back, in a new cluster, and nothing that is
-//! handed out comes twice.
+//! `backup`, `rescue` and `restore`: acknowledged state is restored into a new cluster, and no revision or sequence
+//! number repeats.
 
 use std::{
     fs,
@@ -22,14 +22,14 @@ use tokio::{
     time::timeout,
 };
 
-/// Runs a command that must do its work; what it printed.
+/// Runs a command that must succeed, and returns its standard output.
 async fn done(folder: &Path, arguments: &[&str]) -> String {
     let finished = run_with(arguments, &[], folder).await;
     assert_eq!(finished.code, Some(0), "{arguments:?}: {}", finished.stderr);
     finished.stdout
 }
 
-/// Runs a command that must refuse with this status and say all this.
+/// Runs a command that must fail with this exit code and print all these texts to standard error.
 async fn refused(folder: &Path, arguments: &[&str], code: i32, says: &[&str]) -> Finished {
     let finished = run_with(arguments, &[], folder).await;
     assert_eq!(finished.code, Some(code), "{arguments:?}: {}", finished.stderr);
@@ -43,21 +43,21 @@ async fn refused(folder: &Path, arguments: &[&str], code: i32, says: &[&str]) ->
     finished
 }
 
-/// Takes a backup of this server into `folder`, as a JSON object.
+/// Backs up the server into `folder` and returns the command's JSON summary.
 async fn back_up(server: &Server, folder: &Path, file: &str) -> Value {
     let url = server.url();
     let said = done(folder, &["backup", file, "--server", &url, "--json"]).await;
     serde_json::from_str(&said).expect("one JSON object")
 }
 
-/// A server on the folder `data` that was restored to, and a client of it.
+/// Starts a server on the restored directory `data`, and connects a client.
 async fn start_restored(folder: &Path) -> (Running, Client) {
     let arguments = ["serve", "--listen", "127.0.0.1:0", "--data-dir", "data"];
     let mut server = Running::start_in(folder, &arguments, &[]);
     let line = server.line().await;
     let (_, port) = parse_line_of(1, &line).unwrap_or_else(|| panic!("it said {line}"));
     let mut client = Client::at(([127, 0, 0, 1], port).into(), 1).await;
-    // It begins its cluster first, and a busy disk may take longer for that than a lookup waits.
+    // The server bootstraps its cluster first, which on a busy disk can take longer than a lookup's timeout.
     eventually("it has begun", async || {
         let reply = client.request("GetUserAddress", json!({ "usernames": ["nobody"] })).await;
         if reply["type"] == "UserAddress" { Ok(()) } else { Err(reply.to_string()) }
@@ -74,14 +74,14 @@ async fn a_new_cluster_begins_with_what_was_backed_up() {
     assert_eq!(ann.call("GetSequenceNumber", json!({ "count": 7 })).await["first"], 1);
     let taken = back_up(&server, folder.path(), "state.backup").await;
     assert_eq!((&taken["users"], &taken["next_number"]), (&json!(1), &json!(8)), "{taken}");
-    // Handed out after the backup: these must not come again.
+    // These numbers are issued after the backup and must not be issued again.
     let later = ann.call("GetSequenceNumber", json!({ "count": 500 })).await;
     let mut highest = later["first"].as_u64().expect("a number") + 499;
     drop(server);
 
     let said = done(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
     assert!(said.contains("1 user"), "{said}");
-    // It is found again after a restart as well.
+    // The restored state also survives a restart.
     for _ in 0..2 {
         let (server, mut client) = start_restored(folder.path()).await;
         let users = client.lookup(&["ann"]).await;
@@ -98,7 +98,7 @@ async fn a_new_cluster_begins_with_what_was_backed_up() {
     }
 }
 
-/// A folder with `state.backup`, in which a hundred users are.
+/// A directory that contains `state.backup`, a backup of 100 users.
 async fn backup_of_100_users() -> tempfile::TempDir {
     let (server, folder) = (Server::start(), new_directory());
     let mut client = Client::new(&server).await;
@@ -130,15 +130,16 @@ async fn a_cluster_of_three_begins_with_a_backup_at_its_highest_server() {
     }
     cluster.interrupt();
     assert_eq!(cluster.finished().await.code, Some(0));
-    // Any other one would begin without it.
+    // A backup restored on a server without the highest id is refused, since the cluster would start without its
+    // data.
     done(folder.path(), &["restore", "state.backup", "--id", "2", "--data-dir", "other"]).await;
     let second = ["serve", "--id", "2", "--data-dir", "other", "--listen", "127.0.0.1:0"];
     let member = ["--member", "3=ws://127.0.0.1:1/peer"];
     refused(folder.path(), &[&second[..], &member].concat(), 2, &["highest id, 3"]).await;
 }
 
-/// The first leader has the backup alone, and is stopped before the others have copied it: by the time
-/// it goes on they have given it up, and a leader is needed whom they cannot elect yet.
+/// Only the first leader has the restored state, and it is paused or killed before the others copy it. They
+/// consider it down but cannot elect a leader themselves.
 #[tokio::test]
 async fn a_restored_cluster_starts_whatever_becomes_of_its_first_leader() {
     let folder = backup_of_100_users().await;
@@ -174,7 +175,8 @@ async fn a_restored_cluster_starts_whatever_becomes_of_its_first_leader() {
     }
 }
 
-/// Two of three servers are lost with their data, and what they acknowledged is in the folder of the third.
+/// Two of three servers are lost with their data. The acknowledged writes are rescued from the third server's
+/// directory.
 #[tokio::test]
 async fn what_is_left_of_a_lost_majority_begins_a_new_cluster() {
     let (mut cluster, folder) = (Cluster::direct(3, Keeps::OnDisk).await, new_directory());
@@ -226,8 +228,8 @@ async fn what_is_left_of_a_lost_majority_begins_a_new_cluster() {
     assert!(next.as_u64() > Some(highest), "{next} after {highest}");
 }
 
-/// What one client wrote, one after the other, is in a backup up to some point, and all of it that
-/// was answered before.
+/// A backup contains a prefix of one client's sequential writes, including all that were acknowledged before it
+/// began.
 #[tokio::test]
 async fn a_backup_is_of_one_moment() {
     let (cluster, folder) = (Cluster::start(3).await, new_directory());
@@ -315,7 +317,7 @@ async fn no_backup_without_a_leader() {
     assert_eq!(usage.code, Some(2), "{}", usage.stderr);
 }
 
-/// Requests that a proxy passes on come from this machine too: what counts is who can read a file.
+/// Proxied requests also come from loopback, so access depends on being able to read the operator key file.
 #[tokio::test]
 async fn a_backup_is_for_who_can_read_the_key() {
     let folder = new_directory();
@@ -342,7 +344,7 @@ async fn a_backup_is_for_who_can_read_the_key() {
     refused(folder.path(), &ask, 1, &["as the server's user", &file]).await;
 }
 
-/// Anybody on this machine can listen on a free port, and pass on what a server says of its key.
+/// Any local user can listen on a free port and relay a real server's challenge for the operator key.
 #[tokio::test]
 async fn an_impostor_is_not_shown_the_key() {
     let (server, folder) = (Server::start(), new_directory());
@@ -378,7 +380,7 @@ async fn a_server_that_hangs_holds_up_no_backup_and_a_broken_one_leaves_nothing(
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let hangs = format!("ws://{}/ws", listener.local_addr().expect("it listens"));
     done(folder.path(), &["backup", "a", "--server", &hangs, "--server", &server.url()]).await;
-    // It begins to send one, and says no more.
+    // The fake server starts sending a backup and then stalls.
     let ask = ["backup", "b", "--timeout", "60s", "--token", "t", "--server", &hangs];
     let backup = Running::start_in(folder.path(), &ask, &[]);
     let files = || fs::read_dir(folder.path()).expect("it is there").count();
@@ -386,7 +388,7 @@ async fn a_server_that_hangs_holds_up_no_backup_and_a_broken_one_leaves_nothing(
     while files() < 2 {
         let (mut link, _) = listener.accept().await.expect("it is asked");
         let begun = "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nrollcall";
-        // The first one asked whether anybody is there, and has gone.
+        // Ignore write errors: the first connection is only a reachability probe and may be closed already.
         let _ = link.write_all(begun.as_bytes()).await;
         links.push(link);
         let _ = timeout(Duration::from_secs(1), async {
@@ -401,7 +403,7 @@ async fn a_server_that_hangs_holds_up_no_backup_and_a_broken_one_leaves_nothing(
     assert_eq!(files(), 1);
 }
 
-/// Each has a file of its own on the way, and the last one that is whole stays.
+/// Each backup writes its own temporary file, and the last one to complete is kept.
 #[tokio::test]
 async fn two_backups_to_one_file_do_not_meet() {
     let (server, folder) = (Server::start(), new_directory());
@@ -414,7 +416,7 @@ async fn two_backups_to_one_file_do_not_meet() {
     done(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
 }
 
-/// Nobody knows what a server that lost its data had handed out.
+/// A single server that lost its data cannot know which sequence numbers it issued.
 #[tokio::test]
 async fn a_server_of_its_own_does_not_begin_anew_by_being_readmitted() {
     let (mut server, folder) = (Server::on_disk(&[]), new_directory());

@@ -1,12 +1,11 @@
-//! `rollcall bench`: each workload runs against a real server, says what came of it, and fails where
-//! requests do.
+//! `rollcall bench`: each workload runs against a real server, prints a report, and fails if requests fail.
 //!
-//! How much it measures is nobody's business here: the machine may be busy.
+//! The measured values are not checked, because the machine may be busy.
 
 use rollcall_tests::{command::run, server::Server};
 use serde_json::Value;
 
-/// Measures a workload for a second on few links.
+/// Runs a workload for one second on four connections.
 async fn bench(server: &Server, workload: &str, more: &[&str]) -> (Option<i32>, String, String) {
     let url = server.url();
     let small = ["--connections", "4", "--in-flight", "4", "--seconds", "1"];
@@ -56,7 +55,7 @@ async fn people_get_words() {
 
 #[tokio::test]
 async fn requests_that_fail_are_counted_and_the_status_says_so() {
-    // No room for the users that are to be looked up.
+    // The registration limit is too low for the users that the workload registers.
     let server = Server::with(&["--max-registrations", "3"]);
     let (code, stdout, stderr) = bench(&server, "lookup", &["--json"]).await;
     assert_eq!(code, Some(1), "{stdout}{stderr}");

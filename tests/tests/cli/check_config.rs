@@ -1,4 +1,4 @@
-//! `rollcall check-config`: all that is wrong with the settings of a server at once, found as the server finds it.
+//! `rollcall check-config` reports all configuration errors at once, using the same checks as the server.
 
 use std::{
     fs::{self, Permissions},
@@ -12,7 +12,7 @@ use rollcall_tests::{
     server::{Server, new_directory},
 };
 
-/// Writes a certificate that was good until this year, and its key.
+/// Writes a self-signed certificate that expires at the start of the year `until`, and its key.
 fn certify(folder: &Path, name: &str, until: i32) {
     let key = KeyPair::generate().expect("there is randomness");
     let mut wanted = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
@@ -61,7 +61,7 @@ async fn all_that_is_wrong_is_told_at_once_with_its_place() {
     ];
     check(&finished, &faults);
     assert!(!finished.stderr.contains("hush"), "{}", finished.stderr);
-    // A server says the same.
+    // `serve` reports the same errors.
     let arguments = ["serve", "--config", "rollcall.toml", "--open-to-all"];
     check(&run_with(&arguments, &environment, folder).await, &faults);
 }
@@ -107,7 +107,7 @@ async fn what_shows_only_at_the_start_is_found_and_nothing_is_changed() {
     let [cert, key] = ["old.pem", "old-key.pem"].map(|it| folder.join(it).display().to_string());
     let flags = ["--tls-cert", &cert, "--tls-key", &key];
     check(&ask(&flags).await, &["old.pem: certificate expired"]);
-    // The others of its cluster need it all the same.
+    // A server starts despite the expired certificate, because its cluster still needs it.
     Server::with(&flags).says("clients will reject the TLS certificate").await;
 }
 
@@ -127,7 +127,7 @@ async fn for_root_a_file_that_the_server_may_not_read_is_a_fault() {
     let flags: Vec<_> = flags.split(' ').collect();
     let refused = run_with(&flags, &[], folder).await;
     if !is_root {
-        // Others read as who they are.
+        // A user other than root checks the files with their own permissions.
         return check(&refused, &[]);
     }
     check(&refused, &["own-key.pem: Permission denied"]);

@@ -1,4 +1,4 @@
-//! `serve` and `dev`: the lines they print, how they end, and that each server is its own process.
+//! `serve` and `dev`: their output, their shutdown, and one process per server.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -16,7 +16,7 @@ use tokio::{
     net::TcpStream,
 };
 
-/// A local cluster of one server as it is without being told more. Only its port is free.
+/// Starts `dev` with one server on a free port and otherwise default settings. Returns the server's pid and port.
 async fn dev() -> (Running, u32, u16) {
     let mut dev = Running::start(&["dev", "--base-port", "0", "--size", "1"]);
     let line = dev.line().await;
@@ -43,7 +43,7 @@ async fn dev_runs_its_server_as_a_child_and_ctrl_c_ends_both() {
     client.expect_close(1001).await;
     let finished = dev.finished().await;
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
-    // Where its console is, for the person in front of it; and what tells other commands where it is.
+    // `dev` prints the console's URL and the environment variable for client commands.
     for said in [
         format!("console: http://127.0.0.1:{port}/"),
         format!("export ROLLCALL_SERVER=ws://127.0.0.1:{port}/ws\n"),
@@ -53,7 +53,7 @@ async fn dev_runs_its_server_as_a_child_and_ctrl_c_ends_both() {
     wait_until_gone(pid).await;
 }
 
-/// A local cluster of several servers; the process id and port of each.
+/// Starts `dev` with `size` servers, and returns the pid and port of each.
 async fn dev_of(flags: &[&str], size: u64) -> (Running, Vec<(u32, u16)>) {
     let mut dev = Running::start(&[&["dev", "--base-port", "0"], flags].concat());
     let mut servers = Vec::new();
@@ -164,7 +164,7 @@ async fn dev_lets_a_phone_in_and_says_where() {
     }
     dev.interrupt();
     let said = dev.finished().await.stderr;
-    // A machine that is in no network is reached by itself only.
+    // A machine without a network can only print its loopback address.
     let who = if ip.is_loopback() { "console" } else { "from a phone or another machine" };
     assert!(said.contains(&format!("{who}: http://{place}/")), "{said}");
 }
@@ -200,7 +200,7 @@ async fn a_server_on_all_interfaces_sees_clients_at_their_real_address() {
     let url = line.rsplit(' ').next().expect("a URL");
     let port = url.rsplit(':').next().and_then(|rest| rest.strip_suffix("/ws"));
     let port: u16 = port.and_then(|port| port.parse().ok()).expect("a port");
-    // It prints a URL that can be used on this machine.
+    // The printed URL is usable on this machine.
     assert_eq!(run(&["status", "--server", url]).await.code, Some(0), "{url}");
     let mut client = Client::dial(([127, 0, 0, 1], port).into(), None).await;
     assert_eq!(client.call("Hello", json!({})).await["observed"]["ip"], "127.0.0.1");

@@ -1,4 +1,4 @@
-//! The commands that talk to a cluster: what they print, for people and as JSON, and how they end.
+//! The client commands: their text and JSON output, and their exit codes.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -23,9 +23,9 @@ fn parse(line: &str) -> Value {
     serde_json::from_str(line).unwrap_or_else(|error| panic!("{error} in {line}"))
 }
 
-/// What all servers of these tests are.
+/// The version that every server in these tests reports.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// A URL where nobody listens.
+/// A URL on which no server listens.
 const NOWHERE: &str = "ws://127.0.0.1:1/ws";
 
 #[tokio::test]
@@ -87,11 +87,11 @@ async fn status_shows_the_server() {
     assert_eq!(status["members"][0]["url"], server.url());
 }
 
-/// Waits until `rollcall status` of a server has a line of exactly these words for each, however many
-/// spaces are between them, and ends with 0 only where lookups and writes are answered; returns all that it
-/// says. The lines depend on the status as JSON, which
-/// may have changed meanwhile: then it is asked again. None are expected of a status that is not yet
-/// the one that is waited for.
+/// Waits until `rollcall status` prints every expected line, ignoring spacing, and exits with 0 only if the cluster
+/// is available. Returns its output.
+///
+/// `expected` derives the lines from the JSON status, or returns `None` to keep waiting. The check is repeated if
+/// the leader changes meanwhile.
 async fn status_says(
     cluster: &Cluster,
     id: u64,
@@ -141,7 +141,7 @@ async fn status_shows_the_cluster_and_who_leads_it() {
     })
     .await;
 
-    // By now the one that is asked may lead.
+    // The queried server may have become the leader by now.
     let leader = cluster.leader().await;
     let first = if leader == asked { cluster.others(asked)[0] } else { leader };
     cluster.kill9(first);
@@ -166,7 +166,7 @@ async fn status_shows_the_cluster_and_who_leads_it() {
     assert!(text.contains("\nleader    unknown, epoch "), "{text}");
     assert!(!text.contains(" * "), "nobody leads: {text}");
 
-    // Without its memory it knows no cluster, and says so.
+    // The restarted server has lost its state, so it reports an unknown cluster.
     cluster.restart(last).await;
     let text = status_says(&cluster, last, |_| {
         Some(vec![format!("server {last}, blank"), "cluster unknown".to_owned()])

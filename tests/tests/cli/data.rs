@@ -1,4 +1,4 @@
-//! Where `serve` and `dev` keep their state, and that they find it again.
+//! The data directories of `serve` and `dev`, and recovering state from them.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use rollcall_tests::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-/// Runs `serve` in a folder, takes a number from it and ends it; that number and the cluster's life.
+/// Runs `serve` in a directory, requests one sequence number and stops it. Returns the number and the cluster id.
 async fn serve_once(folder: &Path, flags: &[&str], environment: &[(&str, &str)]) -> (u64, Value) {
     let own = ["serve", "--id", "4", "--listen", "127.0.0.1:0"];
     let mut server = Running::start_in(folder, &[&own, flags].concat(), environment);
@@ -34,7 +34,7 @@ async fn number_and_life(port: u16, id: u64) -> (u64, Value) {
     (number["first"].as_u64().expect("a number"), life)
 }
 
-/// Whether a server has kept something in this folder, which is nobody else's business then.
+/// Asserts that the directory contains a journal and is accessible only to its owner.
 #[track_caller]
 fn assert_kept(folder: &Path) {
     let names: Vec<_> = entries(folder).iter().map(|path| path.display().to_string()).collect();
@@ -79,7 +79,7 @@ async fn serve_in_memory_leaves_nothing_behind() {
     assert_eq!(entries(folder.path()), NOTHING);
 }
 
-/// A local cluster of two that has its temporary files in this folder.
+/// Starts `dev` with two servers, using this directory for temporary files.
 async fn dev(folder: &Path, flags: &[&str]) -> (Running, Vec<u16>) {
     let own = ["dev", "--base-port", "0", "--size", "2"];
     let temporary = folder.display().to_string();
@@ -144,5 +144,5 @@ async fn dev_in_memory_leaves_nothing_behind() {
     assert_eq!(entries(folder.path()), NOTHING);
 }
 
-/// What is in an empty folder.
+/// The entries of an empty directory.
 const NOTHING: [PathBuf; 0] = [];

@@ -1,4 +1,4 @@
-//! `rollcall drain`: what it says, and how it ends. What clients notice is tested in `clients` and `wire`.
+//! The output and exit codes of `rollcall drain`. The `clients` and `wire` tests cover its effect on clients.
 
 use rollcall_tests::{
     command::{Running, run},
@@ -17,7 +17,7 @@ async fn whoever_runs_a_server_may_and_is_told_what_it_means() {
     let mut first = Running::start(&["drain", "--json", "--over", "10m", "--server", &url]);
     assert!(first.line().await.contains("ends_in_ms"));
     server.says("drain requested by operator at 127.0.0.1").await;
-    // Ctrl-C ends the command and nothing else.
+    // Ctrl-C stops the command, but the server continues to drain.
     first.interrupt();
     let first = first.finished().await;
     assert_eq!((first.code, first.stdout.as_str()), (Some(0), ""), "{}", first.stderr);

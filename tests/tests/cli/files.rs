@@ -1,4 +1,5 @@
-//! Files as operators save them, and passwords in rejected settings.
+//! Configuration, key and secret files in various encodings, errors for unusable files, and redaction of passwords
+//! in errors.
 
 use std::{fs, net::TcpListener};
 

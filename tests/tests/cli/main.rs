@@ -1,7 +1,6 @@
-//! The `rollcall` command from outside: exit statuses, JSON and text, settings and where they come from.
+//! Black-box tests of the `rollcall` command: exit codes, JSON and text output, and the sources of settings.
 //!
-//! Each test runs the binary as a user would, against a server of its own. What the protocol does is
-//! the wire tests' business; here it is enough that each command reaches it.
+//! Each test runs the binary as a user would, against its own server. The `wire` tests cover the protocol itself.
 
 mod backup;
 mod bench;

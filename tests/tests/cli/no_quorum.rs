@@ -1,11 +1,10 @@
-//! Commands against a server that reaches none of the others: what it answers by itself, and how
-//! the rest ends.
+//! Commands against a server without a quorum: `status` still works, and the others fail with `no_quorum`.
 
 use rollcall_tests::command::run;
 use rollcall_tests::server::Server;
 use serde_json::Value;
 
-/// One of three servers; the others are not there.
+/// Starts one server of a three-server cluster whose other members are not running.
 fn alone() -> Server {
     let member = |id: u32| format!("{id}=ws://127.0.0.1:{id}/peer");
     Server::with(&["--member", &member(2), "--member", &member(3)])

@@ -1,4 +1,4 @@
-//! `rollcall publish`.
+//! Tests of the `rollcall publish` command.
 
 use rollcall_tests::{
     command::{run, run_fed},

@@ -83,7 +83,7 @@ async fn off_loopback_apps_alone_do_not_admit_native_clients() {
     assert!(both.code == Some(2) && both.stderr.contains("omit --pusher"), "{both:?}");
 }
 
-/// The status of a channel list that is signed with `secret`.
+/// Requests the Pusher channel list, signed with `secret`, and returns the HTTP status.
 async fn list(server: &Server, secret: &str) -> u16 {
     let query = format!("auth_key=shop&auth_timestamp={}", now());
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());

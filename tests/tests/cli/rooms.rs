@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// The events that `join --json` printed, without their times.
+/// The events that `join --json` printed, without their timestamps.
 fn events(stdout: &str) -> Vec<Value> {
     let events = stdout.lines().map(|line| serde_json::from_str(line).expect("it is JSON"));
     let timeless = |mut event: Value| {
@@ -31,7 +31,7 @@ async fn a_person_talks_in_the_terminal_while_others_do() {
     let secret = run(&["send", "hall/bob", "psst", "--to", "hall/ann", "--server", &url]).await;
     assert_eq!(secret.code, Some(0), "{}", secret.stderr);
     ann.shows("bob (to you): psst").await;
-    // What she had begun is still there.
+    // The half-typed input line survived the incoming messages.
     ann.press("ne\r/to bob psst\r/what\r/who\r");
     ann.shows("message not sent: hall/bob is not registered").await;
     ann.shows("available commands: `/to NAME TEXT` and `/who`").await;

@@ -1,4 +1,4 @@
-//! Flags over environment over file over defaults, and errors that name file and key.
+//! Settings precedence (flags, environment, file, defaults), and errors that name the file and key.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-/// Starts a server with these settings and returns what it says in its `Welcome`.
+/// Starts a server with these settings and returns its `Welcome` payload.
 async fn welcome(arguments: &[&str], environment: &[(&str, &str)]) -> serde_json::Value {
     let arguments = [&["serve", "--listen", "127.0.0.1:0"], arguments].concat();
     let mut server = Running::start_with(&arguments, environment);
@@ -158,7 +158,7 @@ async fn client_commands_take_their_settings_from_the_environment_too() {
     assert_eq!(finished.code, Some(1), "{}", finished.stderr);
     let advice = "(unauthenticated); check --token or ROLLCALL_TOKEN";
     assert!(finished.stderr.contains(advice), "{}", finished.stderr);
-    // So do commands that have commands of their own.
+    // Subcommands such as `member list` also read the environment.
     let finished = run_with(&["member", "list"], &environment, directory.path()).await;
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
     assert!(finished.stdout.contains(&url), "{}", finished.stdout);

@@ -1,4 +1,5 @@
-//! Who may do what, by the commands alone: tokens made and explained, a session ended, TLS.
+//! Authentication and authorization from the command line: creating and explaining tokens, ending sessions, and
+//! TLS.
 
 use std::path::Path;
 
@@ -9,12 +10,12 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-/// Runs `rollcall token` where the servers' file is.
+/// Runs `rollcall token` in the directory of the server's configuration file.
 async fn token(directory: &Path, arguments: &[&str]) -> Finished {
     run_with(&[&["token"], arguments].concat(), &[], directory).await
 }
 
-/// What it prints where all is well.
+/// Asserts that the command succeeded and returns its standard output.
 fn said(finished: &Finished) -> &str {
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
     finished.stdout.trim_end()

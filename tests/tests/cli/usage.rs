@@ -1,4 +1,4 @@
-//! Help that teaches, and wrong command lines: exit 2 with what would be right, on standard error.
+//! Help output, and usage errors, which exit with 2 and explain the fix on standard error.
 
 use std::process::Command;
 
@@ -67,7 +67,7 @@ async fn the_version_is_told() {
         let said = Command::new("git").args(words).output().ok().filter(|it| it.status.success());
         said.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned())
     };
-    // A source package is of no commit that anybody could name.
+    // A build from a source package has no commit id.
     let commit = rest.strip_prefix(" (").and_then(|rest| rest.strip_suffix(')'));
     match git(&["rev-parse", "--show-prefix"]).as_deref() {
         Some("tests/") => {
@@ -76,7 +76,7 @@ async fn the_version_is_told() {
         }
         _ => assert_eq!(rest, ""),
     }
-    // Servers say the same of themselves.
+    // A server reports the same version and commit in its metrics.
     let server = Server::start();
     let (version, commit) = (env!("CARGO_PKG_VERSION"), commit.unwrap_or_default());
     let built = format!("rollcall_build_info{{version=\"{version}\",commit=\"{commit}\"}}");
@@ -176,7 +176,7 @@ async fn client_commands_try_the_three_servers_of_dev_unless_told_otherwise() {
     let default = "[default: ws://127.0.0.1:7101/ws ws://127.0.0.1:7102/ws ws://127.0.0.1:7103/ws]";
     for command in ["connect", "lookup", "sequence", "watch", "status", "bench"] {
         let help = run(&[command, "--help"]).await.stdout;
-        // As one line: help breaks where the terminal ends.
+        // Join the lines, because help text wraps at the terminal width.
         let words = help.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(words.contains(default), "{command}:\n{help}");
     }

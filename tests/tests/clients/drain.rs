@@ -1,5 +1,4 @@
-//! A server is drained: its clients leave it one after the other, miss nothing, and keep away for as long as they were
-//! told.
+//! Draining a server: its clients move away gradually, miss no event, and stay away for the requested time.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,10 +14,10 @@ use rollcall_tests::{
     wire::eventually,
 };
 
-/// Each client has a link to each of three servers.
+/// Each client has one connection to each of the three servers.
 const SOCKETS_EACH: u64 = 3;
 
-/// Connects so many clients that come back quickly, each of which registers a user.
+/// Connects `count` clients with short reconnect delays, and registers one user on each.
 async fn connect(cluster: &Cluster, count: u64) -> Vec<Client> {
     let seeds = urls(cluster);
     let connect = async |number: u64| {
@@ -37,7 +36,7 @@ async fn connect(cluster: &Cluster, count: u64) -> Vec<Client> {
     clients
 }
 
-/// Waits until a server has the links of so many clients.
+/// Waits until the server has exactly `count` client connections.
 async fn linked(cluster: &Cluster, id: u64, count: u64) {
     eventually("all are linked", async || match links(cluster, id).await {
         links if links == count => Ok(()),
@@ -46,12 +45,12 @@ async fn linked(cluster: &Cluster, id: u64, count: u64) {
     .await;
 }
 
-/// How many links a server has.
+/// The number of client connections on a server.
 async fn links(cluster: &Cluster, id: u64) -> u64 {
     Metrics::of(cluster.server(id)).await.value("rollcall_connections") as u64
 }
 
-/// The revision of each registration, as a client is told.
+/// Looks up the users and returns the revision of each registration.
 async fn revisions(client: &Client, count: u64) -> BTreeMap<String, u64> {
     let names: Vec<String> = (0..count).map(|number| format!("user-{number}")).collect();
     let answer = client.get_user_address(&names).await.expect("an answer");
@@ -82,7 +81,7 @@ async fn the_lead_goes_first_then_the_links_one_after_the_other_and_no_registrat
             assert_eq!(links, size, "it is not drained yet");
             continue;
         };
-        // However slow the machine is, nobody goes too early, nor comes back.
+        // Even on a slow machine, no client is disconnected ahead of schedule or reconnects.
         let due = size * ends_in_ms / 2_000;
         assert!((due.saturating_sub(2)..=left).contains(&links), "{links} after {left}, {due} due");
         assert!(links == size || status["leader"] != leader, "links go while it leads: {status}");
@@ -97,7 +96,7 @@ async fn the_lead_goes_first_then_the_links_one_after_the_other_and_no_registrat
     assert_eq!(finished.stdout, format!("server {leader} has stopped\n"));
     assert!(cluster.server_mut(leader).exited().await.success());
 
-    // Each is the one that was there before, as it was.
+    // Every registration keeps its revision, so none expired or was renewed.
     assert_eq!(revisions(&clients[1], size).await, before);
 }
 
@@ -110,14 +109,14 @@ async fn who_was_sent_away_does_not_come_back_early() {
     let _clients = connect(&cluster, CLIENTS).await;
     let command = drain(&cluster, drained, "10m");
     cluster.server(drained).says("drain requested by operator at 127.0.0.1").await;
-    // In a hurry after all.
+    // SIGTERM cuts the drain short.
     cluster.terminate(drained);
     assert!(cluster.exited(drained).await.success());
     assert_eq!(command.finished().await.code, Some(0));
     cluster.restart(drained).await;
     cluster.is_admitted(drained).await;
 
-    // They do come back to a server that is lost, and look everywhere meanwhile.
+    // Clients do reconnect to a crashed server, which gives them time to try the drained one as well.
     cluster.kill9(other);
     cluster.restart(other).await;
     linked(&cluster, other, CLIENTS).await;

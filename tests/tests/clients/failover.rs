@@ -1,5 +1,5 @@
-//! Servers that fail one at a time, in every way: no call of any client fails, and everybody who watches
-//! is told each change once and in order.
+//! Servers fail one at a time, with each kind of fault. No client request may fail, and every subscriber must
+//! receive each change once and in order.
 
 use rollcall_tests::{cluster::Cluster, crowd::Crowd, fault::Fault};
 
@@ -25,7 +25,7 @@ async fn nothing_fails_while_each_server_is_cut_off_from_the_others() {
     each_in_turn(Fault::Cut).await;
 }
 
-/// Hurts each of three servers and mends it again, while clients call and watch.
+/// Injects and repairs the fault on each of three servers while clients send requests and subscribe.
 async fn each_in_turn(fault: Fault) {
     let mut cluster = Cluster::strict(3, &[]).await;
     let crowd = Crowd::start(&cluster, CALLERS, CALLERS).await;

@@ -1,8 +1,7 @@
-//! The native client on real clusters, whose servers die, stop, are cut off and are restarted under it.
+//! Tests the Rust client against real clusters whose servers are killed, paused, partitioned and restarted.
 //!
-//! What the session does in each case is tested with the session, against a model; here is whether all of
-//! it holds together: client, sockets, servers. With pages beside it, and for minutes, it is tested in
-//! `end_to_end`.
+//! The session state machine has its own tests against a model; these check that client, sockets and servers work
+//! together. The `end_to_end` tests add browsers and longer runs.
 
 mod drain;
 mod failover;

@@ -1,4 +1,4 @@
-//! By which names clients reach servers: seeds of several names, advertised URLs, and those that are dead.
+//! The URLs by which clients reach servers: several seed URLs per server, advertised URLs and unreachable URLs.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ async fn members_are_reached_under_their_advertised_urls() {
     lead(&ways, &cluster);
     let client = connect(vec![cluster.url(1)]).await;
     links_are(&cluster, &[1, 1, 1]).await;
-    // The link of the way is the client's: it has to be opened anew when the way carries nothing.
+    // The client connects through the advertised proxy, so stalling the proxy forces a reconnect.
     let before = opened(&cluster, 2).await;
     ways[1].stall();
     eventually("the link is replaced", async || {
@@ -51,14 +51,14 @@ async fn where_an_advertised_url_is_dead_a_seed_is_used() {
     let (_network, ways, names) = ways();
     let cluster = Cluster::advertised(3, &names, &[]).await;
     lead(&ways, &cluster);
-    // Who dials server 3 by its name is not heard.
+    // Traffic to the advertised URL of server 3 is dropped.
     ways[2].cut();
     let client = connect(vec![cluster.url(1), cluster.url(3)]).await;
     links_are(&cluster, &[1, 1, 1]).await;
     client.get_sequence_number().await.expect("it is served");
     client.close().await;
     links_are(&cluster, &[0, 0, 0]).await;
-    // Nor if it is refused there.
+    // The seed is also used if the advertised URL refuses connections.
     ways[2].lead_to(([127, 0, 0, 1], 9).into());
     ways[2].heal();
     let client = connect(vec![cluster.url(1), cluster.url(3)]).await;
@@ -69,7 +69,7 @@ async fn where_an_advertised_url_is_dead_a_seed_is_used() {
 #[tokio::test]
 async fn who_came_by_one_of_several_names_is_told_the_like_of_the_others() {
     let (_network, ways, names) = ways();
-    // The first of each is for pages: this client could not use it. A URL without a path means /ws.
+    // Each server's first URL is for browsers and unusable by this client. A URL without a path means `/ws`.
     let inside = |url: &String| url.replace("127.0.0.1", "localhost").replace("/ws", "");
     let both = names.iter().map(|(id, url)| (*id, format!("wss://127.1.0.{id},{}", inside(url))));
     let mut cluster = Cluster::advertised(3, &both.collect(), &[]).await;
@@ -102,7 +102,7 @@ async fn a_server_that_began_anew_knows_the_names_of_those_that_it_does_not_hear
     assert_eq!(told, quoted);
 }
 
-/// Ways to three servers, and the URLs of them.
+/// Opens a proxy for each of three servers, and returns the proxies with their URLs.
 pub(crate) fn ways() -> (Network, Vec<Proxy>, BTreeMap<u64, String>) {
     let network = Network::new();
     let ways: Vec<_> = (0..3).map(|_| network.open()).collect();
@@ -111,14 +111,14 @@ pub(crate) fn ways() -> (Network, Vec<Proxy>, BTreeMap<u64, String>) {
     (network, ways, names)
 }
 
-/// Lets each way end at its server.
+/// Points each proxy at its server.
 pub(crate) fn lead(ways: &[Proxy], cluster: &Cluster) {
     for (way, place) in ways.iter().zip(cluster.places()) {
         way.lead_to(place.address);
     }
 }
 
-/// Waits until the servers have so many links of clients.
+/// Waits until the servers have the given numbers of client connections.
 pub(crate) async fn links_are(cluster: &Cluster, wanted: &[u64]) {
     eventually("each server has its links", async || {
         let mut found = Vec::new();
@@ -131,7 +131,7 @@ pub(crate) async fn links_are(cluster: &Cluster, wanted: &[u64]) {
     .await;
 }
 
-/// How many links of clients were opened to a server.
+/// The number of client connections that a server has accepted since it started.
 async fn opened(cluster: &Cluster, id: u64) -> f64 {
     Metrics::of(cluster.server(id)).await.value("rollcall_connections_opened_total")
 }

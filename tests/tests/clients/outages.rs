@@ -1,5 +1,5 @@
-//! No server at all for a while: what is held stands through what is shorter than the grace, and is
-//! made again, and told, after what is longer.
+//! Outages of all servers. Registrations survive an outage shorter than the grace period. After a longer one, the
+//! client renews them and notifies the application.
 
 use futures::StreamExt as _;
 use rollcall_client::{Client, Event, Revision, State};
@@ -18,7 +18,7 @@ async fn an_outage_shorter_than_the_grace_is_not_noticed() {
     let held = Held::begin(&["--heartbeat-ms", "400"]).await;
     let mut events = held.client.events();
     held.ways.iter().for_each(Proxy::cut);
-    // It has to find out by itself that no link carries anything.
+    // The client must detect by itself that all its connections are silent.
     while event(&mut events, state).await == State::Connected {}
     held.ways.iter().for_each(Proxy::heal);
     while event(&mut events, state).await != State::Connected {}
@@ -33,7 +33,7 @@ async fn after_an_outage_longer_than_the_grace_all_is_renewed() {
     let held = Held::begin(&["--session-grace-ms", "500", "--heartbeat-ms", "400"]).await;
     let mut events = held.client.events();
     held.ways.iter().for_each(Proxy::cut);
-    // By then the servers have given it up too, and the grace has passed.
+    // Wait until the servers have dropped the connections and the grace period has passed.
     wire::eventually("she is gone", async || {
         let mut observer = wire::Client::anonymous(held.cluster.server(1)).await;
         if observer.is_online("ann").await { Err("she is there".to_owned()) } else { Ok(()) }
@@ -81,13 +81,13 @@ async fn a_cluster_on_disk_that_was_killed_whole_takes_nobody_with_it() {
     assert_eq!((followed.faults, followed.changes), (vec![], 1), "the marker alone");
 }
 
-/// A client that holds ann and reaches each server by a way that can be cut.
+/// A client that has registered `ann` and reaches each server through a proxy that can be cut.
 struct Held {
     _network: Network,
     ways: Vec<Proxy>,
     cluster: Cluster,
     client: Client,
-    /// At which revision she was registered.
+    /// The revision of `ann`'s registration.
     written: Revision,
 }
 
@@ -102,7 +102,7 @@ impl Held {
         Self { _network: network, ways, cluster, client, written }
     }
 
-    /// Somebody who is told all that happened since she was registered.
+    /// A subscriber that receives every event since `ann` was registered.
     async fn observer(&self) -> wire::Client {
         let mut observer = wire::Client::anonymous(self.cluster.server(1)).await;
         observer.call("Subscribe", json!({ "all": true, "since": self.written })).await;
@@ -110,7 +110,7 @@ impl Held {
     }
 }
 
-/// The next event that `wanted` makes something of.
+/// Waits for the next event for which `wanted` returns `Some`.
 async fn event<T>(
     events: &mut (impl futures::Stream<Item = Event> + Unpin),
     wanted: impl Fn(&Event) -> Option<T>,
@@ -140,7 +140,7 @@ fn renewed(event: &Event) -> Option<String> {
     }
 }
 
-/// The revision at which somebody was registered.
+/// The revision of a user's registration.
 async fn revision_of(client: &Client, name: &str) -> Revision {
     let found = client.get_user_address([name]).await.expect("it is served");
     found.users[0].addresses[0].revision

@@ -1,4 +1,4 @@
-//! Rooms: nobody loses a line while servers go, and who is there is right at every event.
+//! Rooms: no message is lost during server failures, and the member list is correct at every event.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::timeout};
 
-/// What somebody in a room has heard: who said what.
+/// The messages that a room member received, as sender and data.
 type Heard = Vec<(String, Value)>;
 
-/// Speaks until told to stop and listens until all have said that they have, once in the room.
+/// Sends messages until `goes_on` turns false, and receives until every member has sent its final message.
 async fn talk(mut room: Room, own: &str, goes_on: watch::Receiver<bool>) -> Heard {
     let speaker = room.speaker();
     let speak = async {
@@ -52,7 +52,7 @@ async fn nobody_loses_a_line_while_each_server_is_restarted_and_killed() {
         let client = Client::connect(crowd::urls(&cluster)).await.expect("a server welcomes it");
         rooms.push(client.join("hall", name).await.expect("the name is free"));
     }
-    // The first has seen the others come.
+    // Earlier members have received the joins of later ones.
     let [first, second, _] = &mut rooms[..] else { unreachable!("there are three") };
     for (room, others) in [(first, &NAMES[1..]), (second, &NAMES[2..])] {
         for other in others {
@@ -106,7 +106,7 @@ async fn a_user_is_in_a_room_from_several_places() {
     assert_eq!((data["text"].as_str(), to.as_deref()), (Some("psst"), Some("bob")));
     assert_eq!(bob.next().await, Some(RoomEvent::Updated { name: name() }));
 
-    // Somewhere else she takes over the very device.
+    // A third client with ann's token takes over the laptop's device.
     assert_eq!(laptop.next().await, Some(RoomEvent::Updated { name: name() }));
     let device = laptop.members().next().map(|(_, ann)| ann.addresses[0].device.to_string());
     let thief = Client::builder().servers([server.url()]).token("a").connect().await;
@@ -167,7 +167,7 @@ async fn a_cancelled_join_releases_its_reference() {
     assert_eq!(client.get_user_address(["hall/ann"]).await.expect("a response").users, []);
 }
 
-/// Who is in the room, in order.
+/// The room's members, sorted.
 const NAMES: [&str; 3] = ["ann", "bob", "eve"];
-/// Between two lines of one, below what a session may say.
+/// The interval between one member's messages, which keeps it below the session's rate limit.
 const PACE: std::time::Duration = std::time::Duration::from_millis(25);

@@ -1,4 +1,4 @@
-//! The primary links of clients spread over all servers, whichever of them the clients were told of.
+//! Clients spread their primary connections over all servers, whichever seed URL they were given.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use rollcall_client::Client;
 use rollcall_tests::{cluster::Cluster, wire::eventually};
 
 const CLIENTS: usize = 60;
-/// By chance alone fewer are at one of three servers once in ten million runs.
+/// The fewest clients expected per server. Chance alone gives fewer once in ten million runs.
 const LEAST: usize = 5;
 
 #[tokio::test]
@@ -14,7 +14,7 @@ async fn clients_of_one_seed_spread_over_all_servers() {
     let mut cluster = Cluster::start(3).await;
     let clients = connect(&cluster.url(1)).await;
     spread(&clients, &cluster.running()).await;
-    // Who loses its primary link goes to either of the others.
+    // Clients that lose their primary connection spread over both remaining servers.
     cluster.kill9(2);
     spread(&clients, &cluster.running()).await;
 }

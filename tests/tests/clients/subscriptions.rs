@@ -1,4 +1,4 @@
-//! Watches over all that may happen: each change told once and in order, the set right in the end.
+//! Subscriptions under faults: each change arrives once and in order, and the final user set is correct.
 
 use futures::{StreamExt as _, future::join_all};
 use rollcall_client::{Event, Filter, Prefix, Watch};
@@ -16,7 +16,7 @@ use rollcall_tests::{
 
 const CALLERS: usize = 12;
 
-/// One who subscribes while a server is hurt is told everything from there on.
+/// A client that subscribes during a server fault receives every later change.
 #[tokio::test]
 async fn who_comes_during_a_fault_misses_nothing() {
     let mut cluster = Cluster::strict(3, &[]).await;
@@ -34,7 +34,7 @@ async fn who_comes_during_a_fault_misses_nothing() {
     assert!(outcome.followed.iter().all(|one| one.changes > 0), "changes were told");
 }
 
-/// More happens than servers keep while a client is away.
+/// The client misses more changes than the servers retain.
 #[tokio::test]
 async fn after_a_long_absence_the_differences_are_told() {
     let network = Network::new();
@@ -59,7 +59,7 @@ async fn after_a_long_absence_the_differences_are_told() {
         }
     }
     actor.connect_user("moves", here(2)).await.expect("it is served");
-    // Whoever comes back on the old link would be told all that lies in it first.
+    // Discard the old connection, whose buffered events would otherwise be delivered first.
     way.stall();
     way.heal();
     let resync = async { while events.next().await.expect("the client lives") != Event::Resync {} };
@@ -69,7 +69,7 @@ async fn after_a_long_absence_the_differences_are_told() {
         ["stays", "moves", "leaves"].map(str::to_owned).into_iter().chain(others).collect();
     let found = actor.get_user_address(&names).await.expect("it is served");
     shows(&mut watch, &directory(&found.users)).await;
-    // And it goes on from there.
+    // The subscription continues after the resync.
     actor.disconnect_user("moves", None).await.expect("it is served");
     let found = actor.get_user_address(&names).await.expect("it is served");
     shows(&mut watch, &directory(&found.users)).await;
@@ -100,7 +100,7 @@ async fn a_watch_outlives_the_cluster() {
     shows(&mut watch, &there).await;
 }
 
-/// Reads a watch until it shows this.
+/// Reads from a subscription until its user set equals `wanted`.
 async fn shows(watch: &mut Watch, wanted: &Directory) {
     within("the set of the directory", async {
         while directory(watch.users()) != *wanted {

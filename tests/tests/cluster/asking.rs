@@ -1,4 +1,4 @@
-//! Questions that several stories ask of one server.
+//! Request helpers shared by the cluster tests.
 
 use futures::future::join_all;
 use rollcall_tests::{
@@ -8,34 +8,35 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// What a server did with a request that it may not be able to answer.
+/// The outcome of a request to a server that may be unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Said {
-    /// The payload of the reply that was asked for.
+    /// The payload of a successful response.
     Answer(Value),
     /// `no_quorum`: not applied.
     NoQuorum,
     /// `outcome_unknown`: perhaps applied.
     Unknown,
-    /// Nothing: it closed the link, as a server does that is cut off (R34). Perhaps applied.
+    /// No response: the server closed the connection, as a partitioned server does (R34). The request may have been
+    /// applied.
     Closed,
 }
 
 impl Said {
-    /// Whether it told neither a value nor an outcome.
+    /// Whether the server refused with `no_quorum` or closed the connection.
     pub(crate) const fn is_silence(&self) -> bool {
         matches!(self, Self::NoQuorum | Self::Closed)
     }
 }
 
-/// Asks a server for one thing on a link of its own.
+/// Sends one request to a server on a new connection.
 pub(crate) async fn ask(server: &Server, kind: &str, payload: Value) -> Said {
     let mut client = Client::new(server).await;
     let id = client.submit(kind, payload).await;
     hear(&mut client, id, kind).await
 }
 
-/// Waits for what comes of a request.
+/// Waits for the outcome of a request.
 pub(crate) async fn hear(client: &mut Client, id: u64, kind: &str) -> Said {
     let Some(reply) = client.reply_unless_closed(id).await else {
         client.expect_close(4002).await;
@@ -51,12 +52,12 @@ pub(crate) async fn hear(client: &mut Client, id: u64, kind: &str) -> Said {
     Said::NoQuorum
 }
 
-/// Looks a name up at a server.
+/// Looks up one username on a server.
 pub(crate) async fn look_up(server: &Server, name: &str) -> Said {
     ask(server, "GetUserAddress", json!({ "usernames": [name] })).await
 }
 
-/// Looks a name up at a server that will answer, and says at which port it is.
+/// Retries a lookup until the server answers, and returns the user's port.
 pub(crate) async fn port_of(server: &Server, name: &str) -> Option<u64> {
     eventually("the lookup is answered", async || match look_up(server, name).await {
         Said::Answer(answer) => Ok(port(&answer)),
@@ -65,14 +66,14 @@ pub(crate) async fn port_of(server: &Server, name: &str) -> Option<u64> {
     .await
 }
 
-/// The port in a lookup of one name; none if nobody has it.
+/// The port in the response to a single-user lookup, or `None` if the user is offline.
 pub(crate) fn port(answer: &Value) -> Option<u64> {
     answer["users"][0]["addresses"][0]["port"].as_u64()
 }
 
-/// Waits until these servers answer no lookup any more, and know of no leader.
+/// Waits until these servers refuse lookups and know of no leader.
 ///
-/// A lease that was given before the fault lets them answer for a moment, rightly.
+/// A read lease granted before the fault legitimately lets them answer for a short time.
 pub(crate) async fn fall_silent(cluster: &Cluster, ids: &[u64]) {
     join_all(ids.iter().map(async |id| {
         eventually("the server knows that it is alone", async || {
@@ -86,10 +87,9 @@ pub(crate) async fn fall_silent(cluster: &Cluster, ids: &[u64]) {
     .await;
 }
 
-/// Asks each of these servers for everything there is: none answers, neither with a value nor with
-/// an outcome, and none says that it is ready.
+/// Asserts that these servers report not ready and serve no read, write, subscription or `Hello`.
 pub(crate) async fn expect_no_answers(cluster: &Cluster, ids: &[u64]) {
-    // At once, for each may take its time to find that it has no answer.
+    // Run concurrently, because each server may take a while to refuse.
     join_all(ids.iter().map(async |id| {
         let requests = [
             ("GetUserAddress", json!({ "usernames": ["nobody"] })),
@@ -104,7 +104,7 @@ pub(crate) async fn expect_no_answers(cluster: &Cluster, ids: &[u64]) {
         });
         let readiness = async {
             assert!(!cluster.is_ready(*id).await, "server {id} says that it is ready");
-            // What it knows by itself it always says.
+            // `Ping` and `GetStatus` need no quorum and are always answered.
             let mut client = Client::new(cluster.server(*id)).await;
             client.call("Ping", json!({})).await;
             assert_eq!(client.call("GetStatus", json!({})).await["readable"], false);
@@ -114,10 +114,10 @@ pub(crate) async fn expect_no_answers(cluster: &Cluster, ids: &[u64]) {
     .await;
 }
 
-/// Sessions that outlive any story: for registrations whose client has a link only while it writes.
+/// Flags for a grace period longer than any test, for clients that disconnect between writes.
 pub(crate) const LASTING: &[&str] = &["--session-grace-ms", "120000"];
 
-/// Sends a request to these servers in turn until one gives it an outcome.
+/// Retries a request on these servers in turn until it succeeds.
 pub(crate) async fn insist(
     cluster: &Cluster,
     ids: &[u64],

@@ -1,5 +1,5 @@
-//! Whoever knocks at `/peer` and is none of the servers, or is another one than it should be: refused
-//! with a reason, counted, and nobody else is disturbed.
+//! Invalid connections to `/peer` are refused with a reason and counted in the metrics, without disturbing the
+//! cluster.
 
 use std::{net::Ipv4Addr, time::Duration};
 
@@ -13,7 +13,7 @@ use rollcall_tests::{
 };
 use tokio::{net::TcpListener, time::Instant};
 
-/// What a server of a cluster of three says of itself when it dials.
+/// The handshake headers that a server of a three-server cluster sends when it dials a peer.
 #[derive(Clone, Copy)]
 pub(crate) struct Introduction {
     node: &'static str,
@@ -25,7 +25,7 @@ pub(crate) struct Introduction {
 }
 
 impl Introduction {
-    /// A good one: server 3 dials server 1.
+    /// A valid handshake: server 3 dials server 1.
     pub(crate) const GOOD: Self = Self {
         node: "3",
         wanted: "1",
@@ -108,7 +108,7 @@ async fn a_plain_request_is_no_peer() {
     cluster.wait_ready().await;
 }
 
-/// A place that is free: server 3 has died, so whoever says that it is server 3 is believed at first.
+/// Server 3 is dead, so a connection that claims its id passes the handshake.
 #[tokio::test]
 async fn who_talks_garbage_is_shown_the_door() {
     let mut cluster = Cluster::start(3).await;
@@ -135,7 +135,7 @@ async fn who_talks_garbage_is_shown_the_door() {
         let head = link.head().await;
         assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
         link.send(&bytes).await;
-        // It ends the link, whatever it had to say before.
+        // The server closes the connection; ignore anything it sent before.
         link.rest().await;
         eventually("it is counted", async || {
             let refused = refusals(cluster.server(1), "garbage").await - before;
@@ -144,7 +144,7 @@ async fn who_talks_garbage_is_shown_the_door() {
         .await;
         witness.goes_on(&[1, 2]).await;
     }
-    // The real one is welcome all the same.
+    // The real server 3 can still rejoin.
     cluster.restart(3).await;
     cluster.is_admitted(3).await;
     witness.goes_on(&[1, 2, 3]).await;
@@ -157,11 +157,11 @@ async fn servers_that_were_told_something_else_are_kept_out() {
     let mut witness = Witness::start(cluster.places()).await;
     let at = |id, of: u64| format!("{id}=ws://{}/peer", cluster.address(of));
     let cases = [
-        // Somebody started server 3 a second time, elsewhere.
+        // A second process was started with id 3.
         ("duplicate_id", 3, vec![at(1, 1), at(2, 2)]),
-        // Somebody thinks that there are two.
+        // A second server 2 is configured for a two-server cluster.
         ("duplicate_id", 2, vec![at(1, 1)]),
-        // Somebody mixed up addresses.
+        // The addresses of servers 1 and 2 are swapped.
         ("elsewhere", 3, vec![at(1, 2), at(2, 1)]),
     ];
     for (reason, id, members) in cases {
@@ -174,7 +174,7 @@ async fn servers_that_were_told_something_else_are_kept_out() {
             if refused >= 1.0 { Ok(()) } else { Err(format!("{reason}: {}", cluster.log(1))) }
         })
         .await;
-        // It learns of it, for whoever looks for the reason there.
+        // The refused server also logs the refusal, since an operator may look there.
         eventually("it says so", async || match stranger.log().contains("refused by the peer") {
             true => Ok(()),
             false => Err(stranger.log()),
@@ -185,7 +185,7 @@ async fn servers_that_were_told_something_else_are_kept_out() {
     witness.finish(&[1, 2, 3]).await;
 }
 
-/// Server 3 of another cluster with the same members, which finds ours where its own were.
+/// Server 3 of another cluster with the same member ids dials our servers instead of its own peers.
 #[tokio::test]
 async fn a_server_of_another_cluster_is_kept_out() {
     let mut ours = Cluster::start(3).await;
@@ -210,7 +210,7 @@ async fn a_server_of_another_cluster_is_kept_out() {
 }
 
 async fn refused_for(cluster: &Cluster, id: u64, reason: &str) {
-    // Which of the two notices first is chance; the other one is told.
+    // Either side may detect the mismatch first; the other then counts a refusal `by_peer`.
     eventually("it is refused", async || {
         let server = cluster.server(id);
         let refused = refusals(server, reason).await + refusals(server, "by_peer").await;
@@ -219,7 +219,7 @@ async fn refused_for(cluster: &Cluster, id: u64, reason: &str) {
     .await;
 }
 
-/// What is counted is in the log a moment later.
+/// Waits for a log line, which may appear slightly after the metric changes.
 async fn comes_to_say(cluster: &Cluster, id: u64, what: &str) {
     eventually("it says why", async || {
         let log = cluster.log(id);
@@ -228,7 +228,7 @@ async fn comes_to_say(cluster: &Cluster, id: u64, what: &str) {
     .await;
 }
 
-/// Where nobody answers as a server, it is asked again for ever, but not without a pause.
+/// A server redials an unreachable peer indefinitely, with increasing delays.
 #[tokio::test]
 async fn a_server_that_is_not_there_is_dialled_with_patience() {
     const DIALS: usize = 8;
@@ -239,12 +239,11 @@ async fn a_server_that_is_not_there_is_dialled_with_patience() {
     server.listens().await;
     let mut dialled = Vec::new();
     while dialled.len() < DIALS {
-        // Whoever dials finds the connection closed.
+        // Accept the connection and close it at once.
         drop(within("a dial", listener.accept()).await.expect("it is accepted"));
         dialled.push(Instant::now());
     }
-    // The pauses before the last three are 160, 320 and 500 ms; the machine may blur that, but not
-    // to nothing.
+    // The last three delays are 160, 320 and 500 ms. The bound leaves a margin for scheduling noise.
     let waited = dialled[DIALS - 1] - dialled[DIALS - 4];
     assert!(waited > Duration::from_millis(500), "only {waited:?}");
 }

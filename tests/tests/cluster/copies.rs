@@ -1,15 +1,14 @@
-//! Servers so far behind that they copy a snapshot, and links that break meanwhile.
+//! Snapshot transfer to a lagging server, including a connection failure during the transfer.
 
 use rollcall_tests::{cluster::Cluster, server::Server, wire::Client};
 use serde_json::json;
 
-/// How many entries come to be before servers keep a snapshot in their place, and more.
+/// More entries than servers retain before they compact the log into a snapshot.
 const SNAPSHOT_AFTER: usize = 34_000;
-/// So many registrations have some megabytes: many pieces of a snapshot.
+/// Enough registrations for a snapshot of several megabytes, which takes many chunks.
 const REGISTRATIONS: usize = 4_000;
 
-/// One of a few clients that write at once, each with so many requests under way. Its registrations stay
-/// for as long as it does.
+/// Sends one of `parts` shares of the writes, pipelined. The returned client keeps its registrations alive.
 async fn fill(server: &Server, part: usize, parts: usize) -> Client {
     const UNDER_WAY: usize = 200;
     let mut client = Client::new(server).await;
@@ -36,7 +35,7 @@ async fn fill(server: &Server, part: usize, parts: usize) -> Client {
     client
 }
 
-/// R11: what has come of the snapshot when the link breaks comes once only.
+/// R11: snapshot chunks received before the connection broke are not sent again.
 #[tokio::test]
 async fn a_link_that_breaks_in_a_copy_does_not_cost_what_has_come() {
     let mut cluster = Cluster::start(3).await;

@@ -1,4 +1,4 @@
-//! Servers that are killed, the leader or another, and come back with nothing.
+//! Leaders and followers that are killed and restart without any state.
 
 use std::collections::VecDeque;
 
@@ -30,7 +30,7 @@ async fn a_leader_is_killed_and_comes_back_blank() {
     cluster.is_admitted(first).await;
     witness.goes_on(&[1, 2, 3]).await;
 
-    // It is worth as much as any other: with it, the cluster bears the loss of the next leader.
+    // The restarted server votes again, so the cluster tolerates losing the next leader.
     let second = cluster.leader().await;
     cluster.kill9(second);
     witness.goes_on(&cluster.running()).await;
@@ -88,7 +88,7 @@ async fn servers_that_come_back_learn_much_at_once() {
         |number| json!({ "username": name(number), "ip": "::1", "port": 1, "meta": meta }),
     )
     .await;
-    // More than any server keeps one by one.
+    // Write more entries than any server retains in its log.
     let mut counters = Vec::new();
     for id in [1, 2, 3] {
         counters.push(Client::new(cluster.server(id)).await);
@@ -99,8 +99,8 @@ async fn servers_that_come_back_learn_much_at_once() {
             .map(|counter| write_all(counter, "GetSequenceNumber", WRITES / 3, |_| json!({}))),
     )
     .await;
-    // It is some megabytes by now, and the others have to go on while they tell it. In the end,
-    // nobody is left who was there when it happened.
+    // The state is several megabytes, and the cluster must stay available during each transfer. By the end, every
+    // server has received it as a snapshot.
     for id in [3, 2, 1] {
         cluster.kill9(id);
         cluster.restart(id).await;
@@ -127,7 +127,7 @@ async fn a_retry_gets_the_first_number_after_the_leader_died() {
     let follower = cluster.others(leader)[0];
     let mut client = Client::with_id(cluster.server(follower), &id).await;
     let answered = client.call_as(1, "GetSequenceNumber", count.clone()).await;
-    // This one may be applied, or lost with the leader: nobody can tell.
+    // This request may be applied or may be lost with the leader.
     client.submit_as(2, "GetSequenceNumber", count.clone()).await;
     cluster.kill9(leader);
 
@@ -143,7 +143,7 @@ async fn a_retry_gets_the_first_number_after_the_leader_died() {
     }
     assert_eq!(retry(2).await, second);
     assert_eq!(retry(1).await, answered);
-    // Another request is another one.
+    // A new request id gets new numbers.
     assert!(retry(3).await["first"].as_u64() > second["first"].as_u64());
 }
 
@@ -162,7 +162,7 @@ async fn the_leader_is_killed_again_and_again() {
     witness.finish(&[1, 2, 3]).await;
 }
 
-/// Carries out so many writes, as many at a time as a client may have under way.
+/// Performs `count` writes, with as many in flight as a client is allowed.
 async fn write_all(
     client: &mut Client,
     kind: &str,
@@ -181,7 +181,7 @@ async fn write_all(
     }
 }
 
-/// Waits until the oldest write has its outcome; a busy machine may change leaders meanwhile.
+/// Waits for the oldest write to succeed, retrying it because a busy machine may cause an election.
 async fn settle(
     client: &mut Client,
     kind: &str,

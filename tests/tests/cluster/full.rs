@@ -1,5 +1,4 @@
-//! A server that may open few files: clients have what the rest leaves, and shut nobody else out when they
-//! have all of it.
+//! A server with a low open file limit: clients that use up their share do not lock out peers or operators.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -12,7 +11,7 @@ use rollcall_tests::{
 #[tokio::test]
 async fn a_server_full_of_clients_has_room_for_all_others() {
     let mut cluster = Cluster::on_disk(3, &["--threads", "1"]).await;
-    // It dials one of the others, and is dialled by the other one.
+    // Server 2 both dials a peer and is dialled by one.
     let few_files = ["sh", "-c", "ulimit -n 200 && exec \"$0\" \"$@\""];
     cluster.server_mut(2).wrap(few_files.map(str::to_owned).to_vec());
     cluster.restart(2).await;
@@ -30,7 +29,7 @@ async fn a_server_full_of_clients_has_room_for_all_others() {
     };
     assert!(refused.starts_with("HTTP/1.1 503 "), "{refused}");
     assert!(links.len() > 50, "only {} clients have room", links.len());
-    // Nor does it help to say nothing at all.
+    // Connections that send nothing cannot exhaust the file descriptors either.
     let mut silent = Vec::new();
     for _ in 0..50 {
         silent.push(RawLink::connect(cluster.server(2)).await);
@@ -62,7 +61,7 @@ async fn a_server_full_of_clients_has_room_for_all_others() {
     .await;
 }
 
-/// Waits until the full server is linked to another one, or is not.
+/// Waits until server 2 reports the peer as connected or disconnected, according to `linked`.
 async fn sees(cluster: &Cluster, other: u64, linked: bool) {
     let sample = format!("rollcall_member_up{{member=\"{other}\"}}");
     eventually("the full server notices", async || {

@@ -1,9 +1,8 @@
-//! Several servers as one system, on real processes and over real links, while servers die, stop,
-//! are cut off and come back.
+//! Cluster tests with real processes and sockets, in which servers are killed, paused, partitioned and restarted.
 //!
-//! Each module is a kind of fault or a promise; each test is one story with a cluster of its own.
-//! Nearly all have a witness: clients that write, read and watch throughout, and check every answer.
-//! When a leader changes is the servers' affair: no test minds one election more.
+//! Each module covers one kind of fault or guarantee, and each test starts its own cluster. Most run a `Witness`:
+//! clients that write, read and subscribe throughout and check every response. Every test tolerates extra
+//! elections.
 
 mod asking;
 mod bad_peers;

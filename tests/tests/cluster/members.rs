@@ -1,4 +1,4 @@
-//! A cluster that grows, shrinks and moves while clients use it.
+//! Adding and removing servers while clients use the cluster.
 
 use rollcall_client::{Client, Ip, Registration};
 use rollcall_tests::{
@@ -11,7 +11,7 @@ use rollcall_tests::{
 #[tokio::test]
 async fn one_server_becomes_five_then_three_and_nobody_registers_again() {
     let mut cluster = Cluster::direct(1, Keeps::OnDisk).await;
-    // It knows the first server alone, which is gone in the end.
+    // The client's only seed is server 1, which is removed later.
     let ann = Client::builder().servers([cluster.url(1)]).connect().await.expect("it serves");
     let registered = ann.connect_user("ann", Registration::new(Ip::Observed, 1)).await;
     let registered = registered.expect("it is registered");
@@ -23,7 +23,7 @@ async fn one_server_becomes_five_then_three_and_nobody_registers_again() {
         cluster.join(id, Keeps::OnDisk).await;
         witness.goes_on(&[1, 2, 3]).await;
     }
-    // Two go, one of which is dead, and one that is new takes a place.
+    // Remove two servers, one of them dead, then replace server 1 with a new one.
     cluster.kill9(4);
     cluster.leave(4).await;
     cluster.leave(5).await;

@@ -1,5 +1,5 @@
-//! What is said in a cluster: once and in one order while its leader dies, and kept alike by all, also by those that
-//! were away or were all started again.
+//! Messages in a cluster are delivered once and in order despite server failures. All servers retain the same
+//! history, even after restarts.
 
 use futures::future::join_all;
 use rollcall_tests::{
@@ -9,11 +9,11 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// The largest messages, as many as a session may say at once.
+/// Messages per sender, within a session's burst limit at the maximum message size.
 const EACH: u64 = 180;
 const SPEAKERS: [&str; 4] = ["hall/ann", "hall/bob", "hall/eve", "small/tom"];
 
-/// What a server keeps, as who comes now is told it.
+/// The messages that a server retains, as a new subscriber receives them.
 async fn kept(cluster: &Cluster, id: u64) -> Vec<Value> {
     let mut client = Client::new(cluster.server(id)).await;
     let request = client.submit("Subscribe", json!({ "all": true, "messages": 1000 })).await;
@@ -42,7 +42,7 @@ async fn a_flood_of_the_largest_messages_outlives_its_leader_and_is_kept_alike()
         let text = &text;
         async move {
             for n in 0..EACH {
-                // The small room has its say in between.
+                // The small room sends small messages in between.
                 let data = if name == "small/tom" { json!(n) } else { json!([n, text]) };
                 client.call("SendMessage", json!({ "username": name, "data": data })).await;
             }
@@ -121,7 +121,7 @@ async fn who_has_missed_too_many_changes_is_still_told_every_message() {
         if round >= 3 && witness.counts().pictures > 0 {
             break;
         }
-        // Whoever listens there notices late, when the others have long gone on.
+        // Subscribers on the paused server fall behind while the other servers continue.
         cluster.stop(id).await;
         witness.goes_on(&cluster.others(id)).await;
         cluster.cont(id);

@@ -1,4 +1,4 @@
-//! Networks that are cut: which part goes on, what the other says, and that it finds back.
+//! Network partitions: which side stays available, how the other side responds, and recovery after healing.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::asking::{expect_no_answers, fall_silent, look_up};
 
-/// The leader with one more, and the other two.
+/// Splits four servers into the leader with one follower, and the other two.
 async fn halves(cluster: &Cluster) -> (Vec<u64>, Vec<u64>) {
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
@@ -23,7 +23,7 @@ async fn of_four_the_half_with_the_leader_goes_on() {
     let (ours, theirs) = halves(&cluster).await;
     cluster.cut(&ours, &theirs);
     witness.goes_on(&ours).await;
-    // A write was acknowledged since: whatever the others could answer now could be stale.
+    // A write was acknowledged after the partition, so any answer from the other half could be stale.
     for id in &theirs {
         let said = look_up(cluster.server(*id), "nobody").await;
         assert!(said.is_silence(), "server {id} is cut off, and says {said:?}");
@@ -62,7 +62,7 @@ async fn of_four_nobody_goes_on_when_the_leader_of_its_half_dies() {
     let (ours, theirs) = halves(&cluster).await;
     cluster.cut(&ours, &theirs);
     witness.goes_on(&ours).await;
-    // What was acknowledged meanwhile, only the leader and its friend have.
+    // Only the leader and the follower in its half have the writes acknowledged since the partition.
     let leader = cluster.leader_among(&ours).await;
     cluster.kill9(leader);
     let left = cluster.running();
@@ -151,8 +151,8 @@ async fn the_leader_dies_while_another_server_is_cut_off() {
     for _ in 0..3 {
         let leader = cluster.leader().await;
         let others = cluster.others(leader);
-        // It may answer lookups for a moment, and does not hear who leads next: so nobody may write
-        // in that moment.
+        // The isolated server holds a read lease and cannot learn of the new leader, so no write may commit until
+        // that lease expires.
         let cut_off = others[0];
         cluster.isolate(cut_off);
         cluster.kill9(leader);
@@ -183,12 +183,12 @@ async fn a_server_that_is_cut_off_sends_its_clients_away() {
         cluster.isolate(cut_off);
         member.expect_close(4002).await;
         watcher.expect_close(4002).await;
-        // Who has nothing to lose may stay, and is told what is known.
+        // A connection without a session or subscription stays open and can still query the status.
         let status = operator.call("GetStatus", json!({})).await;
         assert_eq!((&status["leader"], &status["readable"]), (&json!(null), &json!(false)));
         operator.call("Ping", json!({})).await;
 
-        // Elsewhere, the client goes on as if nothing had been.
+        // The client resumes its session on another server.
         let other = cluster.leader_among(&cluster.others(cut_off)).await;
         let mut again = Client::with_id(cluster.server(other), member.id()).await;
         again.skip_ids_to(member.last_id());
@@ -200,8 +200,7 @@ async fn a_server_that_is_cut_off_sends_its_clients_away() {
     }
 }
 
-/// Much is on its way when the connection dies without a word: neither side can even say goodbye on
-/// it, and a new one must take its place all the same.
+/// A peer connection stalls with full buffers, so neither side can send a close frame. It must still be replaced.
 #[tokio::test]
 async fn a_link_that_takes_nothing_any_more_is_replaced() {
     const WRITERS: usize = 24;

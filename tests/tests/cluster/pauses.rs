@@ -1,4 +1,4 @@
-//! Servers that are stopped (SIGSTOP) and wake up: processes that know nothing of the time they lost.
+//! Servers that are paused with SIGSTOP and resume unaware of the elapsed time.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -17,7 +17,7 @@ async fn one_of_three_that_is_left_alone_answers_nothing() {
     let mut cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     let leader = cluster.leader().await;
-    // The one that is left has led once, and followed once.
+    // The remaining server is the leader in one round and a follower in the other.
     for left in [leader, cluster.others(leader)[0]] {
         let stopped = cluster.others(left);
         for id in &stopped {
@@ -42,7 +42,7 @@ async fn a_write_that_found_no_quorum_was_not_applied() {
     for id in &stopped {
         cluster.stop(*id).await;
     }
-    // At first the leader does not know that it is alone, and cannot tell what will become of it.
+    // At first the leader does not know that it has lost its quorum, so early writes have an unknown outcome.
     let mut outcomes = Vec::new();
     eventually("the server refuses writes", async || {
         let name = format!("user-{}", outcomes.len());
@@ -87,7 +87,7 @@ async fn a_leader_that_wakes_up_answers_nothing_stale() {
         let taken =
             insist(&cluster, &others, &owner, 2 * round + 2, "GetSequenceNumber", json!({})).await;
 
-        // These lie in its sockets when it wakes, still sure that it leads.
+        // These requests wait in the socket buffers when the old leader resumes, still believing that it leads.
         let mut lookups = Vec::new();
         for _ in 0..20 {
             lookups.push(reader.submit("GetUserAddress", ann()).await);
@@ -97,7 +97,7 @@ async fn a_leader_that_wakes_up_answers_nothing_stale() {
         for lookup in lookups {
             expect_current(&mut reader, lookup, current).await;
         }
-        // And these arrive while it finds out.
+        // These lookups arrive while the old leader is discovering that it was replaced.
         eventually("it answers again", async || {
             let lookup = reader.submit("GetUserAddress", ann()).await;
             let answered = expect_current(&mut reader, lookup, current).await;
@@ -120,7 +120,7 @@ async fn a_follower_that_wakes_up_answers_nothing_stale() {
     let mut reader = Client::anonymous(cluster.server(follower)).await;
     let owner = random_client_id();
     for current in 1..=3 {
-        // It knows what was there before, and holds a lease.
+        // The follower has the previous value and holds a read lease.
         let before = (current > 1).then(|| current - 1);
         assert_eq!(port_of(cluster.server(follower), "ann").await, before);
         cluster.stop(follower).await;
@@ -142,7 +142,7 @@ fn ann() -> Value {
     json!({ "usernames": ["ann"] })
 }
 
-/// Waits for what comes of a lookup of `ann`: her port as it is now, or nothing; says which.
+/// Asserts that a lookup of `ann` returns her current port or `no_quorum`. Returns whether it was answered.
 async fn expect_current(reader: &mut Client, lookup: u64, current: u64) -> bool {
     match hear(reader, lookup, "GetUserAddress").await {
         Said::Answer(answer) => {

@@ -36,7 +36,7 @@ impl Deployment {
         this
     }
 
-    /// The default data directory of a server, as the commands find it.
+    /// The default data directory of a server, where the CLI commands look for it.
     fn directory(&self, id: u64) -> PathBuf {
         self.root.path().join(format!("rollcall-data/{id}"))
     }

@@ -1,5 +1,5 @@
-//! Servers know each other by a secret: whoever lacks it takes nobody's place and learns nothing, also while a
-//! server is missing, and also in between two of them.
+//! Peer authentication with the cluster secret. Without the secret, a connection cannot impersonate a server or
+//! learn anything, even while that server is down or as a man in the middle.
 
 use std::{fs, path::PathBuf};
 
@@ -20,7 +20,7 @@ use crate::bad_peers::{Introduction, refusals};
 const ONE: &str = "5c1d0f7e6a8b49b2a7c3e1d2f4a5b6c7";
 const OTHER: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
-/// A file with secrets.
+/// A temporary cluster secret file.
 struct Secret(TempDir);
 
 impl Secret {
@@ -46,7 +46,7 @@ impl Secret {
 #[tokio::test]
 async fn a_stranger_takes_no_servers_place_and_learns_nothing() {
     let secret = Secret::new(&[ONE]);
-    // On disk: two of three may be gone, and one that comes back still knows what it promised.
+    // Use disks, so that two servers can be down and a restarted one still remembers its votes.
     let mut cluster = Cluster::on_disk(3, &[&secret.flag()]).await;
     let mut witness = Witness::start(cluster.places()).await;
     for missing in [None, Some(3), Some(2)] {
@@ -64,7 +64,7 @@ async fn a_stranger_takes_no_servers_place_and_learns_nothing() {
         assert_eq!(response.status, 400, "{response:?}");
         assert_eq!(response.header("rollcall-node"), None, "{response:?}");
 
-        // Codes of nobody, within TLS.
+        // Send an invalid proof of the secret over TLS.
         let mut stranger =
             tls::dial(server.address(), tls::SERVERS).await.expect("anybody may speak TLS");
         stranger.write_all(&[7; 64]).await.expect("it listens");
@@ -122,7 +122,7 @@ async fn the_secret_changes_without_a_stop() {
         }
         witness.goes_on(&[1, 2, 3]).await;
     }
-    // One that was forgotten stays outside, and the others go on.
+    // A server that still has the old secret is refused, and the others stay available.
     secret.say(&[ONE]);
     cluster.kill9(3);
     cluster.restart(3).await;
@@ -136,7 +136,7 @@ async fn the_secret_changes_without_a_stop() {
     witness.finish(&[1, 2]).await;
 }
 
-/// It passes on whatever it is told, and speaks TLS with both.
+/// The proxy terminates TLS on both sides and forwards everything unchanged.
 #[tokio::test]
 async fn who_is_in_between_is_found_out() {
     let secret = Secret::new(&[ONE]);
@@ -158,13 +158,13 @@ async fn who_is_in_between_is_found_out() {
     assert!(!second.log().contains("leads"), "{}", second.log());
 }
 
-/// It would have all that is known here, and a word in what becomes of it.
+/// An unauthenticated peer could read the whole state and take part in consensus.
 #[tokio::test]
 async fn a_server_without_a_secret_takes_no_strangers_for_servers() {
     let others_reach_it = Server::on_all_interfaces(&["--open-to-all"]);
     let wants_tokens = Server::with_tokens(&[("open-sesame", "ann")], &[]);
     let open = Server::start();
-    // A proxy of this machine may say nothing of whom it speaks for.
+    // A local proxy may forward remote clients without identifying them.
     let trusts_a_proxy = Server::with(&["--trust-proxy=127.0.0.1/32"]);
     let has_a_name = Server::advertised("wss://rollcall.example/ws", &[]);
     let mut by_proxy = Introduction::GOOD;
@@ -197,7 +197,7 @@ async fn a_cluster_that_others_can_reach_needs_a_secret() {
     assert_eq!(refused.code, Some(2), "{}", refused.stderr);
     assert!(refused.stderr.contains("too short"), "{}", refused.stderr);
 
-    // Who gives the secret instead of its file does not find it in a log.
+    // A secret passed by mistake instead of its file path must not appear in the error output.
     let itself = format!("--cluster-secret={ONE}");
     let refused = rollcall_tests::command::run(&[&open[..], &[&itself]].concat()).await;
     assert_eq!(refused.code, Some(2), "{}", refused.stderr);

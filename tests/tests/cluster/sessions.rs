@@ -1,5 +1,4 @@
-//! Sessions that live on several servers: what keeps them alive, what ends them, and that all servers
-//! say so once.
+//! Sessions across servers: what keeps them alive, when they expire, and that every server reports an expiry once.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -8,10 +7,10 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// A grace that is over soon. Where a server was lost it is up to three seconds longer.
+/// Flags for a short grace period. After a server failure it lasts up to three seconds longer.
 const SHORT: &[&str] = &["--session-grace-ms", "500"];
 
-/// One client for each of these servers that is told every change.
+/// Connects one client to each of these servers and subscribes it to all changes.
 async fn watchers(cluster: &Cluster, ids: &[u64]) -> Vec<Client> {
     let mut watchers = Vec::new();
     for id in ids {
@@ -22,7 +21,7 @@ async fn watchers(cluster: &Cluster, ids: &[u64]) -> Vec<Client> {
     watchers
 }
 
-/// Waits until each of the watchers is told that these users are gone, and nothing else before.
+/// Asserts that each subscriber's next events are the expiries of these users, in the same order.
 async fn expect_expiry(watchers: &mut [Client], names: &[&str]) {
     let mut told: Vec<Vec<Value>> = Vec::new();
     for watcher in watchers {
@@ -40,7 +39,7 @@ async fn expect_expiry(watchers: &mut [Client], names: &[&str]) {
     assert!(told.iter().all(|pushes| *pushes == told[0]), "{told:?}");
 }
 
-/// Lets the watchers hear of a user that only this purpose knows: nothing came before it.
+/// Registers a marker user and asserts that its join is each subscriber's next event.
 async fn expect_nothing_more(watchers: &mut [Client], actor: &mut Client, marker: &str) {
     let written = actor.register(marker, 1).await;
     for watcher in watchers {
@@ -62,8 +61,8 @@ async fn a_link_to_a_follower_keeps_a_session_while_the_leader_changes() {
 
     cluster.kill9(leader);
     cluster.leader().await;
-    // Who leaves when the new leader is there is gone when its grace is over; by then, so would be
-    // everybody whom the new leader had taken for gone from the beginning.
+    // Bob disconnects after the election. By the time he expires, any session that the new leader wrongly
+    // considered disconnected would have expired too.
     drop(leaves);
     expect_expiry(&mut watchers, &["bob"]).await;
     expect_nothing_more(&mut watchers, &mut stays, "marker").await;
@@ -80,7 +79,7 @@ async fn with_a_server_go_the_sessions_that_only_it_held() {
         let others = cluster.others(victim);
         let mut lost = Client::new(cluster.server(victim)).await;
         lost.register("ann", 1).await;
-        // She has a second link, on which she neither writes nor says hello.
+        // Bob's client has a second connection, on which it sends neither a write nor `Hello`.
         let mut twofold = Client::new(cluster.server(victim)).await;
         twofold.register("bob", 1).await;
         let mut second = Client::with_id(cluster.server(others[0]), twofold.id()).await;
@@ -124,7 +123,7 @@ async fn who_moves_in_time_keeps_everything() {
         moved.skip_ids_to(moves.last_id());
         let again = moved.call("Hello", json!({ "session": welcome["session"] })).await;
         assert_eq!(again["resumed"], true, "{again}");
-        // As it stands already, this changes nothing.
+        // Repeating an identical registration changes nothing.
         assert_eq!(moved.register("ann", 1).await, written);
         expect_expiry(&mut watchers, &["bob"]).await;
         expect_nothing_more(&mut watchers, &mut moved, "marker").await;
@@ -161,7 +160,7 @@ async fn who_moves_between_servers_that_work_is_never_gone() {
     for watcher in &mut watchers {
         watcher.expect_push("UserConnected").await;
     }
-    // Each time somebody else leaves for good: so every stay is longer than the grace.
+    // Each round waits for another client to expire, so ann stays on each server longer than the grace period.
     for round in 0..3 {
         let home = 1 + (round + 1) % 3;
         let mut next = Client::with_id(cluster.server(home), &id).await;
@@ -196,7 +195,8 @@ async fn with_a_server_that_is_cut_off_go_the_clients_that_do_not_move() {
         let mut watchers = watchers(&cluster, &others).await;
 
         cluster.isolate(cut_off);
-        // Told to go only when the server is sure, and still in time.
+        // The server disconnects the client only once it is sure of the partition, but early enough to resume the
+        // session.
         moves.expect_close(4002).await;
         let home = cluster.leader_among(&others).await;
         let mut moved = Client::with_id(cluster.server(home), moves.id()).await;
@@ -222,7 +222,7 @@ async fn a_name_that_is_held_on_one_server_is_taken_on_all() {
         other.refused("ConnectUser", payload, "username_taken").await;
         other.refused("DisconnectUser", json!({ "username": "ann" }), "not_owner").await;
     }
-    // By another link of hers, on another server, she may end it.
+    // The owner can unregister through another connection to another server.
     let mut elsewhere = Client::with_id(cluster.server(2), owner.id()).await;
     elsewhere.skip_ids_to(owner.last_id());
     elsewhere.unregister("ann").await;

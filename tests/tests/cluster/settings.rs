@@ -1,4 +1,4 @@
-//! Settings of the whole cluster that change while it serves: its servers are restarted one by one.
+//! Changing cluster-wide settings with a rolling restart.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -11,14 +11,15 @@ use serde_json::json;
 async fn settings_change_by_restarting_one_server_after_the_other() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
-    // The leader first: so servers with the old settings and with the new ones lead by turns.
+    // Restart the leader first, so that servers with both old and new settings get to lead.
     let leader = cluster.leader().await;
     let turn: Vec<_> = std::iter::once(leader).chain(cluster.others(leader)).collect();
     for id in turn {
         cluster
             .restart_with(id, &["--session-grace-ms", "54321", "--max-registrations", "3"])
             .await;
-        // One that is refused never would be, and would take the quorum with it when the next one ends.
+        // If peers refused different settings, the server would never be admitted and the next restart would lose
+        // the quorum.
         cluster.is_admitted(id).await;
         witness.goes_on(&[1, 2, 3]).await;
     }
@@ -31,7 +32,7 @@ async fn settings_change_by_restarting_one_server_after_the_other() {
             }
         })
         .await;
-        // The witness has three names.
+        // The witness's three registrations already reach the new limit.
         let mut client = Client::new(cluster.server(id)).await;
         let payload = json!({ "username": "one-more", "ip": "192.0.2.1", "port": 1 });
         failed("overloaded", &client.request("ConnectUser", payload).await);

@@ -1,4 +1,4 @@
-//! Servers that are asked to end (SIGTERM): their clients are told, nothing is lost, the others go on.
+//! Graceful shutdown on SIGTERM: clients are notified, no data is lost, and the other servers stay available.
 
 use rollcall_tests::{cluster::Cluster, wire::Client, witness::Witness};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Clusters of other sizes than three and four: what two cannot do, and what more can.
+//! Fault tolerance of clusters with one, two, five and seven servers.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -44,7 +44,7 @@ async fn of_two_the_follower_never_goes_on_alone() {
     fall_silent(&cluster, &[follower]).await;
     expect_no_answers(&cluster, &[follower]).await;
 
-    // Nor does it help that the leader comes back: it may have acknowledged what it then forgot.
+    // Restarting the leader does not help: it may have acknowledged writes that it lost in the crash.
     cluster.restart(leader).await;
     eventually("they are linked", async || {
         let status = cluster.status(follower).await.expect("it runs");

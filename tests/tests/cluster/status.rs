@@ -1,4 +1,4 @@
-//! How servers see themselves and each other: `GetStatus`, `Welcome`, metrics.
+//! What servers report about themselves and their peers in `GetStatus`, `Welcome` and metrics.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -7,14 +7,14 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// What a server says of another one.
+/// The entry for member `id` in a status response.
 fn member(status: &Value, id: u64) -> &Value {
     let members = status["members"].as_array().expect("a list");
     let found = members.iter().find(|member| member["node"] == id);
     found.unwrap_or_else(|| panic!("no member {id} in {status}"))
 }
 
-/// Waits until every server that runs says so of this one.
+/// Waits until every running server reports this field value for member `id`.
 async fn all_say(cluster: &Cluster, id: u64, field: &str, value: Value) {
     for observer in cluster.running() {
         eventually("the others have noticed", async || {
@@ -87,8 +87,8 @@ async fn all_servers_tell_the_same_story() {
 #[tokio::test]
 async fn the_leader_knows_who_is_behind() {
     let mut cluster = Cluster::start(3).await;
-    // Until the leader takes it for dead, it counts what the other has not heard of. On a machine that
-    // sleeps through that time, once more.
+    // The leader reports a follower's lag only until it considers the follower down. Retry in case a slow machine
+    // misses that window.
     let mut seen_behind = false;
     for _ in 0..ATTEMPTS {
         let leader = cluster.leader().await;
@@ -141,7 +141,7 @@ async fn metrics_show_who_leads_and_what_is_passed_on() {
         for other in cluster.others(id) {
             let sample = format!("rollcall_member_up{{member=\"{other}\"}}");
             assert_eq!(metrics.value(&sample), 1.0, "server {id}: {sample}");
-            // Only the leader knows how far the others are.
+            // Only the leader knows the followers' lag.
             let lag = format!("rollcall_member_lag_entries{{member=\"{other}\"}}");
             assert_eq!(metrics.has(&lag), id == leader, "server {id}: {lag}");
         }
@@ -153,7 +153,7 @@ async fn metrics_show_who_leads_and_what_is_passed_on() {
     assert_eq!(metrics.value(&format!("rollcall_member_up{{member=\"{leader}\"}}")), 0.0);
     assert!(metrics.value("rollcall_elections_total") >= 2.0, "the first leader and this one");
     assert!(metrics.value("rollcall_epoch") > before.value("rollcall_epoch"));
-    // A server alone has no lease, follows nobody, and sends its clients away.
+    // A server without peers loses its lease, has no leader and disconnects its clients.
     let last = cluster.others(leader).into_iter().find(|id| *id != next).expect("there are three");
     eventually("it answers by itself", async || value_is(&cluster, last, LEASE, 1.0).await).await;
     cluster.kill9(next);
@@ -171,7 +171,7 @@ async fn value_is(cluster: &Cluster, id: u64, sample: &str, wanted: f64) -> Resu
     if found == wanted { Ok(()) } else { Err(format!("{sample} is {found}")) }
 }
 
-/// How many requests for numbers a server could not answer by itself.
+/// The number of writes that a server has forwarded to the leader.
 async fn passed_on(cluster: &Cluster, id: u64) -> f64 {
     let sample = "rollcall_relayed_requests_total{what=\"write\"}";
     Metrics::of(cluster.server(id)).await.value(sample)

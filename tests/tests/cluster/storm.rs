@@ -1,13 +1,13 @@
-//! Anything may happen to a server, in any order: what no other story tells, told by chance.
+//! Random faults in random order, to reach combinations that no scripted test covers.
 //!
-//! The order is drawn anew each time and printed when something is wrong; what the processes make of
-//! it depends on the machine. The simulator is for runs that can be repeated.
+//! Each run draws a new sequence and prints it on failure. The outcome also depends on timing; use the simulator
+//! for reproducible runs.
 
 use std::hash::{BuildHasher, Hasher};
 
 use rollcall_tests::{cluster::Cluster, witness::Witness};
 
-/// What befalls one server until it is over.
+/// A temporary fault of one server.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Killed,
@@ -16,7 +16,7 @@ enum Fault {
     CutOff,
     Deaf,
     Mute,
-    /// For less time than anybody needs to notice.
+    /// A pause too short for the other servers to notice.
     Hiccup,
 }
 
@@ -50,7 +50,7 @@ impl Fault {
         }
     }
 
-    /// Whether the others are waited for before it is over.
+    /// Whether the fault lasts until the other servers have made progress.
     const fn lasts(self) -> bool {
         !matches!(self, Self::Hiccup)
     }
@@ -79,7 +79,7 @@ async fn one_server_at_a_time_and_nobody_notices() {
     let mut cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     for _ in 0..STEPS {
-        // Every other time the leader, for then the most is at stake.
+        // Pick the leader at least half of the time, because its failure is the riskiest.
         let leader = cluster.leader().await;
         let victim = if draw(2) == 0 { leader } else { 1 + draw(3) as u64 };
         let fault = FAULTS[draw(FAULTS.len())];

@@ -1,5 +1,5 @@
-//! Subscriptions on several servers: all tell the same, and who moves misses nothing and hears nothing
-//! twice.
+//! Subscriptions across servers: all servers send the same events, and a subscriber that switches servers sees no
+//! gap or duplicate.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -22,7 +22,7 @@ async fn all_servers_push_the_same_in_the_same_order() {
         watchers.push(watcher);
         actors.push(Client::new(cluster.server(id)).await);
     }
-    // All at once, each through its own server: in which order is the cluster's affair.
+    // The clients write concurrently through different servers, so the cluster decides the order.
     for round in 1..=ROUNDS {
         for (number, actor) in actors.iter_mut().enumerate() {
             let name = format!("user-{number}");
@@ -69,7 +69,7 @@ async fn a_subscriber_moves_from_server_to_server() {
                 actor.register(&name, 1 + round).await;
             }
         }
-        // Reads some of what came, then goes to a server that may know more or less.
+        // Read only some of the events, then switch to a server that may be ahead or behind.
         for _ in 0..round % 4 {
             let push = watcher.push().await;
             since = revision(&push["payload"]);
@@ -101,7 +101,7 @@ async fn a_subscriber_moves_in_the_middle_of_an_expiry() {
         holder.register(name, 1).await;
         model.apply(&watcher.push().await);
     }
-    // All four end at once, and yet one after the other: who has seen one misses three.
+    // The four registrations expire together but have separate revisions, so a subscriber can resume between them.
     drop(holder);
     for left in (0..names.len()).rev() {
         let push = watcher.push().await;
@@ -136,7 +136,7 @@ async fn a_server_that_lags_waits_for_what_the_subscriber_has_seen() {
             let written = insist(&cluster, &others, &owner, request, "ConnectUser", payload).await;
             since = revision(&written);
         }
-        // It wakes up with this question, and with an older state than the one asked about.
+        // The server resumes with this request pending and a state older than `since`.
         let filter = json!({ "all": true, "since": since });
         let mut asked = mover.submit("Subscribe", filter.clone()).await;
         cluster.cont(late);
@@ -152,7 +152,7 @@ async fn a_server_that_lags_waits_for_what_the_subscriber_has_seen() {
         .await;
         assert_eq!(subscribed["recovered"], true, "{subscribed}");
         assert_eq!(revision(&subscribed), since, "{subscribed}");
-        // What comes next is the next change, and none before.
+        // The next event is the next change; no earlier one is repeated.
         request += 1;
         let payload = json!({ "username": "ann", "ip": "::1", "port": 100 * round + 99 });
         let written = insist(&cluster, &[late], &owner, request, "ConnectUser", payload).await;
@@ -175,7 +175,7 @@ async fn a_server_that_is_cut_off_does_not_go_back() {
     cluster.wait_ready_of(late).await;
     cluster.isolate(late);
     let since = write(2).await;
-    // All it could show is what was there before: so it shows nothing, until it is back.
+    // The isolated server's state is older than `since`, so it refuses to subscribe until the partition heals.
     let mut mover = Client::anonymous(cluster.server(late)).await;
     let filter = json!({ "usernames": ["ann"], "since": since });
     let asked = mover.submit("Subscribe", filter.clone()).await;

@@ -1,6 +1,5 @@
-//! Files that are not what was written: bits flipped, ends cut off. A server starts with everything
-//! that was acknowledged, or says which file is damaged at which byte and does not start; and who
-//! rather has it begin anew says so.
+//! Files with flipped bits or truncated ends. A server either starts with every acknowledged write, or refuses to
+//! start and names the damaged file, the byte offset and the `readmit` command.
 
 use rollcall_tests::{cluster::Cluster, roaming::Place, server::Server, wire::Client};
 use serde_json::json;
@@ -13,12 +12,12 @@ use crate::{
     rounds,
 };
 
-/// What is done to a file.
+/// One way to corrupt a file.
 #[derive(Clone, Copy, Debug)]
 enum Harm {
-    /// One bit of the byte at this place is another one.
+    /// Flips one bit of the byte at this offset.
     Flip(usize),
-    /// It ends here.
+    /// Truncates the file at this offset.
     Cut(usize),
 }
 
@@ -37,7 +36,7 @@ impl Harm {
     }
 }
 
-/// What came of many trials.
+/// How often the server started or refused to start across all trials.
 #[derive(Debug, Default)]
 struct Outcomes {
     started: usize,
@@ -45,7 +44,7 @@ struct Outcomes {
 }
 
 impl Outcomes {
-    /// Takes in that a server did not start.
+    /// Counts a refusal to start, and checks its exit code and error message.
     #[track_caller]
     fn refuse(&mut self, harm: Harm, file: &str, (code, said): (Option<i32>, String)) {
         self.refused += 1;
@@ -64,13 +63,13 @@ async fn a_damaged_journal_is_used_as_a_whole_or_not_at_all() {
     let mut server = Server::on_disk(LASTING);
     let place = Place { id: 1, address: server.address() };
     let mut load = Load::new(60).pour_some(place, 200).await;
-    // Few records each, so that there are many frames.
+    // Sequential writes make small groups, so the journal has many frames.
     let mut client = Client::new(&server).await;
     for port in 1..=20 {
         client.register("ann", port).await;
     }
     let number = client.call("GetSequenceNumber", json!({})).await["first"].as_u64();
-    // Once it is idle it says so at the end of its journal; from then on what is missing is missed.
+    // An idle server appends a durability marker to its journal, after which it detects any missing record.
     sleep(Duration::from_millis(100)).await;
     server.kill9();
     let folder = server.data_dir();
@@ -98,14 +97,14 @@ async fn a_damaged_journal_is_used_as_a_whole_or_not_at_all() {
     }
     eprintln!("{outcomes:?}");
     assert!(outcomes.started > 0 && outcomes.refused > 50, "{outcomes:?}");
-    // It was the harm that kept it from starting, and nothing else.
+    // The undamaged files still work, so the corruption alone caused the refusals.
     whole.lay_out(&folder);
     server.restart();
     load.finds_everything(place).await;
 }
 
-/// The one that is damaged and one that has missed the last writes make a majority: if the first
-/// started without something that was acknowledged, nobody would have it.
+/// The damaged server and one that missed the last writes form a majority. If the damaged server started without an
+/// acknowledged write, that write would be lost.
 #[tokio::test]
 async fn a_damaged_server_of_three_never_makes_a_majority_forget() {
     let mut cluster = Cluster::on_disk(3, LASTING).await;
@@ -147,7 +146,7 @@ async fn a_damaged_server_of_three_never_makes_a_majority_forget() {
     assert!(outcomes.started > 0 && outcomes.refused > 20, "{outcomes:?}");
 }
 
-/// A snapshot comes to a server that copies more than the others keep one by one.
+/// The victim gets its snapshot by rejoining after the others have compacted their logs.
 #[tokio::test]
 async fn a_damaged_snapshot_is_not_used() {
     let mut cluster = Cluster::on_disk(3, LASTING).await;
@@ -195,12 +194,12 @@ async fn a_damaged_snapshot_is_not_used() {
     assert!(outcomes.refused > 20, "{outcomes:?}");
 }
 
-/// What to do to a file: cut it where each frame begins, flip a bit of each frame's head and content,
-/// and so many things at random, a few of them where nothing was written.
+/// The corruptions to try: a truncation at each frame boundary, a bit flip within each frame, and `random` random
+/// ones, some in the file's unwritten part.
 fn harms(file: &[u8], random: usize) -> Vec<Harm> {
     let boundaries = boundaries(file);
     let used = *boundaries.last().expect("a file has a beginning");
-    // All of a long file would take too long; its ends are what differs.
+    // Trying every frame of a long file is too slow, so sample them and always include the last few.
     let step = boundaries.len().div_ceil(40).max(1);
     let frames = boundaries.iter().enumerate();
     let frames = frames.filter(|(n, _)| n % step == 0 || n + 4 > boundaries.len());
@@ -215,7 +214,7 @@ fn harms(file: &[u8], random: usize) -> Vec<Harm> {
         harms.push(match n % 4 {
             0 => Harm::Cut(draw(used)),
             1 if used < file.len() => Harm::Flip(used + draw(file.len() - used)),
-            // Often near the end, where a crash may leave something unfinished.
+            // Favour the end of the data, where a crash can leave a torn write.
             2 => Harm::Flip(used - 1 - draw(200.min(used))),
             _ => Harm::Flip(draw(used)),
         });
@@ -223,5 +222,5 @@ fn harms(file: &[u8], random: usize) -> Vec<Harm> {
     harms
 }
 
-/// How many entries come to be before servers keep a snapshot in their place, and more.
+/// More entries than servers retain before they compact the log into a snapshot.
 const SNAPSHOT_AFTER: u64 = 36_000;

@@ -1,5 +1,5 @@
-//! Disks that answer with an error: the server ends and says which file and why, never having
-//! acknowledged what it could not store; the others go on, and it finds everything when it is back.
+//! Disk errors. The server exits and logs the file and cause, without acknowledging any write that it could not
+//! store. The other servers stay available, and a restart recovers all data.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 
 use crate::{LASTING, assert_says, rounds};
 
-/// What fails from some moment on, and what is said of it.
+/// The system calls that fail, the injected error, and the text expected in the server's log.
 const FAULTS: [(&str, &str, &[&str]); 5] = [
     ("fdatasync", "error=EIO", &["cannot sync ", "Input/output error"]),
     ("pwrite64", "error=EIO", &["cannot write ", "Input/output error"]),
     ("pwrite64", "error=ENOSPC", &["cannot write ", "No space left", "free disk space"]),
     ("fdatasync", "error=ENOSPC", &["cannot sync ", "No space left", "free disk space"]),
-    // What a file system does that has found a fault in itself: a mount cannot be made read-only by
-    // hand while a server has its journal open.
+    // A file system remounts itself read-only after an internal error. This is injected because a real remount
+    // fails while the journal is open.
     ("pwrite64,fdatasync", "error=EROFS", &["Read-only file system", "remount the file system"]),
 ];
 
@@ -36,7 +36,7 @@ async fn a_server_of_its_own_acknowledges_nothing_that_it_could_not_store() {
         assert!(before["first"].as_u64() > Some(numbers), "{before} after {numbers}");
         numbers = before["first"].as_u64().expect("a number");
         let injection = Injection::begin(server.pid(), calls, wrong);
-        // Nothing gets durable any more, so this has no outcome that could be told.
+        // Nothing can become durable, so this write must not be acknowledged.
         let payload = json!({ "username": "ann", "ip": "192.0.2.1", "port": port });
         let request = client.submit("ConnectUser", payload.clone()).await;
         if let Some(reply) = client.reply_unless_closed(request).await {
@@ -52,7 +52,7 @@ async fn a_server_of_its_own_acknowledges_nothing_that_it_could_not_store() {
         let seen = seen(&mut reader).await;
         let old = (Some(u64::from(port) - 1), Some(written));
         assert!(seen == old || seen.0 == Some(port.into()), "{seen:?} after {old:?}");
-        // The retry has one outcome, and that stands.
+        // The retry succeeds, and a lookup returns its revision.
         client = Client::with_id(&server, &id).await;
         written = client.call_as(request, "ConnectUser", payload).await["revision"]
             .as_u64()
@@ -61,14 +61,14 @@ async fn a_server_of_its_own_acknowledges_nothing_that_it_could_not_store() {
     }
 }
 
-/// Where Ann is, and since which revision.
+/// The port and revision of `ann`'s registration.
 async fn seen(reader: &mut Client) -> (Option<u64>, Option<u64>) {
     let answer = reader.lookup(&["ann"]).await;
     let address = &answer["users"][0]["addresses"][0];
     (address["port"].as_u64(), address["revision"].as_u64())
 }
 
-/// Of three servers one is away, so that the two others are needed for anything to be durable.
+/// One of three servers is down, so a write needs both remaining disks.
 #[tokio::test]
 async fn a_server_that_cannot_store_does_not_count() {
     let mut cluster = Cluster::on_disk(3, LASTING).await;
@@ -89,7 +89,7 @@ async fn a_server_that_cannot_store_does_not_count() {
         let said = cluster.gives_up(victim).await;
         drop(injection);
         assert_says(&said, &["cannot sync "]);
-        // The one that is left can promise nothing.
+        // The last running server cannot acknowledge writes.
         let mut asking = Client::new(cluster.server(left)).await;
         let id = asking.submit("GetSequenceNumber", json!({})).await;
         if let Some(reply) = asking.reply_unless_closed(id).await {

@@ -1,4 +1,5 @@
-//! Folders that are not for this server, or not for it alone: it does not touch them and says why.
+//! A server refuses, with a reason, a data directory that is in use, belongs to another server or cluster, or has a
+//! newer format.
 
 use std::fs;
 
@@ -18,7 +19,8 @@ use crate::{
     newest_journal,
 };
 
-/// Runs a server on the folder of another one, which must not get far.
+/// Starts a server on another server's data directory, and checks that it fails with an error that names the
+/// directory.
 async fn serve(folder: &Server, flags: &[&str]) -> Finished {
     let folder = folder.data_dir().display().to_string();
     let own = ["serve", "--listen", "127.0.0.1:0", "--data-dir", &folder];
@@ -36,7 +38,7 @@ async fn a_folder_belongs_to_one_process_at_a_time() {
     let second = serve(&server, &["--id", "1"]).await;
     assert_eq!(second.code, Some(1), "{}", second.stderr);
     assert_says(&second.stderr, &["in use", &format!("pid {}", server.pid())]);
-    // Nobody noticed.
+    // The running server is unaffected.
     let written = client.register("ann", 2).await;
     server.restart();
     let answer = Client::new(&server).await.lookup(&["ann"]).await;
@@ -93,7 +95,7 @@ async fn what_a_newer_version_wrote_is_left_to_that() {
     let refused = serve(&server, &["--id", "1"]).await;
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     assert_says(&refused.stderr, &[&name, "format 99", "newer"]);
-    // It is no damage, which `readmit` would set aside.
+    // A newer format is not damage, so `readmit` must not move the files aside.
     let path = folder.display().to_string();
     let readmitted = run(&["readmit", "--id", "1", "--data-dir", &path]).await;
     assert_eq!(readmitted.code, Some(1), "{readmitted:?}");
@@ -106,7 +108,7 @@ async fn what_a_newer_version_wrote_is_left_to_that() {
     assert_eq!(answer["users"][0]["addresses"][0]["revision"], written, "{answer}");
 }
 
-/// Somebody copied the folder of server 3 of another cluster over that of ours.
+/// Server 3's data directory is overwritten with that of another cluster's server 3.
 #[tokio::test]
 async fn a_server_with_the_folder_of_another_cluster_is_kept_out() {
     let mut ours = Cluster::on_disk(3, LASTING).await;
@@ -124,7 +126,7 @@ async fn a_server_with_the_folder_of_another_cluster_is_kept_out() {
             let refused = |reason| {
                 metrics.value(&format!("rollcall_peer_links_refused_total{{reason=\"{reason}\"}}"))
             };
-            // Which of the two notices first is chance; the other one is told.
+            // Either side may detect the mismatch first; the other then counts a refusal `by_peer`.
             let log = ours.log(id);
             let said = log.contains("the peer belongs to another cluster");
             let counted = refused("cluster") + refused("by_peer") >= 1.0;

@@ -1,14 +1,14 @@
-//! Just enough of the format of the files to damage them on purpose: where frames begin, and what a
-//! newer version would say. The format is described in `crates/storage/src/frame.rs`.
+//! Just enough of the storage format to corrupt files on purpose: frame boundaries and the format version. The
+//! format is described in `crates/storage/src/frame.rs`.
 
 use std::{fs, path::Path};
 
-/// The files of a server that has ended, to be laid out anew as often as it takes.
+/// An in-memory copy of a stopped server's files, which can be restored repeatedly.
 #[derive(Clone)]
 pub(crate) struct Files(Vec<(String, Vec<u8>)>);
 
 impl Files {
-    /// Reads the journal and the snapshots of a folder.
+    /// Reads the journal segments and snapshots of a data directory.
     pub(crate) fn read(folder: &Path) -> Self {
         let read = |name: String| {
             let bytes = fs::read(folder.join(&name)).expect("it was there a moment ago");
@@ -17,14 +17,14 @@ impl Files {
         Self(crate::files_of(folder).into_iter().map(read).collect())
     }
 
-    /// Puts them into a folder in place of whatever is there.
+    /// Replaces the directory's contents with these files.
     pub(crate) fn lay_out(&self, folder: &Path) {
         if folder.exists() {
             fs::remove_dir_all(folder).expect("it is ours");
         }
         fs::create_dir(folder).expect("its parent is there");
         for (name, bytes) in &self.0 {
-            // What was never written is a hole again, which takes no time.
+            // Restore the unwritten tail as a sparse hole, which is faster than writing zeros.
             let last = bytes.chunks(4096).rposition(|page| page != [0; 4096]);
             let used = last.map_or(0, |last| bytes.len().min((last + 1) * 4096));
             let path = folder.join(name);
@@ -34,24 +34,23 @@ impl Files {
         }
     }
 
-    /// The name of the newest file that begins like this.
+    /// The name of the newest file with this prefix.
     pub(crate) fn newest(&self, prefix: &str) -> String {
         let names = self.0.iter().map(|(name, _)| name).filter(|name| name.starts_with(prefix));
         names.max().unwrap_or_else(|| panic!("there is no {prefix}")).clone()
     }
 
-    /// The content of one of them.
+    /// The contents of the named file.
     pub(crate) fn bytes(&self, name: &str) -> &Vec<u8> {
         &self.0.iter().find(|(other, _)| other == name).expect("it is one of them").1
     }
 
-    /// The same, to be changed.
     pub(crate) fn bytes_mut(&mut self, name: &str) -> &mut Vec<u8> {
         &mut self.0.iter_mut().find(|(other, _)| other == name).expect("it is one of them").1
     }
 }
 
-/// Where the frames of a file begin, and where the last one ends.
+/// The offset of each frame in a file, followed by the end of the last frame.
 pub(crate) fn boundaries(file: &[u8]) -> Vec<usize> {
     let mut boundaries = vec![PREAMBLE];
     let mut at = PREAMBLE;
@@ -66,7 +65,7 @@ pub(crate) fn boundaries(file: &[u8]) -> Vec<usize> {
     boundaries
 }
 
-/// Makes a file say that a version of the format wrote it that does not exist yet.
+/// Rewrites a file's header to claim a future format version.
 pub(crate) fn make_newer(file: &mut [u8]) {
     file[8..12].copy_from_slice(&99_u32.to_le_bytes());
     let sum = crc32(&file[..24]);
@@ -83,9 +82,9 @@ fn crc32(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, step)
 }
 
-/// What each file begins with, bytes.
+/// The size of a file's header, in bytes.
 const PREAMBLE: usize = 32;
-/// What a frame has before its content, bytes.
+/// The size of a frame's header, in bytes.
 const FRAME: usize = 24;
 const ALIGN: usize = 8;
 

@@ -1,5 +1,5 @@
-//! Disks without room: the server ends and says where room is needed, the others go on, and what was
-//! acknowledged is there once there is room.
+//! Full disks. The server exits and names the directory that needs space, the other servers stay available, and all
+//! acknowledged writes are recovered once space is freed.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ async fn a_server_whose_disk_fills_up_ends_and_has_everything_once_there_is_room
     let said = server.gives_up().await;
     let folder = folder.display().to_string();
     assert_says(&said, &[&folder, "No space left", "free disk space"]);
-    // Long before, while there was still time.
+    // The server warned earlier, while there was still time to act.
     assert_says(&said, &["no space for the next segment"]);
 
     // It has left enough space to start again.
@@ -54,7 +54,7 @@ async fn a_server_whose_disk_fills_up_ends_and_has_everything_once_there_is_room
 
 #[tokio::test]
 async fn another_server_leads_when_the_leaders_disk_is_full() {
-    // The first leader is the one with the highest number.
+    // The server with the highest id is the first leader.
     let mut disk = SmallDisk::new(ONE_SEGMENT);
     let folder = disk.path().join("data");
     let keeps = |id| if id == 3 { Keeps::In(folder.clone()) } else { Keeps::OnDisk };
@@ -76,13 +76,13 @@ async fn another_server_leads_when_the_leaders_disk_is_full() {
     cluster.wait_ready_of(3).await;
     load.finds_everything(cluster.place(3)).await;
     witness.goes_on(&[1, 2, 3]).await;
-    // It is worth as much as before.
+    // The recovered server counts towards the quorum again.
     cluster.kill9(2);
     witness.goes_on(&[1, 3]).await;
     witness.finish(&[1, 3]).await;
 }
 
-/// Here the file system gives no room ahead, so that the disk may be full at any write.
+/// The file system does not support preallocation, so any write can hit a full disk.
 #[tokio::test]
 async fn the_others_go_on_when_a_followers_disk_is_full() {
     let disk = SmallDisk::new(ONE_SEGMENT);
@@ -105,7 +105,7 @@ async fn the_others_go_on_when_a_followers_disk_is_full() {
     })
     .await;
     disk.fill(64);
-    // What the witness writes alone would take its time to fill the rest.
+    // The witness's writes alone would fill the remaining space too slowly.
     let pouring = Load::new(LARGE).pour(cluster.places());
     let said = cluster.gives_up(1).await;
     assert_says(&said, &[&folder.display().to_string(), "No space left", "free disk space"]);
@@ -122,7 +122,7 @@ async fn the_others_go_on_when_a_followers_disk_is_full() {
     witness.finish(&[1, 2]).await;
 }
 
-/// It ends when its segment is full, which takes as long as it takes to write that much.
+/// Waits for the server to exit, which happens once the load has filled its journal segment.
 async fn wait_for_end(server: &mut Server) {
     let deadline = Instant::now() + FILLING;
     while server.is_running() {
@@ -133,6 +133,6 @@ async fn wait_for_end(server: &mut Server) {
 
 /// Space for one segment of 16 MiB and the reserve for a restart, but not for a small segment, in MiB.
 const ONE_SEGMENT: u64 = 21;
-/// Bytes of a large write.
+/// The size of a large write, in bytes.
 const LARGE: usize = 900;
 const FILLING: Duration = Duration::from_secs(90);

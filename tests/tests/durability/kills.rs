@@ -1,5 +1,4 @@
-//! Servers that are killed or asked to end at any moment, one, two or all, and find again what they
-//! knew.
+//! One, two or all servers are killed or terminated at random moments, and recover their state from disk.
 
 use std::time::Instant;
 
@@ -21,7 +20,7 @@ async fn a_server_of_its_own_is_killed_again_and_again() {
     for round in 0..rounds(50) {
         sleep(draw_ms(0..60)).await;
         if draw(4) == 0 {
-            // Once more while it reads what there is, or begins a new file.
+            // Kill the server again while it is recovering or creating a new file.
             server.begin_again();
             sleep(draw_ms(0..30)).await;
         }
@@ -43,7 +42,7 @@ async fn servers_of_three_are_killed_at_any_moment() {
         let victim = leader.filter(|_| draw(2) == 0).unwrap_or_else(|| 1 + draw(3) as u64);
         sleep(draw_ms(0..150)).await;
         cluster.kill9(victim);
-        // Sometimes before the others notice, sometimes after they have gone on.
+        // Restart sometimes before the other servers notice, and sometimes after they have failed over.
         sleep(draw_ms(0..400)).await;
         cluster.restart(victim).await;
         if round % 5 == 4 {
@@ -87,7 +86,7 @@ async fn each_server_in_turn_is_asked_to_end_and_hands_over() {
             assert!(status.success(), "server {id}: {status}");
             witness.goes_on(&cluster.running()).await;
             cluster.restart(id).await;
-            // Its vote counts at once: no disk was lost.
+            // The server kept its disk, so it votes immediately.
             cluster.wait_ready_of(id).await;
             witness.goes_on(&[1, 2, 3]).await;
         }
@@ -112,7 +111,7 @@ async fn two_of_three_are_killed_and_their_return_is_enough() {
             cluster.kill9(id);
         }
         sleep(draw_ms(0..600)).await;
-        // One of them is enough; the other one comes later.
+        // One restarted server restores the quorum; the other follows later.
         cluster.restart(pair[0]).await;
         witness.goes_on(&cluster.running()).await;
         cluster.restart(pair[1]).await;

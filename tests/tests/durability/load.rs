@@ -1,7 +1,7 @@
-//! A client that writes as much as it can, and afterwards asks for everything it was promised.
+//! A client that writes as fast as it can, and later checks that every acknowledged write is present.
 //!
-//! Its registrations are large, so that a disk fills up. Owns no server: those may end at any time,
-//! and it goes on elsewhere, or later.
+//! Its registrations can be large, to fill a disk. Servers may exit at any time; the client then retries on another
+//! server or waits.
 
 use std::{
     collections::BTreeMap,
@@ -22,23 +22,23 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// One client and what it knows.
+/// The writing client's session and its record of sent and acknowledged writes.
 pub(crate) struct Load {
     session: Session,
-    /// Writes without an outcome, by the number of the request: which person, which value.
+    /// Unacknowledged writes by request id, as user index and value.
     open: BTreeMap<u64, (usize, u64)>,
     people: Vec<Person>,
     about: String,
 }
 
-/// A name, registered again and again with values that grow.
+/// A username that is registered repeatedly with increasing values.
 #[derive(Clone, Copy, Default)]
 struct Person {
     sent: u64,
     acknowledged: u64,
 }
 
-/// A load that is under way.
+/// A handle to a load that runs in the background.
 pub(crate) struct Pouring {
     enough: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
@@ -46,7 +46,7 @@ pub(crate) struct Pouring {
 }
 
 impl Load {
-    /// A client whose writes have at least so many bytes each, at most 900.
+    /// A client that pads each write with `bytes` bytes of metadata, at most 900.
     pub(crate) fn new(bytes: usize) -> Self {
         Self {
             session: Session::default(),
@@ -56,7 +56,7 @@ impl Load {
         }
     }
 
-    /// Writes until it is told that that is enough, wherever it is served.
+    /// Writes in the background until stopped, using whichever server is available.
     pub(crate) fn pour(mut self, places: Vec<Place>) -> Pouring {
         let (enough, acknowledged) = <(Arc<AtomicBool>, Arc<AtomicU64>)>::default();
         let (told, count) = (Arc::clone(&enough), Arc::clone(&acknowledged));
@@ -65,7 +65,7 @@ impl Load {
                 if told.load(Ordering::Relaxed) {
                     break;
                 }
-                // Whatever it is, the next server may know better.
+                // On any failure, try the next server.
                 let _ = self.pour_at(*place, &told, &count).await;
                 sleep(PAUSE).await;
             }
@@ -74,7 +74,7 @@ impl Load {
         Pouring { enough, acknowledged, task }
     }
 
-    /// Writes so many times at a server that works.
+    /// Performs at least `writes` writes on a healthy server.
     pub(crate) async fn pour_some(self, place: Place, writes: u64) -> Self {
         let pouring = self.pour(vec![place]);
         pouring.reaches(writes).await;
@@ -101,7 +101,7 @@ impl Load {
         Ok(())
     }
 
-    /// Sends again what has no outcome yet until all has one.
+    /// Retries the unacknowledged writes until all are acknowledged.
     pub(crate) async fn settle(&mut self, places: &[Place]) {
         let deadline = Instant::now() + PATIENCE;
         for place in places.iter().cycle() {
@@ -121,15 +121,15 @@ impl Load {
         Ok(())
     }
 
-    /// Looks up everybody, each of whom must be there as it was last acknowledged, or as it was
-    /// written later; repeats what was not answered, which must go through; and looks again.
+    /// Checks that every user has its last acknowledged value or a later one, retries the unacknowledged writes,
+    /// and checks again.
     pub(crate) async fn finds_everything(&mut self, place: Place) {
         self.looks_up(place).await;
         self.settle(&[place]).await;
         self.looks_up(place).await;
     }
 
-    /// The first half of [`Self::finds_everything`], which changes nothing.
+    /// The read-only check of [`Self::finds_everything`].
     pub(crate) async fn looks_up(&self, place: Place) {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -172,7 +172,7 @@ impl Load {
         Ok(())
     }
 
-    /// How many writes were acknowledged, at least.
+    /// A lower bound on the number of acknowledged writes.
     pub(crate) fn promised(&self) -> u64 {
         self.people.iter().map(|person| person.acknowledged).sum()
     }
@@ -186,7 +186,7 @@ impl Load {
         Ok(link)
     }
 
-    /// Whether one more may be under way.
+    /// Whether the window allows another write in flight.
     fn may_begin(&self) -> bool {
         let oldest = self.open.keys().next();
         oldest.is_none_or(|oldest| self.session.last_id - oldest < WINDOW)
@@ -236,7 +236,7 @@ impl Load {
 }
 
 impl Pouring {
-    /// Waits until so many writes were acknowledged.
+    /// Waits until `writes` writes have been acknowledged.
     pub(crate) async fn reaches(&self, writes: u64) {
         let mut deadline = Instant::now() + PATIENCE;
         let mut before = 0;
@@ -253,7 +253,7 @@ impl Pouring {
         }
     }
 
-    /// Lets it finish what it does.
+    /// Stops the load after its current step and returns the client.
     pub(crate) async fn end(self) -> Load {
         self.enough.store(true, Ordering::Relaxed);
         self.task.await.expect("it finds no fault")
@@ -269,9 +269,9 @@ fn value_of(address: &Value) -> u64 {
     }
 }
 
-/// How many names it registers; all of them fit into one answer.
+/// The number of usernames, small enough for one lookup response.
 const PEOPLE: usize = 120;
-/// How many writes it has under way (contract, section 3).
+/// The maximum number of writes in flight, below the 64 results that a session keeps for retries.
 const WINDOW: u64 = 60;
-/// How long it waits for an outcome before it turns elsewhere.
+/// How long the client waits for a response before it tries another server.
 const OUTCOME: Duration = Duration::from_secs(3);

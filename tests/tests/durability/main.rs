@@ -1,11 +1,11 @@
-//! What survives: servers that keep their state on disk, killed, cut short, with disks that are full,
-//! fail, lie or take their time; folders that are damaged, mixed up or used twice.
+//! Durability tests: servers with on-disk state face kills, full, failing or slow disks, and damaged, swapped or
+//! shared data directories.
 //!
-//! Each story has clients that check every answer, so the rule is the same everywhere: nothing that
-//! was acknowledged is lost, no number comes twice, and a server that cannot promise that ends and
-//! says why. Needs `strace`, and root (or user namespaces) for disks of its own.
+//! Clients check every response against the same rules: no acknowledged write is lost, no sequence number repeats,
+//! and a server that cannot guarantee this exits with a reason. Needs `strace`, and root or user namespaces to
+//! mount small disks.
 //!
-//! Stories that repeat something do so more often where [`rounds`] is told to.
+//! Tests with loops take their iteration count from [`rounds`], which can be raised for longer runs.
 
 mod damage;
 mod erasure;
@@ -30,7 +30,7 @@ use std::{
 
 use rollcall_tests::rounds;
 
-/// A number below `choices`, drawn anew each time.
+/// A random number below `choices`.
 fn draw(choices: usize) -> usize {
     let random = std::hash::RandomState::new().build_hasher().finish();
     random as usize % choices
@@ -41,7 +41,7 @@ fn draw_ms(range: Range<u64>) -> Duration {
     Duration::from_millis(range.start + draw(span) as u64)
 }
 
-/// Fails unless a log says all of this.
+/// Asserts that the log contains every one of `parts`.
 #[track_caller]
 fn assert_says(log: &str, parts: &[&str]) {
     for part in parts {
@@ -49,7 +49,7 @@ fn assert_says(log: &str, parts: &[&str]) {
     }
 }
 
-/// The files of a folder that are a server's journal or snapshots, in order.
+/// The sorted names of the journal segments and snapshots in a data directory.
 fn files_of(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).expect("the folder is there");
     let mut names: Vec<_> = entries
@@ -60,11 +60,11 @@ fn files_of(folder: &Path) -> Vec<String> {
     names
 }
 
-/// The newest segment of a folder's journal.
+/// The name of the newest journal segment in a data directory.
 fn newest_journal(folder: &Path) -> String {
     let journals = files_of(folder).into_iter().filter(|name| name.starts_with("journal-"));
     journals.max().expect("a server has run there")
 }
 
-/// Sessions outlast whatever befalls the servers.
+/// Flags for a grace period long enough that sessions survive any fault in these tests.
 const LASTING: &[&str] = &["--session-grace-ms", "3600000"];

@@ -1,5 +1,5 @@
-//! `rollcall readmit`: a server whose folder is damaged begins blank and is admitted again; a folder
-//! that is not damaged is left alone.
+//! `rollcall readmit` resets a damaged data directory so that the server can rejoin, and leaves an intact directory
+//! alone.
 
 use std::fs;
 
@@ -43,7 +43,7 @@ async fn a_server_whose_folder_is_damaged_begins_anew_and_is_worth_as_much_as_be
         assert_says(&readmitted.stdout, &["is damaged at byte", "is reset"]);
         let folder = cluster.server(victim).data_dir();
         assert_eq!(files_of(&folder), [""; 0], "nothing is left of the damaged journal");
-        // Somebody may still want to look at it.
+        // The damaged files are kept for inspection.
         let aside = readmitted.stdout.lines().find_map(|line| line.strip_prefix("moved to "));
         let aside = aside.unwrap_or_else(|| panic!("{}", readmitted.stdout));
         assert!(!files_of(aside.as_ref()).is_empty(), "{aside}");
@@ -52,7 +52,7 @@ async fn a_server_whose_folder_is_damaged_begins_anew_and_is_worth_as_much_as_be
         cluster.is_admitted(victim).await;
         witness.goes_on(&[1, 2, 3]).await;
         is_a_follower(&cluster, victim).await;
-        // Without it the next one could not go.
+        // Losing the leader is only tolerated if the readmitted server votes.
         let leader = cluster.leader().await;
         cluster.kill9(leader);
         witness.goes_on(&cluster.running()).await;
@@ -61,7 +61,7 @@ async fn a_server_whose_folder_is_damaged_begins_anew_and_is_worth_as_much_as_be
         witness.goes_on(&[1, 2, 3]).await;
         victim = cluster.others(cluster.leader().await)[0];
     }
-    // It finds again what it copied.
+    // The state that the readmitted servers received survives a full restart.
     for id in [1, 2, 3] {
         cluster.kill9(id);
     }
@@ -71,7 +71,7 @@ async fn a_server_whose_folder_is_damaged_begins_anew_and_is_worth_as_much_as_be
     witness.finish(&[1, 2, 3]).await;
 }
 
-/// Everybody who may want to know sees that it takes part.
+/// Asserts that the metrics and `rollcall status` both show the server as a follower.
 async fn is_a_follower(cluster: &Cluster, id: u64) {
     let metrics = Metrics::of(cluster.server(id)).await;
     assert_eq!(metrics.value("rollcall_role{role=\"follower\"}"), 1.0, "server {id}");
@@ -82,7 +82,7 @@ async fn is_a_follower(cluster: &Cluster, id: u64) {
     assert_eq!((&status["node"], &status["role"]), (&id.into(), &"follower".into()), "{status}");
 }
 
-/// Flips a bit of the first records, which nobody can take for left unfinished.
+/// Flips a bit in the journal's first records, where it cannot be mistaken for a torn write.
 fn damage(server: &Server) {
     let folder = server.data_dir();
     let files = Files::read(&folder);

@@ -1,5 +1,5 @@
-//! Disks that take their time: service goes on, what is acknowledged has waited for the disks that
-//! count, and a disk that hangs is a disk that has failed.
+//! Slow disks: the cluster stays available, acknowledgements wait for a quorum of disks, and a hung disk counts as
+//! failed.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ async fn a_slow_disk_is_no_reason_to_stop() {
         for _ in 0..3 {
             witness.goes_on(&[1, 2, 3]).await;
         }
-        // Whoever looks for the reason finds it.
+        // The sync time metric reveals the slow disk.
         eventually("the time is counted", async || {
             let spent = Metrics::of(cluster.server(victim)).await.value(SYNCS) - before;
             if spent * 1000.0 >= f64::from(delay_ms) { Ok(()) } else { Err(spent.to_string()) }
@@ -44,7 +44,7 @@ async fn a_slow_disk_is_no_reason_to_stop() {
     witness.finish(&[1, 2, 3]).await;
 }
 
-/// Two of three are left, so that every write waits for both disks.
+/// Only two of three servers run, so every write waits for both disks.
 #[tokio::test]
 async fn the_slowest_disk_that_counts_sets_the_pace() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
@@ -78,7 +78,7 @@ async fn what_is_acknowledged_has_waited_for_the_disks_that_count() {
     let mut client = Client::new(cluster.server(leader)).await;
     client.register("ann", 1).await;
     for (port, victim) in [(2, one), (3, leader)] {
-        // It returns late, so that nobody knows any earlier.
+        // Delay the return from the sync, so the server cannot learn of its completion earlier.
         let wrong = format!("delay_exit={}", DELAY.as_micros());
         let injection = Injection::begin(cluster.server(victim).pid(), "fdatasync", &wrong);
         let began = Instant::now();
@@ -90,7 +90,7 @@ async fn what_is_acknowledged_has_waited_for_the_disks_that_count() {
             "{took:?}, where server {leader} leads and {victim} takes {DELAY:?}"
         );
     }
-    // With all three there is a majority without the slowest, be that the leader itself.
+    // With all three servers, a majority excludes the slowest disk, even if it is the leader's.
     cluster.restart(other).await;
     cluster.wait_ready_of(other).await;
     client.register("ann", 4).await;
@@ -144,10 +144,10 @@ async fn a_server_of_its_own_whose_disk_hangs_ends_and_has_promised_nothing() {
     assert!(number["first"].as_u64() > Some(witnessed.numbers as u64 - 1), "{number}");
 }
 
-/// How long syncs have taken so far, seconds.
+/// The metric for the total time spent in syncs, in seconds.
 const SYNCS: &str = "rollcall_storage_sync_seconds_sum";
 
-/// From now on nothing that it syncs returns before it has given up.
+/// Delays every sync of the server beyond its disk timeout.
 fn hang(server: &Server) -> Injection {
     Injection::begin(server.pid(), "fdatasync", "delay_enter=15000000")
 }

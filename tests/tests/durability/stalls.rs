@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 
 const JSON_LOGS: &[&str] = &["--log-format", "json"];
 
-/// The warnings of a server with this phrase and cause.
+/// A server's logged warnings with this message and cause.
 fn warnings(cluster: &Cluster, id: u64, phrase: &str, cause: Option<&str>) -> Vec<Value> {
     let log = cluster.log(id);
     let events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     events.filter(|it| it["message"] == phrase && it["cause"].as_str() == cause).collect()
 }
 
-/// Waits until one of the running servers has logged such a warning.
+/// Waits until a running server has logged a warning with this message and cause.
 async fn await_warning(cluster: &Cluster, phrase: &str, cause: Option<&str>) -> Value {
     eventually(phrase, async || {
         let ids = cluster.running();
@@ -81,7 +81,7 @@ async fn election_retries_are_logged_with_their_cause_and_throttled() {
 async fn a_paused_server_logs_the_stall_of_its_event_loop() {
     let mut cluster = Cluster::with(3, JSON_LOGS).await;
     cluster.stop(1).await;
-    // The pause itself is the input.
+    // This sleep creates the stall under test; it does not wait for a condition.
     tokio::time::sleep(Duration::from_millis(500)).await;
     cluster.cont(1);
     let stall = eventually("the stall is logged", async || {

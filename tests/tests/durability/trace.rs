@@ -1,8 +1,8 @@
-//! What a server asks of the system, in order: no acknowledgement leaves before the record that it
-//! speaks of is durable, neither to a client nor, as it counts, to another server.
+//! Checks the order of a server's system calls: no acknowledgement goes to a client or a peer before its record is
+//! durable.
 //!
-//! Kills cannot show that: what was written and not synced survives the process. Each sync is held up
-//! for a while here, so that whoever does not wait for it is seen.
+//! Killing the process cannot show this, because unsynced writes survive in the page cache. These tests delay each
+//! sync, which exposes any code that does not wait for it.
 
 use std::{collections::BTreeSet, fs, path::Path, time::Instant};
 
@@ -40,9 +40,9 @@ async fn a_server_answers_a_write_after_it_is_durable() {
     names_are_durable(&calls);
 }
 
-/// With one of three away, a write counts when the two others have it: each of them syncs it between
-/// the question and the answer. One takes longer than the other, so that neither hides behind it. Machines have their
-/// clocks set now and then: spans in which that happened say nothing.
+/// With one of three servers down, both others must sync a write between its request and its response. One sync is
+/// slower than the other, so that neither masks a missing wait. Intervals in which the system clock was adjusted
+/// are ignored.
 #[tokio::test]
 async fn both_servers_that_count_sync_before_the_client_hears_of_it() {
     let records = new_directory();
@@ -51,7 +51,7 @@ async fn both_servers_that_count_sync_before_the_client_hears_of_it() {
     cluster.kill9(2);
     let mut seen = BTreeSet::new();
     for attempt in 0..ATTEMPTS {
-        // They may take turns as leader, and this must not keep step with that.
+        // Leadership may alternate between attempts, so switch the slow server with a different period.
         let slow = if attempt % 4 < 2 { 1 } else { 3 };
         for id in [1, 3] {
             let held_up = if id == slow { HELD_UP_LONG } else { HELD_UP };
@@ -63,7 +63,7 @@ async fn both_servers_that_count_sync_before_the_client_hears_of_it() {
         let leader = cluster.leader().await;
         let mut client = Client::new(cluster.server(leader)).await;
         let name = format!("user-{attempt}");
-        // Whatever there is to be stored once is stored with it.
+        // The first write also stores any one-time records, so it is not measured.
         write(&mut client, &name, 0).await;
         let mut spans = Vec::new();
         for number in 1..=rounds(10) {
@@ -79,8 +79,8 @@ async fn both_servers_that_count_sync_before_the_client_hears_of_it() {
             let calls = read(&record(id));
             let synced = synced(&calls);
             for (asked, answered) in &spans {
-                // Who answers too early does so by a whole sync, and what was synced before belongs to the
-                // write before: both are further off than a clock goes wrong unnoticed.
+                // A premature response is early by a whole sync, and an earlier sync belongs to the previous write.
+                // Both errors exceed the clock tolerance.
                 let (from, to) = (*asked - CLOCK_SET_US, *answered + CLOCK_SET_US);
                 let within = |sync: &Synced| sync.written.us >= from && sync.done.us <= to;
                 let about = |call: &&Call| call.done.us > from && call.begun.us < to;
@@ -119,36 +119,37 @@ struct Call {
     done: Moment,
 }
 
-/// When something was seen: in which line, and how many microseconds after 1970.
+/// The position of an event in the trace: its line number and Unix time in microseconds.
 #[derive(Clone, Copy, Debug)]
 struct Moment {
     line: usize,
     us: u64,
 }
 
-/// A group of records that is durable.
+/// A group of journal records that was written and synced.
 #[derive(Clone, Copy, Debug)]
 struct Synced {
-    /// When its being written began.
+    /// When the write began.
     written: Moment,
-    /// When the sync after that had returned.
+    /// When the following sync returned.
     done: Moment,
 }
 
 impl Call {
-    /// What it is about: the file of its first argument.
+    /// The path of the file descriptor in the call's first argument.
     fn file(&self) -> &str {
         self.text.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |it| it.0)
     }
 
-    /// Whether it writes records. A frame without any says that what is before it is durable.
+    /// Whether the call writes journal records, as opposed to an empty frame that only marks earlier ones as
+    /// durable.
     fn writes_records(&self) -> bool {
         let count = self.text.rsplit_once(" = ").and_then(|(_, count)| count.trim().parse().ok());
         let more_than_a_mark = count.is_some_and(|count: usize| count > EMPTY_FRAME);
         self.name == "pwrite64" && self.file().contains("/journal-") && more_than_a_mark
     }
 
-    /// Whether it sends a client the outcome of a write.
+    /// Whether the call sends a write's response to the client on this port.
     fn is_reply_to(&self, port: u16) -> bool {
         let to_client = self.text.contains(&format!("->127.0.0.1:{port}]>"));
         let outcome = ["Connected", "SequenceNumber"];
@@ -157,7 +158,7 @@ impl Call {
     }
 }
 
-/// Reads what `strace` wrote. A call that others came between has two lines.
+/// Parses an `strace` output file. A call interleaved with another thread's takes two lines.
 fn read(record: &Path) -> Vec<Call> {
     parse(&fs::read_to_string(record).expect("strace wrote something"))
 }
@@ -191,8 +192,8 @@ fn parse(record: &str) -> Vec<Call> {
 }
 
 impl Call {
-    /// Takes the time it took, which is at the end of its text, off that. It ended that much later
-    /// than it began, or when the line was written that says so.
+    /// Strips the duration from the end of the call's text. The call's end time becomes its start plus that
+    /// duration, or the time of its last line if later.
     fn timed(mut self) -> Self {
         if let Some((text, took)) = self.text.rsplit_once(" <")
             && let Some(took) = took.strip_suffix('>')
@@ -208,7 +209,7 @@ impl Call {
     }
 }
 
-/// Each group of records with the sync that made it durable.
+/// Pairs each group of journal records with the sync that made it durable.
 fn synced(calls: &[Call]) -> Vec<Synced> {
     let writes = calls.iter().filter(|call| call.writes_records());
     let sync_of = |write: &Call| {
@@ -220,7 +221,7 @@ fn synced(calls: &[Call]) -> Vec<Synced> {
     writes.filter_map(sync_of).collect()
 }
 
-/// Whether between any two replies, and before the first, a group was written and synced.
+/// Checks that a group of records was written and synced before the first response and between any two responses.
 fn judge(calls: &[Call], replies: &[&Call]) -> Result<(), String> {
     let synced = synced(calls);
     let mut last = None;
@@ -235,7 +236,7 @@ fn judge(calls: &[Call], replies: &[&Call]) -> Result<(), String> {
     Ok(())
 }
 
-/// A file gets its name before anything relies on that, and the name is durable.
+/// Asserts that the directory is synced after the journal is renamed and before records are written to it.
 #[track_caller]
 fn names_are_durable(calls: &[Call]) {
     let named = calls
@@ -257,17 +258,18 @@ fn shown<'a>(calls: impl IntoIterator<Item = &'a Call>) -> String {
     calls.into_iter().map(line).collect()
 }
 
-/// What is recorded.
+/// The system calls to trace.
 const CALLS: &str = "pwrite64,pwritev,fdatasync,fsync,rename,renameat,renameat2,write,writev,\
                      sendto,sendmsg";
-/// Each sync is held up before it is done, microseconds.
+/// The `strace` option that delays each sync, in microseconds.
 const HELD_UP: &str = "--inject=fdatasync:delay_enter=15000";
 const HELD_UP_LONG: &str = "--inject=fdatasync:delay_enter=60000";
-/// How often to try until the slow one has led and has followed.
+/// The maximum number of attempts to see the slow server as both leader and follower.
 const ATTEMPTS: usize = 12;
-/// What a clock may go wrong within a write before that counts as having been set: less than a sync is held up.
+/// The clock drift tolerated during one write, which is less than the sync delay. More counts as a clock
+/// adjustment.
 const CLOCK_SET_US: u64 = 5_000;
-/// How long a frame without content is, bytes.
+/// The size of a journal frame without records, in bytes.
 const EMPTY_FRAME: usize = 24;
 
 #[test]
@@ -290,14 +292,14 @@ fn a_reply_before_its_sync_is_found() {
     let early: String =
         good.replace("Pong", "Connected").lines().take(5).map(|line| format!("{line}\n")).collect();
     assert!(check(&early).is_err());
-    // What was synced was the mark.
+    // The synced write was only a durability marker.
     assert!(check(&good.replace("40, 96) = 40", "24, 96) = 24")).is_err());
-    // Another file.
+    // The sync was for another file.
     assert!(
         check(&good.replace("fdatasync(13</d/journal-0000000001>", "fdatasync(14</d/spare>"))
             .is_err()
     );
-    // It failed.
+    // The sync failed.
     assert!(
         check(&good.replace("= 0 (DELAYED)", "= -1 EIO (Input/output error) (INJECTED)")).is_err()
     );

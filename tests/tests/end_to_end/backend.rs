@@ -1,4 +1,4 @@
-//! The console for a back-end developer: people and rooms, test messages and webhook lag.
+//! The console's features for back-end developers: user and room counts, test messages and webhook lag.
 
 use rollcall_tests::{
     server::{Server, new_directory},

@@ -1,7 +1,7 @@
-//! What the browser client tells an application unasked: states with the time of the next try, missed
-//! changes, another server, a registration that was taken over.
+//! Events that the browser client emits: state changes with the next retry time, resyncs, failovers and
+//! registration takeovers.
 //!
-//! In the console's page, where it may be, as any page of the server's own origin.
+//! Where possible, the tests run in the console's page, which has the server's own origin.
 
 use rollcall_tests::{browser::Browser, server::Server, site::Site, wire::Client};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ async fn a_registration_that_is_taken_over_is_told() {
     other.register("ann", 2).await;
     let told = json!([{ "username": "ann", "device": "default" }]);
     page.wait_equal("the takeover", "return seen.sessionreplaced", told).await;
-    // It is held no more: closing the page's client leaves the new one alone.
+    // The page no longer holds the registration, so closing its client leaves the new owner online.
     page.value("rollcall.close(); return true").await;
     page.wait_equal("the last state", "return seen.state.at(-1).state", "closed").await;
     assert!(other.is_online("ann").await);
@@ -41,7 +41,7 @@ async fn a_lost_server_is_told_with_the_next_try_and_what_was_missed() {
     .await;
     server.restart();
     page.wait_equal("the last state", "return seen.state.at(-1)?.state", "connected").await;
-    // Its memory is lost, so nobody can say what was missed.
+    // The server lost its state, so the missed events cannot be replayed.
     page.wait_equal("a resync", "return seen.resync", json!([{}])).await;
     let states = page.value(STATES).await;
     follows_on(&states);
@@ -68,7 +68,7 @@ async fn another_server_that_takes_over_is_told() {
     follows_on(&page.value(STATES).await);
 }
 
-/// A page of another origin that may reach both.
+/// Opens a page of another origin whose policy allows both servers.
 async fn site(servers: &[Server; 2]) -> (Site, Browser) {
     let page = include_str!("pages/page.html").replace("MODULE", "./nothing.js");
     let files = vec![("/page.html", page), ("/nothing.js", String::new())];
@@ -80,7 +80,7 @@ async fn site(servers: &[Server; 2]) -> (Site, Browser) {
     (site, browser)
 }
 
-/// Each state begins where the one before ended.
+/// Asserts that each state event's `previous` is the state of the event before it.
 #[track_caller]
 fn follows_on(states: &Value) {
     let states = states.as_array().expect("a list");
@@ -89,7 +89,7 @@ fn follows_on(states: &Value) {
     }
 }
 
-/// Connects with these options and keeps all events.
+/// A script that connects with these options and records all client events.
 fn listening(server: &Server, options: &str) -> String {
     format!(
         "const {{ Rollcall }} = await import('{}/client/rollcall.js'); \
@@ -103,5 +103,5 @@ fn listening(server: &Server, options: &str) -> String {
 
 const STATES: &str = "return seen.state";
 
-/// The server that answers.
+/// A script that returns the URL of the primary connection's server.
 const PRIMARY: &str = "return (await rollcall.getStatus()).members[0].url";

@@ -1,7 +1,7 @@
-//! An application that has the npm package installed and was built by a bundler, without a plugin: it
-//! finds the WebAssembly module, in the page and in a worker of its own.
+//! An application bundled from the npm package without a plugin finds the WebAssembly module, both in the page and
+//! in a worker.
 //!
-//! `cargo xtask test packaged` builds it; its sources are in `client-wasm/packaged`.
+//! `cargo xtask test packaged` builds it from the sources in `client-wasm/packaged`.
 
 use std::{fs, path::Path};
 
@@ -51,7 +51,7 @@ async fn an_esbuild_bundle_asks_for_wasm_url_and_works_with_it() {
     }
 }
 
-/// All files below a folder, by their paths on a site.
+/// Collects all files below a directory, keyed by their URL paths.
 pub(crate) fn collect(folder: &Path, path: &str, files: &mut Vec<(String, Vec<u8>)>) {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| packaged::missing(folder, &error));
     for entry in entries {

@@ -1,5 +1,5 @@
-//! The browser client in a page that another origin serves, under a strict policy: all its calls, in
-//! the page and in a module worker, and what a reload keeps.
+//! The browser client in a cross-origin page with a strict CSP: every call in the page and in a module worker, and
+//! the session across a reload.
 
 use rollcall_tests::{browser::Browser, http, server::Server, site::Site, wire};
 use serde_json::{Value, json};
@@ -61,7 +61,7 @@ async fn a_reload_keeps_the_session_and_does_not_blink() {
         pushes.iter().map(|push| (&push["type"], &push["payload"]["username"])).collect();
     assert_eq!(told, [(&json!("UserConnected"), &json!("rita"))], "and nothing at the reload");
 
-    // A server that takes the request and says nothing: the call ends by its own timeout.
+    // The paused server never responds, so the call fails with its own timeout.
     server.stop().await;
     let code = page.value("return window.ask()").await;
     server.resume();
@@ -69,7 +69,7 @@ async fn a_reload_keeps_the_session_and_does_not_blink() {
     page.assert_no_complaints().await;
 }
 
-/// What the page of `stay.js` holds, once it does.
+/// Waits for the `stay.js` page to register, and returns its client id and revision.
 async fn held(page: &Browser) -> Value {
     page.wait("the page's registration", "return window.held ?? null", |held| {
         if held["revision"].is_u64() {
@@ -81,7 +81,7 @@ async fn held(page: &Browser) -> Value {
     .await
 }
 
-/// A site of another origin whose page loads `module`, for this server.
+/// A site of another origin whose page loads `module` and connects to this server.
 async fn site(server: &Server, module: &str) -> Site {
     let host = server.address().to_string();
     let page = include_str!("pages/page.html").replace("MODULE", module);
@@ -138,7 +138,7 @@ fn check_refusals(place: &str, seen: &Value) {
     }
 }
 
-/// `expected` is a code, and the field at fault if one is.
+/// `expected` is an error code, optionally followed by a space and the invalid field.
 fn check_refusal(place: &str, expected: &str, found: &Value) {
     let (code, field) =
         expected.split_once(' ').map_or((expected, None), |(code, field)| (code, Some(field)));
@@ -149,7 +149,7 @@ fn check_refusal(place: &str, expected: &str, found: &Value) {
     assert!(says, "{place}, {expected}: {found}");
 }
 
-/// What likely mistakes are answered with: what is wrong, and what would be right.
+/// The expected error messages for common API mistakes.
 const WORDS: [&str; 5] = [
     "Rollcall is not a constructor; use `await Rollcall.connect({ servers: […] })`",
     "unknown event \"disconnect\"; use one of state, failover, resync, sessionreplaced, \

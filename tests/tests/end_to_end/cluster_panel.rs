@@ -1,5 +1,4 @@
-//! The console's top bar and panel of servers: how the cluster is, in words, and how this page is
-//! linked to it.
+//! The console's top bar and server panel: cluster health and the page's own connection.
 
 use std::time::Instant;
 
@@ -42,7 +41,7 @@ async fn the_panel_says_what_the_server_says_of_itself() {
     page.assert_equal("the end of the revision", newest.ends_with(revision), true).await;
     page.assert_equal("it is one", revision.is_empty(), false).await;
 
-    // What the server is asked is in its charts, as soon as they are drawn again.
+    // Requests appear in the charts at their next redraw.
     let begun = Instant::now();
     while page.value(ANSWERED_IN).await == "" {
         assert!(begun.elapsed() < PATIENCE, "the charts show nothing");
@@ -67,7 +66,7 @@ async fn the_top_bar_says_that_nothing_is_known_any_more_and_who_is_there_again(
     server.restart();
     let healthy = json!(["Healthy: 1 of 1, server 1 leads", "ok", "Live, server 1"]);
     page.wait_equal("health again", WORDS, healthy).await;
-    // Its memory is lost: that is another life of the cluster.
+    // The server lost its state, so the cluster has a new id.
     page.wait("another id", CLUSTER, |found| {
         known_id(found).and_then(|id| if id == before { Err("the old id".into()) } else { Ok(id) })
     })
@@ -78,7 +77,7 @@ async fn the_top_bar_says_that_nothing_is_known_any_more_and_who_is_there_again(
 async fn a_cluster_of_several_servers_is_a_card_for_each() {
     let server = Server::start();
     let console = Console::open("cards", &server).await;
-    // More kinds than a real one has at once: a panel of its own shows them, in a place of its own.
+    // Render a fake status in a separate panel, to show more kinds of card than a real cluster has at once.
     let script = format!("{SHOW_SIX} {MEMBERS}");
     let card = |node: &str, role: &str, up: &str, title: &str, figures: &str| {
         let url = format!("127.0.0.1:710{node}");
@@ -96,7 +95,7 @@ async fn a_cluster_of_several_servers_is_a_card_for_each() {
         card("2", "leader", "true", "Server 2 leader", "epoch 9 · 1 client"),
         card("3", "missing", "false", "Server 3 unreachable", "no connection from server 1"),
         card("4", "blank", "true", "Server 4 blank", "epoch 0 · 1,204 entries behind · 0 clients"),
-        // It has not heard yet that another one leads.
+        // This server does not know yet that another one leads.
         card("5", "leader before", "true", "Server 5 former leader", "epoch 8 · 2 clients"),
         card("6", "up", "true", "Server 6 up", ""),
     ]);
@@ -110,7 +109,7 @@ fn known_id(found: &Value) -> Result<Value, String> {
 const WORDS: &str = "return [document.querySelector('#health span').textContent, \
     document.body.dataset.health, document.querySelector('#page-state span').textContent]";
 
-/// The cluster's id as it is shown, and the whole of it, where it is shown.
+/// A script that returns the displayed and the full cluster id, if it is visible.
 const CLUSTER: &str = "const button = document.getElementById('cluster-id'); \
     return button.checkVisibility() ? [button.textContent, button.dataset.id] : []";
 
@@ -119,14 +118,15 @@ const MEMBERS: &str = "return [...document.querySelectorAll('#members > .member'
     const { node, role, up } = card.dataset; \
     return { node, role, up, title: text('.title'), url: text('.url'), figures: text('.figures') }; })";
 
-/// The line of how long answers took, which has a point for each interval in which something was asked.
+/// A script that returns the latency chart's path, which has a point for each interval with requests.
 const ANSWERED_IN: &str =
     "return document.querySelector('#latency-chart path').getAttribute('d') ?? ''";
 
 const FACTS: &str = "return Object.fromEntries([...document.querySelectorAll('#facts div')] \
     .map(fact => [fact.querySelector('dt').textContent, fact.querySelector('dd').textContent]))";
 
-/// Puts another list in the place of the panel's, which the page goes on to fill elsewhere.
+/// A script that renders six fake members. It replaces the panel's list, so live updates go to the detached
+/// original.
 const SHOW_SIX: &str = "const { Cluster } = rollcallConsole.parts; \
     const list = document.getElementById('members'); \
     list.replaceWith(list.cloneNode(false)); \

@@ -1,6 +1,6 @@
-//! The web console as a person uses it: who it shows, what happened, and its "Try it" drawer.
+//! A page object for the web console: its user list, its event feed and its "Try it" drawer.
 //!
-//! Reads the page by the hooks it offers (`data-…`, `rollcallConsole`) and by the words it shows.
+//! It reads the page through its hooks (`data-…`, `rollcallConsole`) and its visible text.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::people::{self, People};
 
-/// A console in a browser of its own.
+/// A console page in its own browser.
 #[derive(Debug)]
 pub(crate) struct Console {
     pub(crate) page: Browser,
@@ -23,7 +23,7 @@ impl Console {
         console
     }
 
-    /// The same for who runs the server, by the address that `rollcall dev` prints.
+    /// Opens the console with the operator key in the URL, as `rollcall dev` prints it.
     pub(crate) async fn open_as_operator(name: &str, server: &Server) -> Self {
         let url = format!("{}/#key={}", server.http(), operator_key(server).await);
         let console = Self { page: Browser::open(name, &url).await };
@@ -31,12 +31,12 @@ impl Console {
         console
     }
 
-    /// Waits until the page is connected and shows the present.
+    /// Waits until the page is connected and shows live data.
     pub(crate) async fn is_live(&self) {
         self.page.wait_equal("the live console", VIEW, json!(["connected", "live"])).await;
     }
 
-    /// Waits until the page says that it is cut off and shows the last picture it had.
+    /// Waits until the page reports that it is disconnected and shows the last known state.
     pub(crate) async fn is_cut_off(&self) {
         self.page.wait_equal("the console cut off", VIEW, json!(["disconnected", "last"])).await;
         let banner = "const banner = document.getElementById('banner'); \
@@ -44,7 +44,7 @@ impl Console {
         self.page.wait_true("the banner that says so", banner).await;
     }
 
-    /// Fails if the page itself scrolls, up and down or sideways: only its parts may.
+    /// Asserts that the page as a whole scrolls in neither direction; only its panels may.
     pub(crate) async fn fits_its_window(&self) {
         let script = "const page = document.documentElement; \
             return [page.scrollWidth - innerWidth, page.scrollHeight - innerHeight]";
@@ -52,7 +52,7 @@ impl Console {
         self.page.assert_equal("pixels beyond the window", beyond, json!([0, 0])).await;
     }
 
-    /// Waits until exactly these are listed.
+    /// Waits until the console lists exactly these registrations.
     pub(crate) async fn shows(&self, what: &str, expected: &People) {
         self.page
             .wait(what, PEOPLE, |rows| {
@@ -61,12 +61,12 @@ impl Console {
             .await;
     }
 
-    /// Who the page has in its list.
+    /// The registrations in the console's list.
     pub(crate) async fn people(&self) -> People {
         people::from_rows(&self.page.value(PEOPLE).await)
     }
 
-    /// Scrolls through the whole list and returns what its rows show: where each device is.
+    /// Scrolls through the whole list and returns the rendered address of each user and device.
     pub(crate) async fn drawn(&self) -> BTreeMap<(String, String), String> {
         let rows = self.page.value(ALL_ROWS).await;
         let rows = rows.as_array().unwrap_or_else(|| panic!("not a list: {rows}"));
@@ -74,7 +74,7 @@ impl Console {
         rows.iter().map(|row| ((text(&row[0]), text(&row[1])), text(&row[2]))).collect()
     }
 
-    /// Waits until the rows that are drawn are exactly these names with their devices.
+    /// Waits until the rendered rows are exactly these usernames and devices.
     pub(crate) async fn rows(&self, expected: &[(&str, &str)]) {
         let expected: Vec<Value> =
             expected.iter().map(|(user, device)| json!([user, device])).collect();
@@ -86,7 +86,7 @@ impl Console {
         self.page.wait_equal("the number of people", users, online).await;
     }
 
-    /// Waits until a line of "What happens" says this.
+    /// Waits until a line of the event feed starts with this text.
     pub(crate) async fn feed_says(&self, words: &str) {
         self.page
             .wait(&format!("\"{words}\" in the feed"), FEED, |lines| {
@@ -97,20 +97,20 @@ impl Console {
             .await;
     }
 
-    /// Fails if a line of "What happens" has these words.
+    /// Asserts that no line of the event feed contains this text.
     pub(crate) async fn feed_does_not_say(&self, words: &str) {
         let lines = self.page.value(FEED).await;
         let said = lines.to_string().contains(words);
         self.page.assert_equal(&format!("\"{words}\" in {lines}"), said, false).await;
     }
 
-    /// Opens the drawer "Try it".
+    /// Opens the "Try it" drawer.
     pub(crate) async fn try_it(&self) {
         self.page.click("#tryit-toggle").await;
         self.page.wait_true("the drawer", "return !document.getElementById('tryit').hidden").await;
     }
 
-    /// Joins as someone, by the drawer's form.
+    /// Registers a user through the drawer's form.
     pub(crate) async fn join(&self, username: &str, device: &str, ip: &str, port: u16) {
         self.page.fill("#join-form [name=username]", username).await;
         self.page.fill("#join-form [name=device]", device).await;
@@ -120,13 +120,13 @@ impl Console {
         self.answers("join-result", &format!("{username} joined")).await;
     }
 
-    /// Leaves as someone this page joined as.
+    /// Unregisters a user that this page registered.
     pub(crate) async fn leave(&self, username: &str) {
         self.page.click(&format!("#held-list [aria-label='Leave as {username}']")).await;
         self.answers("join-result", &format!("{username} left")).await;
     }
 
-    /// Looks names up and returns which the answer has and which it has not, with its words.
+    /// Looks up usernames in the drawer, and returns the found names, the unknown names and the displayed text.
     pub(crate) async fn look_up(&self, usernames: &str) -> (Value, Value, String) {
         self.page.fill("#lookup-form [name=usernames]", usernames).await;
         self.page.click("#lookup-form [type=submit]").await;
@@ -140,7 +140,7 @@ impl Console {
         (found[0].clone(), found[1].clone(), words)
     }
 
-    /// Takes a sequence number.
+    /// Requests a sequence number in the drawer.
     pub(crate) async fn take_number(&self) -> u64 {
         self.page.click("#sequence-button").await;
         let script = "const button = document.getElementById('sequence-button'); \
@@ -152,7 +152,7 @@ impl Console {
             .await
     }
 
-    /// Waits until the messages of these types are in the trace.
+    /// Waits until the drawer's protocol trace shows messages of these types.
     pub(crate) async fn traces(&self, types: &[&str]) {
         let script = "return [...document.querySelectorAll('#trace li')] \
                       .map(line => line.dataset.type)";
@@ -170,7 +170,7 @@ impl Console {
             .await;
     }
 
-    /// Waits until an output of the drawer says that it worked, beginning with these words.
+    /// Waits until a drawer output reports success with a text that starts with `words`.
     async fn answers(&self, output: &str, words: &str) {
         let script = format!(
             "const output = document.getElementById('{output}'); \
@@ -190,18 +190,18 @@ impl Console {
     }
 }
 
-/// How the page stands.
+/// A script that returns the page's connection state and view.
 const VIEW: &str = "return [document.body.dataset.state, document.body.dataset.view]";
 
-/// Who is in its list; by way of JSON, which leaves out what is undefined.
+/// A script that returns the console's registrations. The JSON round trip removes undefined fields.
 const PEOPLE: &str = "return JSON.parse(JSON.stringify(rollcallConsole.people()))";
 
-/// The lines of "What happens".
+/// A script that returns the lines of the event feed.
 const FEED: &str = "return [...document.querySelectorAll('#feed li .words')] \
     .map(words => words.textContent)";
 
-/// Name, device and address of every row as its cells show them, drawn where the list is scrolled to.
-/// Before it scrolls, it waits until those who came and went are merged: scrolling holds that up.
+/// A script that scrolls through the list and returns each row's rendered name, device and address. It first waits
+/// for pending joins and leaves to be merged, because scrolling defers that.
 const ALL_ROWS: &str = "const grid = document.getElementById('people'); \
     const frame = () => new Promise(requestAnimationFrame); \
     const merged = () => Number(grid.ariaRowCount) === rollcallConsole.store.size + 1; \
@@ -217,6 +217,6 @@ const ALL_ROWS: &str = "const grid = document.getElementById('people'); \
     grid.scrollTop = 0; \
     return [...rows.values()]";
 
-/// The rows of those who are there, in the order of the page, which is what screen readers read.
+/// A script that returns the rows of online users in DOM order, which is the order that screen readers use.
 const ROWS: &str = "return [...document.querySelectorAll('#people [data-user]')] \
     .map(row => [row.dataset.user, row.dataset.device])";

@@ -1,7 +1,7 @@
-//! The list with thousands of people while hundreds come, go and move: the page's work is bounded by
-//! what can be seen, nothing jumps, and in the end the list is right.
+//! The console's list with thousands of users under heavy churn: rendering work is bounded by the visible rows,
+//! nothing jumps, and the final list is correct.
 //!
-//! Work is counted, not timed: the machine may be busy.
+//! Work is counted instead of timed, because the machine may be busy.
 
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::json;
@@ -18,7 +18,7 @@ async fn a_burst_among_thousands_is_as_much_work_as_what_is_seen() {
     page.wait_true("rows in the middle", DRAWN).await;
     page.value(&watch("null, y = null")).await;
 
-    // Above the view, in it, and below it.
+    // Change users above, within and below the visible rows.
     for number in 0..BURST {
         let old = number * PEOPLE / BURST;
         match number % 3 {
@@ -41,7 +41,7 @@ async fn a_burst_among_thousands_is_as_much_work_as_what_is_seen() {
     let count = |what: &str| seen[what].as_u64().expect("a count");
     assert!(count("rows") <= ROWS_MOST, "rows in the DOM: {seen}");
     assert!(count("most") <= CHANGES_OF_A_FRAME, "changes of the DOM in one frame: {seen}");
-    // Whoever is looked at stays in place, whatever comes and goes above.
+    // A visible row keeps its position despite joins and leaves above it.
     page.assert_equal("places of a row in view", seen["tops"].as_array().map(Vec::len), Some(1))
         .await;
     page.assert_no_complaints().await;
@@ -55,7 +55,7 @@ async fn a_thousand_changes_at_once_are_drawn_once() {
     page.wait_equal("everybody", COUNT, PEOPLE / 10).await;
     page.wait_true("rows", DRAWN).await;
     page.value(&watch("null, y = null")).await;
-    // As one message of the socket after another, before the next frame.
+    // Apply all changes before the next frame, like consecutive WebSocket messages.
     page.value(APPLY_2000).await;
     page.wait_equal("those who joined", COUNT, PEOPLE / 10 + 1000).await;
     page.wait_true("an end of the drawing", SETTLED).await;
@@ -91,14 +91,14 @@ async fn rows_never_move_under_the_pointer() {
         send(&mut actor, "DisconnectUser", name, 0).await;
     }
     actor.reply(actor.last_id()).await;
-    // The count is right at once; the rows wait, and that is said, until the pointer has rested.
+    // The count updates at once, but the rows are held back until the pointer rests.
     page.wait_equal("the new count", COUNT, 88).await;
     page.wait_true("everything merged around the row", ALL_MERGED).await;
     let seen = page.value("return finish()").await;
     page.assert_equal("who stood under the pointer", &seen["under"], &place[2]).await;
     page.assert_equal("what waits", page.value(HELD).await, json!(null)).await;
 
-    // Where it goes away, nothing waits any more: from the top, those who joined.
+    // Once the pointer leaves the list, nothing is held back and the new users are at the top.
     page.point_at(5.0, 5.0).await;
     page.value("document.getElementById('people').scrollTop = 0").await;
     page.wait_equal("the first row", FIRST_ROW, "above-0").await;
@@ -118,7 +118,7 @@ async fn what_waits_for_the_pointer_is_said_and_a_click_takes_it_in() {
     actor.unregister("person-0000").await;
     page.wait_equal("what waits", HELD, "1 new, 1 left").await;
     page.wait_equal("the first row, which has left", FIRST_ROW, json!(null)).await;
-    // The button is there for as long as the pointer moves.
+    // The button that shows held-back rows stays visible while the pointer moves.
     page.click("#held").await;
     page.value("clearInterval(pointing); return true").await;
     page.wait_equal("the first row", FIRST_ROW, "above").await;
@@ -153,7 +153,7 @@ async fn the_keyboard_reaches_everybody_and_their_details() {
     page.assert_no_complaints().await;
 }
 
-/// A server with so many people, all held by one client.
+/// Starts a server with `people` users, all registered by one client.
 async fn crowd(people: u64) -> (Server, Client) {
     let server = Server::patient();
     let mut client = Client::new(&server).await;
@@ -164,7 +164,7 @@ async fn crowd(people: u64) -> (Server, Client) {
     (server, client)
 }
 
-/// Sends a write, and now and then waits for the replies, as the window demands.
+/// Sends a write, and waits for every 32nd response to stay within the request window.
 async fn send(client: &mut Client, kind: &str, username: &str, port: u16) {
     let payload = json!({ "username": username, "ip": "203.0.113.7", "port": port });
     let id = client.submit(kind, payload).await;
@@ -186,7 +186,7 @@ fn watch(place: &str) -> String {
     format!("const x = {place}; {}", include_str!("scripts/watch_list.js"))
 }
 
-/// A pointer that never rests, as a hand's does.
+/// A script that keeps the pointer moving over the list.
 fn keep_pointing(x: f64, y: f64) -> String {
     format!(
         "const grid = document.getElementById('people'); \
@@ -197,27 +197,27 @@ fn keep_pointing(x: f64, y: f64) -> String {
 
 const PEOPLE: u64 = 5000;
 const BURST: u64 = 900;
-/// Rows that a list of any length may have in the DOM.
+/// The maximum number of rows in the DOM, for a list of any length.
 const ROWS_MOST: u64 = 100;
-/// Attributes, texts and elements that may change in one frame: of each row a few, and of the feed.
+/// The maximum number of DOM mutations in one frame: a few per row, plus the feed.
 const CHANGES_OF_A_FRAME: u64 = 500;
 
 const COUNT: &str = "return Number(document.getElementById('people-count').dataset.value)";
 const SCROLL_TO_THE_MIDDLE: &str = "const people = document.getElementById('people'); people.scrollTop = people.scrollHeight / 2; \
      return people.scrollTop";
-/// The rows of what is in view now.
+/// A script that returns whether at least five rows are rendered in the viewport.
 const DRAWN: &str = "const { top, bottom } = document.getElementById('people').getBoundingClientRect(); \
     return [...document.querySelectorAll('#people [data-user]')].filter(row => { \
       const place = row.getBoundingClientRect(); \
       return place.top > top && place.bottom < bottom; }).length >= 5";
-/// Nothing was drawn for some frames.
+/// A script that returns whether the DOM has stopped changing for 20 frames.
 const SETTLED: &str = "const before = watched().total; \
     for (let i = 0; i < 20; i += 1) await new Promise(requestAnimationFrame); \
     return watched().total - before < 3";
 const FIRST_ROW: &str = "const rows = [...document.querySelectorAll('#people .person')] \
     .filter(row => row.checkVisibility()).sort((a, b) => a.ariaRowIndex - b.ariaRowIndex); \
     return rows[0].dataset.user ?? null";
-/// Where the middle of the fifth row is, and who is there.
+/// A script that returns the centre of the fifth row and its username.
 const FIFTH_ROW: &str = "const rows = [...document.querySelectorAll('#people [data-user]')] \
     .sort((a, b) => a.ariaRowIndex - b.ariaRowIndex); \
     const { left, top, width, height } = rows[4].getBoundingClientRect(); \
@@ -236,7 +236,7 @@ const COME_100_000: &str = "const users = Array.from({ length: 100_000 }, (_, i)
     const last = [...rollcallConsole.store.values()].at(-1); last.fold = null; \
     while (last.fold === null) await new Promise(requestAnimationFrame); \
     return true";
-/// A thousand people join, and each moves.
+/// A script that applies 1,000 joins and then an update of each.
 const APPLY_2000: &str = "const { store } = rollcallConsole; \
     for (const type of ['UserConnected', 'UserUpdated']) { \
       for (let i = 0; i < 1000; i += 1) store.apply({ type, username: `person-${i}x`, device: 'default', \

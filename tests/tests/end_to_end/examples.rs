@@ -1,4 +1,4 @@
-//! The example pages that every server has, each in two browsers while the leader is killed.
+//! The example pages that the server embeds, each in two browsers while the leader is killed.
 
 use futures::join;
 use rollcall_tests::{browser::Browser, cluster::Cluster, http, server::Server};
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::navigation::Observer;
 
-/// Two pages of an example, from servers other than the leader, which is to be killed.
+/// Opens an example in two browsers, served by the followers because the leader will be killed.
 async fn pages(name: &str) -> (Cluster, [Browser; 2]) {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
@@ -24,7 +24,7 @@ async fn kill_the_leader(cluster: &mut Cluster) {
     cluster.kill9(leader);
 }
 
-/// What a page lists, line by line.
+/// A script that returns the text of the matching elements, one per line.
 fn lines(list: &str) -> String {
     format!(
         "return [...document.querySelectorAll('{list}')].map((line) => line.textContent).join('\\n')"
@@ -57,12 +57,12 @@ async fn the_chat_loses_nothing_with_its_leader() {
     say(ann, "one").await;
     kill_the_leader(&mut cluster).await;
     for (page, text) in [(ann, "two"), (bob, "three"), (ann, "four")] {
-        // Who is impatient says it once, and nothing that is written meanwhile is lost.
+        // A double submit sends the message once, and text typed meanwhile is kept.
         page.fill("[name=text]", text).await;
         let impatient = "const say = document.getElementById('say'); \
                          say.requestSubmit(); say.requestSubmit(); say.elements.text.value = 'and'";
         page.value(impatient).await;
-        // The next one speaks after that.
+        // Wait for the message before the next user sends, so that the order is fixed.
         let last = |line: &Value| match line.as_str() {
             Some(line) if line.ends_with(text) => Ok(()),
             _ => Err(format!("the last line is {line}")),
@@ -81,14 +81,14 @@ async fn the_chat_loses_nothing_with_its_leader() {
     say(bob, "psst").await;
     ann.wait_equal("to ann", &lines("#log li:last-child"), "bob to you: psst").await;
     bob.wait_equal("by bob", &lines("#log li:last-child"), "to ann: psst").await;
-    // Who comes later is told what was said to all.
+    // A later member receives the room's history, without the direct message.
     ann.reload().await;
     ann.wait_equal("the room after a reload", &lines("#here"), "general: ann, bob").await;
     ann.fill("[name=who]", "eve").await;
     ann.click("#join button").await;
     ann.wait_equal("what was said", &lines("#log .history"), said).await;
     bob.wait_equal("who is there", &lines("#here"), "general: bob, eve").await;
-    // Whatever a stranger says, the page goes on.
+    // Malformed message data from another client does not break the page.
     let odd = "const { Rollcall } = await import('../client/rollcall.js'); \
                const servers = [location.origin.replace('http', 'ws') + '/ws']; \
                const room = await (await Rollcall.connect({ servers })).join('general', { as: 'mallory' }); \

@@ -1,4 +1,4 @@
-//! What strangers call themselves, in a real browser: markup is text, and letters that look like others are marked.
+//! Hostile usernames in the console: markup is shown as text, and lookalike characters are flagged.
 
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::json;

@@ -1,5 +1,5 @@
-//! A real cluster of three in the console: who leads, a leader that is killed and comes back, and a page
-//! whose own server is gone.
+//! The console on a three-server cluster: the current leader, a killed leader that returns, and failover of the
+//! page's own server.
 
 use rollcall_tests::{cluster::Cluster, http};
 use serde_json::json;
@@ -57,7 +57,7 @@ async fn a_killed_leader_is_missing_until_it_is_back_and_another_one_leads() {
     console.nothing_happened_but(&["joined ann", "joined bob"]).await;
     console.rows(&[("ann", "default"), ("bob", "default")]).await;
 
-    // A new leader's card gives one sign; one that leads again after a while without gives none.
+    // Each new leader's card is animated once. A server that leads again after a leaderless period is not animated.
     let (crowned, led) = (crowns(&console).await, led(&console).await);
     assert!(led.len() > 1 && led.contains(&second), "server {second} is not among {led:?}");
     console.page.assert_equal("signs", &crowned[..], &led[1..]).await;
@@ -67,7 +67,7 @@ async fn a_killed_leader_is_missing_until_it_is_back_and_another_one_leads() {
 #[tokio::test]
 async fn a_page_moves_on_when_its_server_is_killed() {
     let mut cluster = Cluster::start(3).await;
-    // Its server is the leader too: nothing worse can happen to one of three.
+    // Serve the page from the leader, whose failure is the worst case.
     let primary = cluster.leader().await;
     let away = cluster.others(primary)[0];
     let console = Console::of("own-server-killed", &cluster, primary).await;
@@ -88,7 +88,7 @@ async fn a_page_moves_on_when_its_server_is_killed() {
             if right && own != primary { Ok((leader, own)) } else { Err(format!("{panel:?}")) }
         })
         .await;
-    // It may have moved on since, to a nearer one.
+    // The server id is not checked, because the page may since have switched to a nearer server.
     console.feed_says("Console failed over to server ").await;
     console.feed_says(&format!("Server {primary} is unreachable")).await;
     if leader != before {
@@ -96,7 +96,7 @@ async fn a_page_moves_on_when_its_server_is_killed() {
     }
     console.is_live().await;
 
-    // What the page holds and sees has come along.
+    // The page's registration and subscription survived the failover.
     let _carl = join(&cluster, cluster.running()[0], "carl").await;
     console.rows(&[both[0], both[1], ("carl", "default")]).await;
     let (users, unknown, _) = console.look_up("ann bea carl").await;
@@ -106,7 +106,7 @@ async fn a_page_moves_on_when_its_server_is_killed() {
     console.rows(&[both[0], ("carl", "default")]).await;
     console.nothing_happened_but(&["joined ann", "joined bea", "joined carl", "left bea"]).await;
 
-    // Where it came from is one of three again, and what the page may move to next.
+    // The page's original server rejoins and is a failover target again.
     cluster.restart(primary).await;
     console.panel("the whole cluster again", Panel::whole).await;
     cluster.kill9(own);
@@ -141,7 +141,7 @@ async fn a_page_leaves_a_server_that_does_not_answer() {
             if own == primary { Err(format!("{panel:?}")) } else { Ok(own) }
         })
         .await;
-    // It may have moved on since, to a nearer one.
+    // The server id is not checked, because the page may since have switched to a nearer server.
     console.feed_says("Console failed over to server ").await;
     console.feed_says(&format!("Server {primary} is unreachable")).await;
     let _bob = join(&cluster, own, "bob").await;
@@ -154,15 +154,15 @@ async fn a_page_leaves_a_server_that_does_not_answer() {
     console.complains_of_lost_servers_only().await;
 }
 
-/// The server of the page's primary link. Which one that is, chance decides while a page opens its
-/// links; what it shows is from when it asked last, which it does each second.
+/// The server of the page's primary connection, which is chosen at random. Waits first, because the page refreshes
+/// its status only once per second.
 async fn primary_of(console: &Console) -> u64 {
     let asked = "return new Promise((done) => setTimeout(() => done(true), 2200))";
     console.page.value(asked).await;
     console.panel("the page's server", Panel::own).await
 }
 
-/// Holds what the running servers say of themselves against the types of the browser client.
+/// Checks each running server's status against the browser client's TypeScript declarations.
 async fn is_of_the_declared_types(cluster: &Cluster) {
     let running = cluster.running();
     let path = "/client/rollcall.d.ts";
@@ -173,7 +173,7 @@ async fn is_of_the_declared_types(cluster: &Cluster) {
     }
 }
 
-/// Who led, as the page told it, from the leader on that was shown when [`COUNT_CROWNS`] began.
+/// The leaders that the page announced, starting with the one shown when [`COUNT_CROWNS`] ran.
 async fn led(console: &Console) -> Vec<u64> {
     let script = "return [window.crownedFrom, ...window.told().slice(window.toldBefore)]";
     let found = console.page.value(script).await;
@@ -182,7 +182,7 @@ async fn led(console: &Console) -> Vec<u64> {
     nodes
 }
 
-/// At which servers' cards the page gave a sign that the leadership came there, in order.
+/// The servers whose cards were animated as a new leader, in order.
 async fn crowns(console: &Console) -> Vec<u64> {
     let found = console.page.value("return window.crowned").await;
     serde_json::from_value(found).expect("numbers")

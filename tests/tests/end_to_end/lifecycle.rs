@@ -1,12 +1,11 @@
-//! What browsers do to pages: they hide them and throttle their timers, freeze them, keep them for the
-//! way back.
+//! The browser page lifecycle: hidden pages with throttled timers, frozen pages and the back/forward cache.
 //!
-//! All of it in the headless Chromium, which does so by itself once chromedriver no longer asks it not
-//! to (`Browser::open_everyday`). Windows are minimised and pages frozen by the DevTools protocol. Each
-//! test sees in the page that its timers are slow, or stand. Timers that run once a minute, which takes
-//! five minutes, are left to the session's injected clock (`shared/src/session/tests/links.rs`).
+//! Headless Chromium does all of this by itself unless chromedriver disables it (see `Browser::open_everyday`).
+//! Windows are minimised and pages frozen through the DevTools protocol, and each test verifies in the page that
+//! its timers are slow or stopped. Throttling to once a minute takes five minutes to begin, so it is tested with an
+//! injected clock in `shared/src/session/tests/links.rs`.
 //!
-//! Chromium 156 answers a server's pings for a frozen page, and ends its sockets when it goes on.
+//! Chromium 156 answers a server's pings for a frozen page, and closes the page's sockets when it resumes.
 
 use rollcall_tests::{cluster::Cluster, server::Server};
 use serde_json::json;
@@ -15,7 +14,7 @@ use crate::life::Life;
 
 #[tokio::test]
 async fn a_hidden_page_with_slow_timers_loses_nothing() {
-    // A server's sign of life is due more often than timers run.
+    // The heartbeat interval is shorter than the throttled timer period of one second.
     let server = Server::with(&["--heartbeat-ms", "900"]);
     let mut life = Life::begin("hidden", &server, &[server.url()]).await;
     life.page.hide().await;
@@ -82,7 +81,7 @@ async fn a_page_that_is_frozen_for_long_keeps_its_registration() {
     life.page.hide().await;
     life.page.freeze().await;
     life.others_come_and_go(&server).await;
-    // Three heartbeats and the grace, and half a second for a server that is late.
+    // Three heartbeat intervals plus the grace period, and half a second of margin.
     life.page.wait_true("a page that stands still", "return life.still() > 5400").await;
     life.has_heard_nothing().await;
     life.is_registered(&server).await;
@@ -100,7 +99,7 @@ async fn a_page_that_was_left_goes_on_when_somebody_comes_back() {
     life.others_come_and_go(cluster.server(1)).await;
     life.page.back().await;
     if life.page.value(NOT_KEPT).await == true {
-        // Then it was loaded again, and goes on as after every reload.
+        // The browser reloaded the page instead of caching it, so expect the behaviour of a reload.
         life.registers_as_before().await;
         return life.is_registered(cluster.server(1)).await;
     }
@@ -116,7 +115,7 @@ async fn the_next_page_of_a_site_takes_over_the_session_of_the_one_that_was_left
     let client = "return life.rollcall.welcome.client";
     let before = life.page.value(client).await;
     life.page.value("window.life = undefined").await;
-    // The one that was left is kept and holds the lock of the client's id, until the next one asks.
+    // The previous page is cached and holds the lock on the client id until the next page requests it.
     life.turn().await;
     life.registers_as_before().await;
     let after = life.page.value(client).await;
@@ -127,7 +126,7 @@ async fn the_next_page_of_a_site_takes_over_the_session_of_the_one_that_was_left
     life.is_registered(cluster.server(1)).await;
 }
 
-/// The server of the page's primary link now.
+/// The server of the page's current primary connection.
 async fn primary(life: &Life, cluster: &Cluster) -> u64 {
     let script = "return (await life.rollcall.getStatus()).node";
     let primary = life.page.value(script).await.as_u64().expect("a server's id is a number");
@@ -135,10 +134,11 @@ async fn primary(life: &Life, cluster: &Cluster) -> u64 {
     primary
 }
 
-/// Whether the page was loaded again because the browser keeps none with an open WebSocket: Chromium does from 149 on.
+/// A script that returns whether an open WebSocket kept the page out of the back/forward cache. Chromium caches
+/// such pages from version 149.
 const NOT_KEPT: &str = "const [{ notRestoredReasons: why }] = performance.getEntriesByType('navigation'); \
     return why?.reasons?.some(({ reason }) => reason === 'websocket') ?? false";
 
-/// The last three timers of a tenth of a second took a whole one.
+/// A script that returns whether the last three 100 ms timers each took about a second.
 const SLOW: &str =
     "return life.seen.gaps.length > 3 && life.seen.gaps.slice(-3).every((gap) => gap > 900)";

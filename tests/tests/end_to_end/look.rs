@@ -1,4 +1,4 @@
-//! How the console looks to those who need contrast or stillness, in both schemes of colours.
+//! Accessibility of the console: contrast in both colour schemes, axe checks and reduced motion.
 
 use std::{fs, path::Path};
 
@@ -19,7 +19,7 @@ async fn everybody_can_read_and_use_it() {
     console.leave("bea").await;
     page.click("#people [data-user='general/ann']").await;
     is_for_everybody(page, "with the drawer and details").await;
-    // As buttons are while what they asked for is under way.
+    // Buttons have this state while their request is in flight.
     page.value(&all_buttons("setAttribute('aria-disabled', 'true')")).await;
     is_for_everybody(page, "with busy buttons").await;
     page.value(&all_buttons("removeAttribute('aria-disabled')")).await;
@@ -70,8 +70,8 @@ async fn nothing_moves_for_who_wants_stillness() {
     console.page.assert_no_complaints().await;
 }
 
-/// Fails if, on a desk or a phone, by day or by night, a text has too little contrast or axe finds something that keeps
-/// people out. It looks once nothing moves any more.
+/// Asserts sufficient text contrast and no axe violations, at desktop and phone size in both colour schemes. Waits
+/// for animations to finish first.
 pub(crate) async fn is_for_everybody(page: &Browser, state: &str) {
     let mut grounds = Vec::new();
     for (width, height) in [(390, 844), DESK] {
@@ -89,7 +89,7 @@ pub(crate) async fn is_for_everybody(page: &Browser, state: &str) {
             );
             grounds
                 .push(page.value("return getComputedStyle(document.body).backgroundColor").await);
-            // It takes a second; of what it finds, the scheme changes only the contrast.
+            // An axe run takes a second and the colour scheme affects only contrast, so run it once per size.
             if (scheme == "light") != (width == DESK.0) {
                 continue;
             }
@@ -103,7 +103,7 @@ pub(crate) async fn is_for_everybody(page: &Browser, state: &str) {
     assert_ne!(grounds[0], grounds[1], "both schemes look the same");
 }
 
-/// The program that finds what keeps people out, as `cargo xtask test javascript` leaves it.
+/// The source of the axe accessibility checker, which `cargo xtask test javascript` installs.
 fn axe() -> String {
     let folder =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/javascript/node_modules");
@@ -117,15 +117,15 @@ fn all_buttons(what: &str) -> String {
     format!("for (const button of document.querySelectorAll('.button')) button.{what}; return true")
 }
 
-/// A window as most have it.
+/// A typical desktop window size.
 const DESK: (u32, u32) = (1440, 900);
 
-/// What axe finds, each with where it is.
+/// A script that runs axe and returns each violation with its elements.
 const VIOLATIONS: &str = "const { violations } = await axe.run(document, { resultTypes: ['violations'] }); \
     return violations.map(({ id, help, nodes }) => `${id}: ${help}: ${nodes.map(({ target }) => target).join(' ')}`)";
 
-/// Shows a cluster whose leader changes in the panel of servers: the one motion that one server
-/// alone cannot cause.
+/// A script that renders a leader change in the server panel, the only animation that a single server cannot
+/// trigger.
 const LEADER_CHANGES: &str = "const { Cluster } = rollcallConsole.parts; \
     const members = [1, 2].map(node => ({ node, url: `ws://127.0.0.1:710${node}/ws`, state: 'up' })); \
     const panel = new Cluster(); \

@@ -1,7 +1,7 @@
-//! The whole way through: the `rollcall` binary, its web console and its browser client in a real
-//! Chromium, native clients beside them.
+//! End-to-end tests of the `rollcall` binary, its web console and its browser client in Chromium, together with
+//! Rust clients.
 //!
-//! What the protocol says in detail is tested in `wire`; here it is whether people see it.
+//! The `wire` tests cover protocol details; these check what users see.
 
 mod backend;
 mod browser_events;

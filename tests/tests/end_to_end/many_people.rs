@@ -1,4 +1,4 @@
-//! The console with thousands of people, by keyboard, and as narrow as a phone.
+//! The console with thousands of users, keyboard input and a phone-sized window.
 
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::json;
@@ -16,14 +16,14 @@ async fn thousands_of_people_are_a_few_rows_that_keys_and_a_phone_reach() {
     let page = &console.page;
     let count = "return Number(document.getElementById('people-count').dataset.value)";
     page.wait_equal("everybody", count, PEOPLE).await;
-    // Only what can be seen is drawn: that is why thousands do not stutter.
+    // Only visible rows are rendered, which keeps a long list responsive.
     let drawn =
         "const n = document.querySelectorAll('[data-user]').length; return n > 5 && n < 150";
     page.wait_true("a screenful of rows", drawn).await;
 
     page.value(&press("/")).await;
     page.wait_equal("the focus", "return document.activeElement.id", "filter").await;
-    // In the order of the page too, whatever stood in those rows before.
+    // The filtered rows must also be in DOM order, although row elements are reused.
     let ten: Vec<String> = (4320..4330).map(|number| format!("person-{number}")).collect();
     let ten: Vec<_> = ten.iter().map(|name| (name.as_str(), "default")).collect();
     page.fill("#filter", "person-432").await;
@@ -45,11 +45,11 @@ async fn thousands_of_people_are_a_few_rows_that_keys_and_a_phone_reach() {
     page.wait_equal("the drawer closed by Escape", open, "false").await;
 
     page.resize(390, 800).await;
-    // The scroll bar of the page, which is long now, takes a part of its width.
+    // The page's vertical scroll bar takes part of its width.
     let fits = "return document.documentElement.scrollWidth <= innerWidth && innerWidth < 760";
     page.wait_true("a page no wider than a phone", fits).await;
     console.rows(&[("person-4321", "default")]).await;
-    // Also while a badge says who waits to be shown.
+    // The filter stays usable while the badge for held-back rows is shown.
     let room = "const held = document.getElementById('held'); \
                 [held.hidden, held.textContent] = [false, '1,234 new, 567 left']; \
                 return document.getElementById('filter').offsetWidth >= 100";
@@ -61,7 +61,7 @@ async fn thousands_of_people_are_a_few_rows_that_keys_and_a_phone_reach() {
     page.assert_no_complaints().await;
 }
 
-/// A key as the focused element gets it.
+/// A script that sends a `keydown` event to the focused element.
 fn press(key: &str) -> String {
     format!(
         "(document.activeElement ?? document.body).dispatchEvent(\

@@ -102,7 +102,7 @@ async fn duplicated_tabs_have_their_own_ids_without_web_locks() {
     page.switch_to(&first).await;
     page.value(numbers).await;
 
-    // Duplicated between a reload and the next `connect`, when the id is not marked as in use.
+    // Duplicate the tab between a reload and the next `connect`, when the client id is not marked as in use.
     page.reload().await;
     let [_, early] = page.open_copy(&site.url("/tab.html?plain")).await;
     page.switch_to(&first).await;
@@ -116,7 +116,7 @@ async fn a_leave_that_arrives_after_the_reloaded_page_joined_is_ignored() {
     let mut cluster = Cluster::with(3, &["--session-grace-ms", "60000"]).await;
     let leader = cluster.leader().await;
     let (_site, page) = open("late-leave", cluster.server(leader), "").await;
-    // The leave is recorded, so that the test can wait for its outcome.
+    // Record the leave request, so that the test can wait for its result.
     let record = "await tab.join('a'); const send = WebSocket.prototype.send; \
         WebSocket.prototype.send = function (text) { \
           if (text.includes('DisconnectUser')) sessionStorage.leave = text; \
@@ -132,7 +132,7 @@ async fn a_leave_that_arrives_after_the_reloaded_page_joined_is_ignored() {
     cluster.cont(stopped);
     cluster.wait_ready().await;
 
-    // A copy of the leave gets the outcome of the original, whichever of them is applied first.
+    // A retry of the leave gets the same result as the original, whichever is applied first.
     let leave = page.value("return JSON.parse(sessionStorage.leave)").await;
     let mut old_page = Client::with_id(cluster.server(other), id.as_str().expect("an id")).await;
     let request = leave["id"].as_u64().expect("a request id");
@@ -141,7 +141,7 @@ async fn a_leave_that_arrives_after_the_reloaded_page_joined_is_ignored() {
     assert_room_works(&page).await;
 }
 
-/// Follows the presence events of all users.
+/// A subscriber to the presence events of all users.
 pub(crate) struct Observer {
     watcher: Client,
     actor: Client,
@@ -159,13 +159,13 @@ impl Observer {
         Self { watcher, actor, subscription }
     }
 
-    /// All events up to the present that were not read yet.
+    /// Returns all unread presence events up to now.
     pub(crate) async fn events(&mut self) -> Vec<String> {
         let pushes = self.watcher.pushes_until_marker(&self.subscription, &mut self.actor).await;
         pushes.iter().map(describe).collect()
     }
 
-    /// Waits for the next events, which are compared in alphabetical order.
+    /// Waits for the next events and compares them in alphabetical order.
     async fn expect(&mut self, expected: &[&str]) {
         let mut found = Vec::new();
         for _ in expected {

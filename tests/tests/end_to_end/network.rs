@@ -1,9 +1,8 @@
-//! A page whose network goes away and comes back.
+//! A page that goes offline and comes back online.
 //!
-//! The DevTools protocol takes the page offline (`Network.emulateNetworkConditions`): it gets the
-//! events, and opens no connection any more. WebSockets that are open Chromium leaves alone, so these
-//! lead through a proxy which carries nothing meanwhile. The client's own next try is longer than a
-//! test waits: only the event can bring the page back.
+//! The DevTools protocol (`Network.emulateNetworkConditions`) fires the browser events and blocks new connections.
+//! Chromium leaves open WebSockets alone, so they run through a proxy that is cut meanwhile. The client's reconnect
+//! delay exceeds the test's timeout, so only the `online` event can bring the page back.
 
 use rollcall_tests::{
     proxy::{Network, Proxy},
@@ -37,7 +36,7 @@ async fn a_hidden_page_is_back_as_soon_as_the_network_is() {
         .await;
 }
 
-/// A server that clients know by the address of the proxy, and that takes no silent link for dead.
+/// A server that advertises the proxy's address, with heartbeats too rare to time out a silent connection.
 fn behind_a_proxy() -> (Network, Proxy, Server) {
     let network = Network::new();
     let proxy = network.open();
@@ -55,9 +54,9 @@ async fn begin(name: &str, proxy: &Proxy, server: &Server) -> Life {
     Life::with(name, server, &[url(proxy)], options).await
 }
 
-/// Takes the network away and waits until the page has noticed, and waits long before its next try.
+/// Takes the page offline and waits until it is disconnected with a long reconnect delay.
 async fn go_offline(life: &Life, proxy: &Proxy) {
-    // A link on which something came just now is not asked for a sign of life.
+    // The client does not probe a connection that received data recently.
     life.page.wait_true("a silent link", "return life.silent() > 1100").await;
     proxy.cut();
     life.page.go_offline().await;

@@ -1,5 +1,5 @@
-//! Too few servers in the console: who is missing and what that means, the last list, and what follows when
-//! servers come back, with their memory and without.
+//! The console without a quorum: it names the missing servers, keeps the last list, and recovers when servers
+//! return with or without their state.
 
 use rollcall_client::Client;
 use rollcall_tests::{browser::Browser, cluster::Cluster, server::Server};
@@ -26,7 +26,7 @@ async fn two_of_three_stop_and_wake_up() {
     console.page.wait_equal("colours again", GREYED, "none").await;
     console.page.wait_equal("the banner", BANNER, json!([null, null])).await;
 
-    // Nobody left meanwhile, and what happens from now on shows.
+    // No user left during the outage, and new events appear.
     let _bob = join(&cluster, primary, "bob").await;
     console.rows(&[("ann", "default"), ("bob", "default")]).await;
     console.nothing_happened_but(&["joined ann", "joined bob"]).await;
@@ -40,7 +40,7 @@ async fn two_of_three_lose_their_memory_and_then_all_do() {
         cluster.kill9(id);
     }
     says_who_is_missing(&console, primary, lost).await;
-    // Its server sends the page away, for there may be a better one: that changes nothing.
+    // The server disconnects the page so that it can try another one, and the display stays the same.
     let state = "return document.body.dataset.state";
     console.page.wait_equal("a page without a link", state, "disconnected").await;
     says_who_is_missing(&console, primary, lost).await;
@@ -68,7 +68,7 @@ async fn two_of_three_lose_their_memory_and_then_all_do() {
     cluster.restart(primary).await;
     console.panel("another life of the cluster", Panel::whole).await;
     console.feed_says("The cluster was reset or restored from a backup").await;
-    // Who is still there registers again by itself.
+    // The client that is still running registers again automatically.
     console.rows(&[("ann", "default")]).await;
     console.is_live().await;
     console.complains_of_lost_servers_only().await;
@@ -84,7 +84,7 @@ async fn a_page_that_comes_without_a_quorum_is_told_too() {
     console.page.reload().await;
     let banner = json!(["No quorum", missing(lost)]);
     console.page.wait_equal("the banner of a new page", BANNER, banner).await;
-    // It has no list yet, and does not say that nobody is there.
+    // The new page has no list yet, and must not claim that no users are online.
     let view = "return [document.body.dataset.view, document.getElementById('people-empty').checkVisibility()]";
     console.page.wait_equal("no list", view, json!(["loading", false])).await;
     for id in lost {
@@ -108,22 +108,22 @@ async fn a_cluster_that_has_not_begun_says_for_whom_it_waits() {
     page.assert_no_complaints().await;
 }
 
-/// A whole cluster, a console on one of its servers, the two other servers, and ann.
+/// Starts a healthy cluster with a console. Also returns the console's server, the other two servers and ann's
+/// client.
 async fn begin(name: &str) -> (Cluster, Console, u64, [u64; 2], Client) {
     let cluster = Cluster::start(3).await;
     let console = Console::of(name, &cluster, 1).await;
     let ann = join(&cluster, 1, "ann").await;
     console.rows(&[("ann", "default")]).await;
     console.page.assert_equal("colours", console.page.value(GREYED).await, json!("none")).await;
-    // On a busy machine it may have moved.
+    // On a busy machine the page may have switched to another server.
     let own = |panel: &Panel| panel.whole().and_then(|_| panel.own());
     let primary = console.panel("the whole cluster and the page's server", own).await;
     let lost = cluster.others(primary).try_into().expect("two others");
     (cluster, console, primary, lost, ann)
 }
 
-/// Waits until the page says which two are missing and what that means, and shows the last list
-/// greyed.
+/// Waits until the page names the two missing servers, shows the no-quorum banner and greys out the last list.
 async fn says_who_is_missing(console: &Console, primary: u64, lost: [u64; 2]) {
     console
         .panel("one of three", |panel| {
@@ -149,7 +149,7 @@ fn missing([one, other]: [u64; 2]) -> String {
     )
 }
 
-/// In a narrow window the page does not scroll sideways, and what matters is in view.
+/// Asserts that a narrow window has no horizontal scrolling and shows the health, banner and server cards.
 async fn fits_a_phone(console: &Console) {
     console.page.resize(390, 800).await;
     let script = "const inside = id => { \
@@ -163,7 +163,7 @@ async fn fits_a_phone(console: &Console) {
     console.page.resize(1440, 900).await;
 }
 
-/// Asking something says why there is no answer.
+/// Asserts that a lookup in the drawer shows the `no_quorum` error.
 async fn asks_in_vain(console: &Console) {
     console.try_it().await;
     console.page.fill("#lookup-form [name=usernames]", "ann").await;

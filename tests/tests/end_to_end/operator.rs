@@ -1,4 +1,4 @@
-//! What an operator does in the console: shows the key of a server, ends somebody's session, has the server drained.
+//! Operator actions in the console: entering the operator key, ending a session and draining a server.
 
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ async fn an_operator_ends_a_session_and_drains_the_server() {
             file.map(str::to_owned).ok_or_else(|| text.to_string())
         })
         .await;
-    // The page asked for the backup to be told that.
+    // The page learns the key file's path from a refused request to `/backup`.
     let complaints = page.complaints().await;
     assert!(complaints.iter().all(|text| text.contains("/backup")), "{complaints:?}");
     show(&console, "0123456789abcdef0123456789abcdef").await;
@@ -60,7 +60,7 @@ async fn an_operator_ends_a_session_and_drains_the_server() {
     server.exited().await;
 }
 
-/// Gives the dialog a key.
+/// Submits an operator key in the dialog.
 async fn show(console: &Console, key: &str) {
     console.page.fill("#dialog [name=secret]", key).await;
     console.page.click("#dialog [type=submit]").await;

@@ -42,7 +42,7 @@ struct Scenario {
 }
 
 impl Scenario {
-    /// Random operations, including invalid ones.
+    /// Generates a scenario of random operations, including invalid ones.
     fn new(random: &mut Random) -> Self {
         let begin = [None, Some(1), Some(4)][random.below(3)];
         let capacity = [2, 4, 1024][random.below(3)];
@@ -53,7 +53,7 @@ impl Scenario {
             let kinds = ["push", "push", "push", "push", "note", "note", "join", "leave", "quiet"];
             let kind = if random.below(80) == 0 { "end" } else { kinds[random.below(9)] };
             let number = random.below(24) as u64;
-            // Sometimes equal to `number`, which is invalid.
+            // The previous number sometimes equals `number`, which is invalid.
             let previous = number.saturating_sub(random.below(5) as u64);
             (time, kind, ["a", "b", "c"][random.below(3)], previous, number)
         });

@@ -1,5 +1,4 @@
-//! A console on a cluster of several servers, as a person reads it: the top bar, a card for each server, and
-//! who came and went.
+//! Helpers that read a console on a multi-server cluster: the top bar, the server cards and the presence events.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +8,23 @@ use serde_json::{Value, json};
 
 use crate::console::Console;
 
-/// What the top bar and the cards say.
+/// The contents of the top bar and the server cards.
 #[derive(Clone, Debug)]
 pub(crate) struct Panel {
-    /// The health in words.
+    /// The cluster health text.
     pub(crate) health: String,
-    /// How this page is linked, in words.
+    /// The text that describes the page's connection.
     pub(crate) page: String,
     pub(crate) cards: BTreeMap<u64, Card>,
 }
 
-/// What the card of a server says.
+/// The contents of a server's card.
 #[derive(Clone, Debug)]
 pub(crate) struct Card {
     pub(crate) role: String,
     pub(crate) up: bool,
     pub(crate) figures: String,
-    /// Whether it is said to be the one of this page.
+    /// Whether the card is marked as the page's own server.
     pub(crate) here: bool,
 }
 
@@ -47,7 +46,7 @@ impl Panel {
         those.map(|(node, _)| *node).collect()
     }
 
-    /// The one server that is said to lead, if the top bar says the same: "…, server 2 leads".
+    /// The only server whose card shows it as leader, provided the top bar agrees.
     pub(crate) fn leader(&self) -> Result<u64, String> {
         match self.with_role("leader")[..] {
             [leader] if self.health.ends_with(&format!(", server {leader} leads")) => Ok(leader),
@@ -55,7 +54,7 @@ impl Panel {
         }
     }
 
-    /// The leader of a cluster of three that is whole, in step and of one epoch.
+    /// The leader, provided all three servers are up, in sync and in the same epoch.
     pub(crate) fn whole(&self) -> Result<u64, String> {
         let leader = self.leader()?;
         let epoch = self.cards[&leader].figures.split(" · ").next().unwrap_or_default();
@@ -76,7 +75,7 @@ impl Panel {
         }
     }
 
-    /// The server of this page, if card and top bar say the same.
+    /// The page's own server, provided its card and the top bar agree.
     pub(crate) fn own(&self) -> Result<u64, String> {
         let mut here = self.cards.iter().filter(|(_, card)| card.here);
         match (here.next(), here.next()) {
@@ -87,14 +86,14 @@ impl Panel {
 }
 
 impl Console {
-    /// Opens the console of one server of a cluster, which notes from now on who comes and goes.
+    /// Opens the console of one server of a cluster and starts recording presence events.
     pub(crate) async fn of(name: &str, cluster: &Cluster, server: u64) -> Self {
         let console = Self::open(name, cluster.server(server)).await;
         console.page.value(NOTE_CHANGES).await;
         console
     }
 
-    /// Waits until the panel is what the check takes.
+    /// Waits until `check` accepts the panel.
     pub(crate) async fn panel<T>(
         &self,
         what: &str,
@@ -103,21 +102,19 @@ impl Console {
         self.page.wait(what, PANEL, |found| check(&Panel::from_json(found))).await
     }
 
-    /// Fails unless exactly this happened to people since the console was opened, in this order:
-    /// each as "joined ann".
+    /// Asserts the exact sequence of presence events since the console was opened, each written like "joined ann".
     pub(crate) async fn nothing_happened_but(&self, expected: &[&str]) {
         let happened = self.page.value("return window.happened").await;
         self.page.assert_equal("what happened to people", happened, json!(expected)).await;
     }
 
-    /// The same of this console's page as [`complains_of_lost_servers_only`].
+    /// Applies [`complains_of_lost_servers_only`] to this console's page.
     pub(crate) async fn complains_of_lost_servers_only(&self) {
         complains_of_lost_servers_only(&self.page).await;
     }
 }
 
-/// Fails if a page complained about anything but servers that are not there, or that closed a link
-/// while something was being sent on it: the browser itself says these.
+/// Asserts that the page logged no errors except the browser's own about failed or closed WebSocket connections.
 pub(crate) async fn complains_of_lost_servers_only(page: &Browser) {
     let lost = |text: &String| {
         text.contains("WebSocket connection to") && text.contains("net::ERR_")
@@ -128,7 +125,7 @@ pub(crate) async fn complains_of_lost_servers_only(page: &Browser) {
     page.assert_equal("complaints besides lost servers", others, vec![]).await;
 }
 
-/// Registers somebody at a server, for as long as the client is kept.
+/// Registers a user on a server for as long as the returned client lives.
 pub(crate) async fn join(cluster: &Cluster, server: u64, username: &str) -> Client {
     let builder = Client::builder().servers([cluster.url(server)]).timeout(PATIENCE);
     let client = builder.connect().await.expect("the server runs");

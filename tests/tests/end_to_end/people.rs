@@ -1,15 +1,14 @@
-//! Who is online as one comparable value, whoever told: the console, `rollcall lookup` or a test's
-//! own model.
+//! The set of online users as one comparable value, built from the console, `rollcall lookup` or a test's model.
 
 use std::collections::BTreeMap;
 
 use rollcall_tests::{command, model::Address, server::Server};
 use serde_json::Value;
 
-/// Where each device of each user is reached.
+/// The address of each user and device.
 pub(crate) type People = BTreeMap<(String, String), Address>;
 
-/// Reads objects with `username`, `device` and an address each.
+/// Parses a list of objects that each have a `username`, a `device` and an address.
 pub(crate) fn from_rows(rows: &Value) -> People {
     let rows = rows.as_array().unwrap_or_else(|| panic!("not a list: {rows}"));
     let mut people = People::new();
@@ -19,7 +18,7 @@ pub(crate) fn from_rows(rows: &Value) -> People {
     people
 }
 
-/// Reads `users` of `UserAddress`.
+/// Parses the `users` field of a `UserAddress` response.
 pub(crate) fn from_users(users: &Value) -> People {
     let mut people = People::new();
     for user in users.as_array().unwrap_or_else(|| panic!("not a list: {users}")) {
@@ -30,7 +29,7 @@ pub(crate) fn from_users(users: &Value) -> People {
     people
 }
 
-/// Asks `rollcall lookup` for these names: who is there, and which names are not.
+/// Runs `rollcall lookup` and returns the online users and the unknown names.
 pub(crate) async fn look_up(server: &Server, names: &[&str]) -> (People, Vec<String>) {
     let (url, fixed) = (server.url(), ["lookup", "--json", "--server"]);
     let arguments: Vec<&str> =
@@ -45,7 +44,7 @@ pub(crate) async fn look_up(server: &Server, names: &[&str]) -> (People, Vec<Str
     (from_users(&answer["users"]), unknown)
 }
 
-/// In which entries two differ, a few of them; nothing where they are equal.
+/// Describes the first few differing entries of two user sets, or returns `None` if they are equal.
 pub(crate) fn difference(expected: &People, found: &People) -> Option<String> {
     let keys: std::collections::BTreeSet<_> = expected.keys().chain(found.keys()).collect();
     let differing: Vec<String> = keys
@@ -68,5 +67,5 @@ fn insert(people: &mut People, username: &Value, address: &Value) {
     assert_eq!(before, None, "{username} is listed twice: {address}");
 }
 
-/// Differing entries that a message names.
+/// The maximum number of differing entries listed in a failure message.
 const SHOWN: usize = 8;

@@ -1,5 +1,5 @@
-//! 200 native clients come, move, look up, vanish and come back for 20 s while a console watches; then
-//! the console, `rollcall lookup` and the test's own model agree exactly.
+//! 200 Rust clients join, update, look up, disconnect and return for 20 s while a console watches. Afterwards the
+//! console, `rollcall lookup` and the test's model must agree exactly.
 
 mod trace;
 
@@ -45,21 +45,21 @@ async fn a_page_that_watches_200_clients_is_right_in_the_end() {
     assert_eq!(without_revisions(&model), without_revisions(&expected(&trace)), "seed {seed}");
     console.shows(&format!("the model's list (seed {seed})"), &model).await;
     lookup_agrees(&server, &model).await;
-    // Nothing moves any more: the page still shows the same.
+    // After all activity has stopped, the page still shows the same list.
     console.shows("the same list a while later", &model).await;
     assert_eq!(console.drawn().await, addresses(&model), "the rows as they are drawn, seed {seed}");
     saw_it_happen(&console, &trace, model.len()).await;
     console.page.assert_no_complaints().await;
 }
 
-/// One client while it plays its part.
+/// One client that executes its steps of the trace.
 struct Part {
     url: String,
     start: Instant,
     client: Option<Client>,
-    /// What it has registered, by the cluster's answer.
+    /// The client's current registration, as acknowledged by the server.
     standing: Option<((String, String), Address)>,
-    /// The newest revision it was told.
+    /// The newest revision that the client has received.
     revision: u64,
 }
 
@@ -85,7 +85,7 @@ impl Part {
             Action::Leave => self.leave().await,
             Action::LookUp(names) => self.look_up(names).await,
             Action::Drop => {
-                // Its last handle: the link ends without a goodbye.
+                // Dropping the last handle closes the connection without unregistering.
                 self.client = None;
                 self.standing = None;
                 Ok(())
@@ -111,7 +111,8 @@ impl Part {
         self.told(answer.map_err(|error| error.to_string())?).map(drop)
     }
 
-    /// Looks names up: the answer has all of them, and what this client registered as it stands.
+    /// Looks up names, and checks that the response covers them all and includes this client's current
+    /// registration.
     async fn look_up(&mut self, mut names: Vec<String>) -> Result<(), String> {
         let own = self.standing.clone();
         names.extend(own.iter().map(|((username, _), _)| username.clone()));
@@ -141,10 +142,10 @@ impl Part {
         self.client.as_ref().ok_or_else(|| "it is not connected".to_owned())
     }
 
-    /// Takes note of a write's revision, which must not go back.
+    /// Records a write's revision and checks that it does not decrease.
     fn told(&mut self, answer: Registered) -> Result<u64, String> {
         let revision = answer.revision.0;
-        // Registering what stands gives its old revision, but never one from before it stood.
+        // An identical registration returns its existing revision, but never an earlier one.
         let least = self.standing.as_ref().map_or(0, |(_, address)| address.revision);
         if revision < least {
             return Err(format!("revision {revision} after {least}"));
@@ -159,7 +160,7 @@ fn standing(here: &Registration, revision: u64) -> ((String, String), Address) {
     ((username, device), Address { ip: ip.to_string(), port, meta, revision })
 }
 
-/// Who is there by the trace alone; it knows no revisions.
+/// The users that the trace leaves online, without revisions.
 fn expected(trace: &Trace) -> People {
     trace.left_over().values().map(|here| standing(here, 0)).collect()
 }
@@ -169,7 +170,7 @@ fn without_revisions(people: &People) -> BTreeMap<&(String, String), Address> {
     people.iter().map(|(key, address)| (key, strip(address))).collect()
 }
 
-/// Where everybody is, as a list shows it.
+/// Each registration's address, formatted as the console shows it.
 fn addresses(people: &People) -> BTreeMap<(String, String), String> {
     let shown = |address: &Address| match address.ip.contains(':') {
         true => format!("[{}]:{}", address.ip, address.port),
@@ -198,7 +199,7 @@ async fn lookup_agrees(server: &Server, model: &People) {
     .await;
 }
 
-/// The trace holds enough of everything for the test to mean something.
+/// Asserts that the trace has enough of each kind of action for the test to be meaningful.
 fn has_everything(trace: &Trace) {
     let least = [
         ("connects", trace.count(|action| matches!(action, Action::Connect(..))), 2 * CLIENTS),
@@ -215,7 +216,7 @@ fn has_everything(trace: &Trace) {
     }
 }
 
-/// The page watched all of it: what it was told adds up, link never lost.
+/// Asserts that the page's event counts match the trace and that it never needed a new snapshot.
 async fn saw_it_happen(console: &Console, trace: &Trace, online: usize) {
     let seen = console.page.value("return window.seen").await;
     eprintln!("the page saw {seen}");
@@ -242,10 +243,10 @@ fn seed() -> u64 {
 const CLIENTS: usize = 200;
 const LENGTH: Duration = Duration::from_secs(20);
 
-/// Plays the trace of this seed; without it, another one each time.
+/// The environment variable that selects the trace's seed. Without it the seed is random.
 const SEED: &str = "REAL_INPUT_SEED";
 
-/// Lets the page count what its store is told.
+/// A script that counts the changes applied to the console's store.
 const COUNT_CHANGES: &str = "const seen = window.seen = \
         { joined: 0, updated: 0, left: 0, expired: 0, resets: 0 }; \
     rollcallConsole.store.onChange(({ kind, reason }) => { \

@@ -1,4 +1,4 @@
-//! The recipes in JavaScript of the pages about clients do what is said there, each run as a page has it.
+//! Runs the JavaScript recipes of the client docs in a page and checks that they work as described.
 
 use rollcall_tests::{browser::Browser, server::Server, site::Site};
 use serde_json::json;
@@ -31,14 +31,14 @@ async fn the_recipe_for_one_order_hears_every_tab() {
     page.assert_no_complaints().await;
 }
 
-/// The first example in JavaScript after this title in the docs of the clients.
+/// The first JavaScript example after this heading in the JavaScript client docs.
 pub(crate) fn recipe(title: &str) -> &'static str {
     let recipe = include_str!("../../../docs/clients/javascript.md").split_once(title);
     let code = recipe.and_then(|(_, rest)| rest.split("```js\n").nth(1)?.split("```").next());
     code.unwrap_or_else(|| panic!("no example after {title}"))
 }
 
-/// Opens a page of another origin whose script is this example, for this server.
+/// Opens a page of another origin that runs this example against the server.
 pub(crate) async fn open(name: &str, server: &Server, example: &str) -> (Site, Browser) {
     let host = server.address().to_string();
     let example = format!("{LISTEN}{example}").replace("127.0.0.1:7101", &host);
@@ -49,5 +49,5 @@ pub(crate) async fn open(name: &str, server: &Server, example: &str) -> (Site, B
     (site, browser)
 }
 
-/// Keeps what an example says.
+/// A script that records the example's `console.log` output and answers its prompt.
 const LISTEN: &str = "window.said = []; window.prompt = () => 'ann'; console.log = (...words) => said.push(words);\n";

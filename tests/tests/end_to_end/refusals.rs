@@ -1,8 +1,8 @@
-//! What browsers refuse to connect to: a certificate that nobody vouches for, what the page's policy
-//! does not allow, `ws://` on an `https://` page. Each fails with an error that says what to look at.
+//! Connections that browsers refuse: an untrusted certificate, a URL that the CSP forbids, and `ws://` on an
+//! `https://` page. Each must fail with an error that says what to check.
 //!
-//! Certificates are refused by Chromium as it is; the DevTools protocol makes it take them, which
-//! shows that nothing else was in the way.
+//! After Chromium refuses a certificate, the test disables validation through the DevTools protocol to show that
+//! nothing else was wrong.
 
 use rollcall_tests::{browser::Browser, http, server::Server, site::Site, tls::Tls};
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ async fn a_server_that_is_not_there_has_the_same_causes() {
     page.assert_equal("the error", &error, &unreachable(ANY)).await;
 }
 
-/// Vite's development server has linked packages below `/@fs/`, and refuses what is no script.
+/// Vite's development server serves symlinked packages under `/@fs/` and refuses files there that are not scripts.
 #[tokio::test]
 async fn a_package_that_is_a_link_says_how_to_install_it() {
     let server = Server::start();
@@ -63,7 +63,7 @@ async fn a_policy_that_forbids_a_server_is_named() {
     let policy =
         format!("the page's Content-Security-Policy lacks {} in connect-src", server.url());
     page.assert_equal("the error", &error, &unreachable(&policy)).await;
-    // Another one, which is allowed and not there, has nothing to do with that.
+    // The error for an allowed but unreachable server does not blame the CSP.
     let error = refused(&page, &server.http(), &gone.url()).await;
     page.assert_equal("the other error", &error, &unreachable(ANY)).await;
 }
@@ -72,7 +72,7 @@ async fn a_policy_that_forbids_a_server_is_named() {
 async fn a_forbidden_server_is_given_up_at_once_each_time() {
     let server = Server::start();
     let (_site, page) = open("policy-tries", &server, &[]).await;
-    // Of a server that says nothing, only one try or two would fit into the time of a call.
+    // With an unresponsive server, only one or two attempts would fit into the call's timeout.
     let script = format!(
         "const {{ Rollcall }} = await import('{}/client/rollcall.js'); \
          const client = await Rollcall.connect({{ servers: ['{}'], lazy: true }}); \
@@ -100,22 +100,22 @@ async fn an_insecure_server_of_a_secure_page_is_named() {
     let mixed = "a page at https:// may not open ws://rollcall.invalid/ws; use wss://";
     page.assert_equal("the error", &error, &unreachable(mixed)).await;
     connects(&page, &http, &format!("wss://{}/ws", tls.address())).await;
-    // What this machine has is no danger to a secure page.
+    // Browsers let a secure page connect to loopback without TLS.
     connects(&page, &http, &server.url()).await;
 }
 
-/// Ends a server and keeps its port, which the system would give to another one.
+/// Kills a server and reserves its port, so that no other server is assigned it.
 fn ends(server: &mut Server) -> TcpSocket {
     server.kill9();
     let socket = TcpSocket::new_v4().expect("there are sockets");
-    // Connections of before may not be over.
+    // The killed server's connections may still be in `TIME_WAIT`.
     socket.set_reuseaddr(true).expect("it is new");
     socket.bind(server.address()).expect("nobody listens there");
     socket.set_reuseaddr(false).expect("it is ours");
     socket
 }
 
-/// A page that may take scripts from a server and connect to these URLs.
+/// Opens a page whose CSP allows scripts from `server` and connections to these URLs.
 async fn open(name: &str, server: &Server, reach: &[String]) -> (Site, Browser) {
     let page = include_str!("pages/page.html").replace("MODULE", "./nothing.js");
     let files = vec![("/page.html", page), ("/nothing.js", String::new())];
@@ -124,13 +124,13 @@ async fn open(name: &str, server: &Server, reach: &[String]) -> (Site, Browser) 
     (site, page)
 }
 
-/// Lets the page connect to a URL, which takes as long as it takes on a busy machine.
+/// Asserts that the page can connect to a URL, with a generous timeout.
 async fn connects(page: &Browser, http: &str, url: &str) {
     let found = connect(page, http, url, 15_000).await;
     page.assert_equal(url, found, json!("connected")).await;
 }
 
-/// Lets the page fail to connect to a URL, and says with which error.
+/// Makes the page attempt a connection that should fail, and returns the error's code and message.
 async fn refused(page: &Browser, http: &str, url: &str) -> Value {
     connect(page, http, url, 5000).await
 }
@@ -149,6 +149,6 @@ fn unreachable(reason: &str) -> Value {
     json!(["unreachable", format!("no server could be reached: {reason}")])
 }
 
-/// What the error says where a browser lets nobody know more.
+/// The generic advice in the error when the browser hides the cause of a failure.
 const ANY: &str = "check that the server is running, allows this page's origin \
                    (--allow-origin), has a trusted certificate, and is not blocked by a proxy or firewall";

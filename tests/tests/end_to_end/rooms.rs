@@ -1,10 +1,10 @@
-//! Rooms of the browser client: tabs of one user and of two, what a reload keeps, and how a room ends. The pages of
-//! `examples` talk in them while servers die.
+//! Rooms in the browser client: tabs of one or two users, reloads, and how a membership ends. The `examples` module
+//! tests rooms during server failures.
 
 use rollcall_tests::{browser::Browser, server::Server};
 use serde_json::json;
 
-/// Lets the page join `hall` as somebody; `window.told` is what happens there, each with who is there then.
+/// A script that joins `hall` as `name`, and records each room event with the member list in `window.told`.
 fn join(server: &Server, token: Option<&str>, name: &str) -> String {
     format!(
         "const {{ Rollcall }} = await import('{}/client/rollcall.js'); \
@@ -25,7 +25,7 @@ fn join(server: &Server, token: Option<&str>, name: &str) -> String {
     )
 }
 
-/// A page of the server's that has no client of its own.
+/// The URL of a page on the server's origin that runs no client.
 fn empty(server: &Server) -> String {
     format!("{}/client/rollcall.d.ts", server.http())
 }
@@ -85,7 +85,7 @@ async fn with_tokens_each_tab_of_a_user_is_a_device_that_a_reload_keeps() {
     page.assert_equal("still both", ann, json!([["ann", "calm", 2]])).await;
     page.assert_equal("the device after a reload", page.value(device).await, kept.clone()).await;
 
-    // The same device from elsewhere: this tab is out.
+    // Another client takes over this tab's device, which ends the tab's membership.
     let take = format!("await other.connectUser('hall/ann', {{ device: {kept} }})");
     page.value(&format!(
         "const {{ Rollcall }} = await import('{}/client/rollcall.js'); \

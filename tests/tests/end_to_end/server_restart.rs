@@ -1,5 +1,5 @@
-//! The server is killed and comes back with its memory lost: a console says so, recovers, and what it
-//! held is there again.
+//! A server is killed and restarts without its state. The console reports the outage, recovers and renews its
+//! registrations.
 
 use rollcall_client::{Client, Ip, Registration};
 use rollcall_tests::server::Server;
@@ -22,7 +22,7 @@ async fn a_page_recovers_from_a_killed_server() {
     server.kill9();
     console.is_cut_off().await;
     console.feed_says("Console disconnected").await;
-    // The last picture stays in view.
+    // The last known list stays visible.
     console.rows(&both).await;
 
     server.restart();
@@ -31,12 +31,12 @@ async fn a_page_recovers_from_a_killed_server() {
     console.rows(&both).await;
     agrees_with_lookup(&console, &server, &["ann", "bob"]).await;
 
-    // Not just the picture: what happens from now on shows, and what is asked is answered.
+    // Later events appear and requests are answered, so the page is really live.
     native.connect_user("bob", place(2)).await.expect("bob is held");
     let carl = connect(&server).await;
     carl.connect_user("carl", place(3)).await.expect("carl is free");
     console.feed_says("carl joined").await;
-    // Registered again as they were: only the revisions are new, which is no news.
+    // Renewed registrations differ only in their revision, which the feed must not report as a change.
     console.feed_does_not_say("changed").await;
     agrees_with_lookup(&console, &server, &["ann", "bob", "carl"]).await;
     assert_eq!(console.take_number().await, 1, "this life of the cluster counts anew");
@@ -53,7 +53,7 @@ async fn connect(server: &Server) -> Client {
     builder.connect().await.expect("the server runs")
 }
 
-/// Waits until the page lists exactly what `rollcall lookup` says: all of these names.
+/// Waits until all these users are online and the console's list equals the output of `rollcall lookup`.
 async fn agrees_with_lookup(console: &Console, server: &Server, names: &[&str]) {
     rollcall_tests::wire::eventually("the console and `rollcall lookup` agree", async || {
         let (expected, unknown) = people::look_up(server, names).await;
@@ -65,7 +65,7 @@ async fn agrees_with_lookup(console: &Console, server: &Server, names: &[&str]) 
     .await;
 }
 
-/// What a browser says by itself where nobody listens.
+/// Whether a console error is the browser's own message about a refused WebSocket connection.
 fn is_refused_connection(complaint: &str) -> bool {
     complaint.contains("WebSocket connection to") && complaint.contains("ERR_CONNECTION_REFUSED")
 }

@@ -1,5 +1,5 @@
-//! The designed states of the console that one server can bring about: first start, loading, cut off,
-//! not allowed, storms.
+//! The console's UI states that a single server can cause: empty, loading, disconnected, access denied and a burst
+//! of joins.
 
 use rollcall_tests::{command::Running, server::Server, wire::Client};
 use serde_json::json;
@@ -21,7 +21,7 @@ async fn the_first_start_says_how_to_make_someone_appear() {
 
     is_for_everybody(page, "nobody here").await;
 
-    // What it says is what one can do.
+    // The suggested command must really work.
     let mut arguments = command.split_whitespace();
     assert_eq!(arguments.next(), Some("rollcall"), "{command}");
     let joins = Running::start(&arguments.collect::<Vec<_>>());
@@ -119,7 +119,7 @@ async fn hundreds_who_come_at_once_are_one_line() {
     page.wait_equal("lines of the feed", lines, 1).await;
     page.wait_equal("some of the names", NAMES, "guest-0, guest-1, guest-2 and 297 more").await;
 
-    // Real ones too, as fast as they come: what is told adds up to all of them.
+    // Repeat with real registrations. The counts in the feed must add up to all of them.
     page.reload().await;
     console.is_live().await;
     let mut client = Client::new(&server).await;
@@ -139,17 +139,17 @@ async fn hundreds_who_come_at_once_are_one_line() {
     page.assert_no_complaints().await;
 }
 
-/// Whether an element can be seen.
+/// A script that returns whether an element is visible.
 fn shown(id: &str) -> String {
     format!("return document.getElementById('{id}').checkVisibility()")
 }
 
-/// Every digit as 0.
+/// Replaces every digit with `0`.
 pub(crate) fn digits(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_digit() { '0' } else { c }).collect()
 }
 
-/// Every number as 0.
+/// Replaces every run of digits with a single `0`.
 fn shortened(text: &str) -> String {
     let mut text = digits(text);
     while text.contains("00") {
@@ -158,7 +158,7 @@ fn shortened(text: &str) -> String {
     text
 }
 
-/// A WebSocket that never gets anywhere.
+/// A script that replaces `WebSocket` with a stub that never connects.
 const SILENT: &str = "window.WebSocket = class { readyState = 0; addEventListener() {} removeEventListener() {} \
     close() {} send() {} };";
 
@@ -167,7 +167,7 @@ const GREYED: &str = "return getComputedStyle(document.querySelector('.people'))
 const BANNER: &str = "return ['title', 'text', 'count'].map(part => document.getElementById(`banner-${part}`)) \
     .map(node => node.checkVisibility() ? node.textContent : null)";
 
-/// All in the same moment, as one page may hear it.
+/// A script that applies 300 joins with the same timestamp.
 const APPLY_300: &str = "const now = Date.now(); \
     for (let i = 0; i < 300; i += 1) rollcallConsole.store.apply({ type: 'UserConnected', username: `guest-${i}`, \
       device: 'default', ip: '203.0.113.7', port: 1, revision: 2 ** 52 + i, online: true }, now); \
@@ -175,7 +175,7 @@ const APPLY_300: &str = "const now = Date.now(); \
 
 const NAMES: &str = "return document.querySelector('#feed .storm small').textContent";
 
-/// How many joined by the words of the feed.
+/// A script that sums the joins reported in the feed.
 const TOLD: &str = "return [...document.querySelectorAll('#feed li .words')].map(line => line.textContent) \
     .map(line => /^([0-9,]+) (people )?joined/.exec(line)?.[1].replace(',', '') ?? (/ joined/.test(line) ? 1 : 0)) \
     .reduce((sum, n) => sum + Number(n), 0)";

@@ -1,8 +1,8 @@
-//! Several tabs of one person: each is a session of its own, a duplicated one too, and reloads keep them.
-//! And how the docs share one session among them.
+//! Several tabs of one user: each has its own session, even when duplicated, and keeps it across reloads. Also
+//! tests the documented recipe for sharing a session.
 //!
-//! A tab is duplicated by `window.open`, which copies what the tab has stored just the same. The other
-//! tabs of a browser are windows that WebDriver opens.
+//! `window.open` stands in for duplicating a tab, since it copies `sessionStorage` in the same way. Other tabs are
+//! windows that WebDriver opens.
 
 use rollcall_tests::{browser::Browser, cluster::Cluster, server::Server, wire::Client};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ async fn a_duplicated_tab_is_a_session_of_its_own_and_reloads_keep_both() {
     life.page.assert_equal("the id in the copied storage", &found, &original).await;
     let copied = life.page.value(CLIENT).await;
     assert_ne!(copied, original, "two tabs have one session");
-    // The first one goes on as if nothing had happened.
+    // The original tab is unaffected.
     life.page.switch_to(&first).await;
     life.page.assert_equal("the first one's id", &life.page.value(CLIENT).await, &original).await;
     life.goes_on(cluster.server(1)).await;
@@ -60,8 +60,8 @@ async fn tabs_share_a_session_as_the_docs_show() {
     page.assert_no_complaints().await;
 }
 
-/// Loads a page again, which goes on with this session: it has the same registration, and its calls
-/// are not taken for those before.
+/// Reloads a page and asserts that it resumes its session with the same registration, and that new requests are not
+/// mistaken for retries.
 async fn reload(page: &Browser, client: &Value) {
     let number = "return life.rollcall.getSequenceNumber()";
     let before = page.value(number).await.as_u64();
@@ -74,17 +74,17 @@ async fn reload(page: &Browser, client: &Value) {
     page.assert_equal("whether numbers go on", before < after, true).await;
 }
 
-/// How many sessions a server has, that of the test's own client included.
+/// The number of sessions on a server, including that of the test's own client.
 async fn sessions(server: &Server) -> f64 {
     rollcall_tests::http::Metrics::of(server).await.value("rollcall_sessions")
 }
 
 const CLIENT: &str = "return life.rollcall.welcome.client";
 
-/// Whom the tab was told of last as being here.
+/// A script that returns the usernames in the tab's latest user list.
 const USERS: &str =
     "return said.flat().findLast(({ users }) => users)?.users.map(({ username }) => username)";
 
-/// Who was told to have come.
+/// A script that returns the users, other than ann, whose joins the tab received.
 const CAME: &str = "return said.flat().flatMap(({ change }) => change?.type === 'UserConnected' ? [change.username] : []) \
     .filter((name) => name !== 'ann')";

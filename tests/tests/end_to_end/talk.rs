@@ -1,4 +1,4 @@
-//! Rooms in the console: which there are, who is in one, what was said there and is being said, and a word of one's own.
+//! Rooms in the console: the room list, members, history, live messages and sending a message.
 
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::json;

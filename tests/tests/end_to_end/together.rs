@@ -1,8 +1,8 @@
-//! Everything together: a trace of faults from a seed, never more than one server of three hurt, while
-//! native clients and two pages call and watch.
+//! A soak test: a seeded sequence of faults, on one server of three at a time, while Rust clients and two browser
+//! pages send requests and subscribe.
 //!
-//! `ROLLCALL_SEED`, `ROLLCALL_SOAK_SECONDS` and `ROLLCALL_SOAK_CLIENTS` make it another one or a longer
-//! one; `cargo xtask soak` runs the full one. What a page does is in `pages/crowd.js`.
+//! `ROLLCALL_SEED`, `ROLLCALL_SOAK_SECONDS` and `ROLLCALL_SOAK_CLIENTS` vary it, and `cargo xtask soak` runs the
+//! full version. The pages' script is `pages/crowd.js`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -33,7 +33,7 @@ async fn one_server_after_the_other_is_hurt() {
     let seed = setting("ROLLCALL_SEED", 7);
     let seconds = setting("ROLLCALL_SOAK_SECONDS", 0);
     let callers = setting("ROLLCALL_SOAK_CLIENTS", 60) as usize;
-    // The work of watching everybody is that of callers times followers.
+    // Keep subscribers few, because the number of events is writers times subscribers.
     let followers = (callers / 5).max(1);
     eprintln!("seed {seed}, {callers} clients, of which {followers} watch all, and two pages");
     let mut cluster = Cluster::strict(3, &[]).await;
@@ -44,7 +44,7 @@ async fn one_server_after_the_other_is_hurt() {
     let longest_ms = 1000 + 10 * seconds;
     let (mut chance, start) = (Chance::new(seed), Instant::now());
     let (mut faults, mut due) = (0, Vec::new());
-    // Every server in every way, in an order by chance; and again, until the time is over.
+    // Apply every fault to every server in random order, and repeat until the time is up.
     while faults < Fault::ALL.len() * 3 || start.elapsed() < Duration::from_secs(seconds) {
         if due.is_empty() {
             due = everything(&mut chance);
@@ -54,7 +54,7 @@ async fn one_server_after_the_other_is_hurt() {
         eprintln!("at {at:.1} s: {} of server {id}", fault.name());
         crowd.suffers(fault.name());
         fault.begin(&mut cluster, id).await;
-        // For as long as it takes everybody to do a round, or a moment that is up to the seed.
+        // The fault lasts until every client has made progress or a random time has passed.
         let moment = Instant::now() + Duration::from_millis(200 + chance.below(longest_ms));
         let _ = timeout_at(moment, crowd.goes_on()).await;
         fault.end(&mut cluster, id).await;
@@ -76,7 +76,7 @@ async fn one_server_after_the_other_is_hurt() {
     eprint!("{}", outcome.waits.table());
 }
 
-/// Each fault of each server once.
+/// Every combination of fault and server, shuffled.
 fn everything(chance: &mut Chance) -> Vec<(Fault, u64)> {
     let mut all: Vec<_> =
         Fault::ALL.into_iter().flat_map(|fault| [1, 2, 3].map(|id| (fault, id))).collect();
@@ -88,7 +88,7 @@ async fn all_go_on(crowd: &Crowd, pages: &Pages) {
     tokio::join!(crowd.goes_on(), pages.go_on());
 }
 
-/// Two browsers, each with a page that calls and watches.
+/// Two browsers, each with a page that sends requests and subscribes.
 struct Pages {
     pages: Vec<Browser>,
     _sites: Vec<Site>,
@@ -97,7 +97,7 @@ struct Pages {
 impl Pages {
     async fn open(cluster: &Cluster) -> Self {
         let (mut pages, mut sites) = (Vec::new(), Vec::new());
-        // Each learns of the others from a server of its own.
+        // Each page is seeded with a different server and discovers the others.
         for (name, id) in PAGES.into_iter().zip(1..) {
             let site = site(cluster, id).await;
             let page = Browser::open(name, &site.url(&format!("/page.html?name={name}"))).await;
@@ -108,11 +108,11 @@ impl Pages {
         Self { pages, _sites: sites }
     }
 
-    /// Waits until each was answered what it asked from now on.
+    /// Waits until each page has completed a request that started after this call.
     async fn go_on(&self) {
         for page in &self.pages {
             let before = page.value("return served()").await.as_u64().expect("a count");
-            // The first may have been under way.
+            // Require two, because the first may already have been in flight.
             let more = format!("return served() > {}", before + 1);
             page.wait_true("calls that are answered", &more).await;
         }
@@ -124,7 +124,8 @@ impl Pages {
         }
     }
 
-    /// Compares what each saw with what there is, and adds its numbers and what it waited.
+    /// Checks each page's view against the final directory, and adds its sequence numbers and latencies to the
+    /// outcome.
     async fn judge(&self, outcome: &mut Outcome) {
         for page in &self.pages {
             page.wait_equal("the last change", "return revision()", outcome.revision).await;
@@ -148,10 +149,10 @@ impl Pages {
     }
 }
 
-/// Where a page was not told each change once and in order, or of somebody gone who stays.
+/// Lists a page's violations: missing, duplicate or reordered events, and leaves of users who should have stayed.
 fn faults_of(seen: &Value) -> Vec<String> {
     let mut faults = Vec::new();
-    // From there on differences were told, which have revisions of their own.
+    // After a resync the client synthesizes events from a snapshot, so their revisions are not consecutive.
     let resync = seen["resync"].as_u64().map_or(usize::MAX, |at| at as usize);
     let mut last = seen["from"].as_u64().expect(AS_REPORTED);
     let changes = from_value::<Vec<(u64, String, String)>>(seen["changes"].clone());
@@ -168,7 +169,7 @@ fn faults_of(seen: &Value) -> Vec<String> {
     faults
 }
 
-/// Who is there to whoever carried out all changes.
+/// The directory that results from applying all events that a page received.
 fn by_changes(here: &Value) -> Directory {
     let mut directory = Directory::new();
     for entry in here.as_array().expect(AS_REPORTED) {
@@ -179,28 +180,28 @@ fn by_changes(here: &Value) -> Directory {
     directory
 }
 
-/// Who is there by the client's own account.
+/// The directory according to the client's own user list.
 fn by_watch(users: &Value) -> Directory {
     directory(&from_value::<Vec<User>>(users.clone()).expect(AS_REPORTED))
 }
 
-/// What a page called, by the clock that starts with the crowd.
+/// A page's calls, with start times relative to the start of the Rust clients.
 fn calls(calls: &Value, start_of_day: SystemTime) -> Vec<Call> {
     let start = start_of_day.duration_since(UNIX_EPOCH).expect("it is after 1970");
     let millis = |ms: f64| Duration::from_secs_f64(ms / 1000.0);
     let call =
         |(at, took)| Some(Call { began: millis(at).checked_sub(start)?, took: millis(took) });
     let calls = from_value::<Vec<(f64, f64)>>(calls.clone()).expect(AS_REPORTED);
-    // Those before it count nowhere.
+    // Calls that began before the start are dropped.
     calls.into_iter().filter_map(call).collect()
 }
 
-/// A page of another origin than the servers', for one of these.
+/// A site of another origin whose page is seeded with server `id`.
 async fn site(cluster: &Cluster, id: u64) -> Site {
     let host = cluster.address(id).to_string();
     let page = include_str!("pages/page.html").replace("MODULE", "./crowd.js");
     let script = include_str!("pages/crowd.js").replace("127.0.0.1:7101", &host);
-    // It may connect nowhere else, whatever a server that has begun anew says of the others.
+    // The CSP allows only these servers, whatever URLs a restarted server advertises.
     let allowed = [urls(cluster), vec![cluster.http(id)]].concat();
     Site::serve(vec![("/page.html", page), ("/crowd.js", script)], &allowed).await
 }

@@ -1,7 +1,6 @@
-//! A server that asks for tokens: its console asks the person for one, says when it is refused, and
-//! goes on with a right one. And what the browser client does about tokens by itself.
+//! Tokens in the browser: the console's token prompt, and the client's token renewal and change of user.
 //!
-//! Which tokens a server accepts is tested in `wire`.
+//! The `wire` tests cover which tokens a server accepts.
 
 use rollcall_tests::{
     browser::Browser,
@@ -35,7 +34,7 @@ async fn the_console_asks_for_a_token() {
     console.try_it().await;
     console.join("ann", "phone", "203.0.113.7", 4711).await;
     console.rows(&[("ann", "phone")]).await;
-    // Whoever has shown an operator's token need not do so again, to see what only operators see.
+    // An admin token also enables the operator view, without a separate key.
     let pressed = "return document.getElementById('operator').ariaPressed";
     console.page.wait_equal("an operator", pressed, "true").await;
     let load = "return document.getElementById('load').checkVisibility()";
@@ -48,12 +47,12 @@ async fn give(page: &Browser, token: &str) {
     page.click("#token-form [type=submit]").await;
 }
 
-/// What the page asks, and whether one can type at once.
+/// A script that returns the prompt's title and whether the token field has the focus.
 const ASKED: &str = "const notice = document.getElementById('notice'); \
     return [notice.checkVisibility() && document.getElementById('notice-title').innerText, \
             document.activeElement.name === 'token']";
 
-/// A page that has the browser client, and makes clients by `connect(getToken)`.
+/// Opens a page that has loaded the browser client and defines `connect(getToken)`.
 async fn page(name: &str, server: &Server) -> Browser {
     let page = Browser::open(name, &server.http()).await;
     let script = format!(
@@ -76,7 +75,7 @@ async fn the_next_user_of_a_tab_is_not_locked_out() {
              await ann.connectUser('ann'); ann.close(); return id",
         )
         .await;
-    // The tab has kept the id, which belongs to ann.
+    // The tab still stores the client id, which belongs to ann.
     page.wait_true("the id is free", "return sessionStorage.getItem('rollcall.clientId') !== null")
         .await;
     let second = page

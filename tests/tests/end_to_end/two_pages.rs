@@ -1,4 +1,4 @@
-//! Two consoles: what happens in one shows in the other, and the drawer "Try it" does what it says.
+//! Two consoles see each other's changes, and the "Try it" drawer works.
 
 use rollcall_tests::server::Server;
 use serde_json::json;
@@ -76,7 +76,7 @@ async fn the_drawer_looks_up_and_takes_numbers() {
     runs_nothing_inline(&console).await;
 }
 
-/// The client id is a secret: the trace shows the messages without it.
+/// Asserts that the protocol trace omits the client id, which is a secret.
 async fn keeps_its_secret(console: &Console) {
     let script = "for (const details of document.querySelectorAll('#trace details')) details.open = true; \
         const id = sessionStorage.getItem('rollcall.clientId'); \
@@ -87,8 +87,7 @@ async fn keeps_its_secret(console: &Console) {
     console.page.wait_equal("a trace without the secret", script, json!([true, true, false])).await;
 }
 
-/// The console's content security policy refuses inline script; that also proves that violations
-/// would have been noticed.
+/// Asserts that the console's CSP blocks inline scripts, which also proves that the test would notice violations.
 async fn runs_nothing_inline(console: &Console) {
     let inject = "const script = document.createElement('script'); \
         script.textContent = 'window.ranInline = true'; \

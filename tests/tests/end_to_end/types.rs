@@ -1,13 +1,14 @@
-//! Objects held against the browser client's TypeScript types: exactly the properties that an
-//! interface declares, each of its type.
+//! Checks JSON objects against the browser client's TypeScript interfaces: exactly the declared properties, each
+//! with its declared type.
 //!
-//! Reads as much TypeScript as those interfaces need: a property or a comment on a line, objects in braces.
+//! It parses only the TypeScript that those interfaces use: one property or comment per line, and nested objects in
+//! braces.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// Fails unless `value` is what `interface` declares, no more and no less.
+/// Asserts that `value` has exactly the properties and types that `interface` declares.
 #[track_caller]
 pub(crate) fn check(types: &str, interface: &str, value: &Value) {
     let start = format!("export interface {interface} {{");
@@ -60,7 +61,7 @@ fn check_kind(place: &str, kind: &str, value: &Value) {
     assert!(fits, "{place} is {value}, not {kind}");
 }
 
-/// Names with their types, and whether they may be left out.
+/// Maps each property name to its type and whether it is optional.
 fn properties(body: &str) -> BTreeMap<&str, (&str, bool)> {
     let mut found = BTreeMap::new();
     let mut rest = body.trim_start();
@@ -78,7 +79,7 @@ fn properties(body: &str) -> BTreeMap<&str, (&str, bool)> {
     found
 }
 
-/// Where the braces end that `text` begins within.
+/// The offset of the closing brace of the block that `text` starts in.
 fn end_of_braces(text: &str) -> usize {
     let mut depth = 1;
     for (at, character) in text.char_indices() {

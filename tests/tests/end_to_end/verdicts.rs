@@ -1,5 +1,5 @@
-//! The console's verdict on the cluster in words, for every state there is: also those that are over in a
-//! moment, or that need many servers. Read off the functions that decide, in the page.
+//! The console's health text for every cluster state, including states that are brief or need many servers. The
+//! test calls the page's assessment functions directly.
 
 use rollcall_tests::server::Server;
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ async fn every_state_of_the_cluster_has_its_words() {
     for (picture, expected) in cases {
         let script = format!("const given = {picture}; {ASSESS}");
         let mut found = console.page.value(&script).await;
-        // Whatever time zone the machine is in.
+        // Mask the time of day, which depends on the machine's time zone.
         if let Some(text) = found[4].as_str().filter(|text| text.contains("ince ")) {
             found[4] = digits(text).into();
         }
@@ -22,10 +22,10 @@ async fn every_state_of_the_cluster_has_its_words() {
     }
 }
 
-/// A picture of the link and the cluster; then tone, words, hint, and the banner's title and text.
+/// A connection and cluster state, with the expected tone, health text, hint, banner title and banner text.
 type Case = (Value, [&'static str; 5]);
 
-/// Three servers: `state` or role of each.
+/// The status of three servers, given the state or role of each.
 fn of_three(states: [&str; 3], leader: Value) -> Value {
     let member = |(node, state): (u64, &str)| match state {
         "up" | "down" => json!({ "node": node, "state": state }),
@@ -35,7 +35,7 @@ fn of_three(states: [&str; 3], leader: Value) -> Value {
     json!({ "node": 1, "cluster": "c", "leader": leader, "members": members })
 }
 
-/// What the members' states make of three servers.
+/// Cases that depend on the members' states and the leader.
 fn members() -> [Case; 7] {
     let healthy = of_three(["up", "up", "up"], json!(3));
     let leaderless = of_three(["up", "up", "up"], Value::Null);
@@ -87,7 +87,7 @@ fn members() -> [Case; 7] {
     ]
 }
 
-/// What it means that servers have come back without their memory, or never had any.
+/// Cases with blank servers, which lost their state or never had any.
 fn memories() -> [Case; 5] {
     let starting = |states| {
         let mut status = of_three(states, Value::Null);
@@ -143,7 +143,7 @@ fn memories() -> [Case; 5] {
     ]
 }
 
-/// What the page's own link makes of it, whatever the servers' states are.
+/// Cases in which the page's own connection determines the text.
 fn links() -> [Case; 6] {
     let status = of_three(["up", "up", "up"], json!(1));
     [
@@ -181,7 +181,7 @@ fn links() -> [Case; 6] {
     ]
 }
 
-/// What a lost link makes of it: how long ago it was lost, whether servers answer, how many were tried.
+/// Cases with a lost connection, varying its age, the last status and the number of attempts.
 fn lost_links() -> [Case; 9] {
     let (healthy, lone) =
         (of_three(["up", "up", "up"], json!(1)), of_three(["up", "down", "down"], Value::Null));
@@ -206,10 +206,10 @@ fn lost_links() -> [Case; 9] {
     [
         (lost(NOW - 999, 1, 0, &healthy), moving),
         (alone, ["unknown", "Reconnecting", "", "", ""]),
-        // Linked anew, and nothing was heard of that server yet.
+        // Reconnected, but the new server has not sent a status yet.
         (elsewhere, moving),
         (lost(NOW - 1000, 1, 1, &healthy), cut_off),
-        // A server that told so closed the link over it.
+        // The server reported no quorum and closed the connection for that reason.
         (lost(NOW - 60_000, NOW - 61_000, 2, &lone), no_quorum),
         (lost(NOW - 60_000, NOW - 61_000, 3, &lone), cut_off),
         (lost(NOW - 60_000, NOW - 2000, 2, &lone), no_quorum),
@@ -227,7 +227,7 @@ fn lost_links() -> [Case; 9] {
     ]
 }
 
-/// The present of all pictures, in milliseconds.
+/// The current time in all cases, in milliseconds.
 const NOW: u64 = 1_000_000;
 
 const TOO_FEW: &str = "Too few servers can reach each other. Until 2 of 3 are connected, reads and \

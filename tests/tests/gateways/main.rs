@@ -1,5 +1,6 @@
-//! Gateways to a real etcd or PostgreSQL while something fails: one of them, the way between, or who keeps the log. A witness writes, reads and
-//! watches meanwhile: nothing acknowledged is lost, no number comes twice, no answer is stale, no change is missed.
+//! Gateways on a real etcd or PostgreSQL while a gateway, the network or the log store fails. A `Witness` checks
+//! throughout that no acknowledged write is lost, no sequence number repeats, no read is stale and no event is
+//! missed.
 
 use std::fs;
 
@@ -29,7 +30,7 @@ mod webhooks;
 
 const ALL: [u64; 3] = [1, 2, 3];
 
-/// Three gateways to one directory.
+/// Starts three gateways that share one directory in the log store.
 async fn gateways(keeper: &impl Keeper, keeps: Keeps) -> Cluster {
     Cluster::of_gateways(&vec![keeper.address("it"); 3], keeps).await
 }
@@ -68,7 +69,7 @@ async fn all_of_etcd_is_killed_and_comes_back() {
     witness.finish(&ALL).await;
 }
 
-/// Clients with a session, one at each gateway.
+/// Connects one client with a session to each gateway.
 async fn one_at_each(cluster: &Cluster) -> Vec<Client> {
     let mut clients = Vec::new();
     for id in ALL {
@@ -79,7 +80,8 @@ async fn one_at_each(cluster: &Cluster) -> Vec<Client> {
     clients
 }
 
-/// Waits until nobody answers as if he knew, load balancers are told, and clients too, after which gateways join anew.
+/// Waits until every gateway reports not ready and has disconnected its client, after which the gateways rejoin the
+/// log.
 async fn all_give_up(cluster: &Cluster, clients: Vec<Client>) {
     for id in ALL {
         is_not_ready(cluster.server(id)).await;
@@ -114,7 +116,7 @@ async fn postgresql_crashes_and_comes_back() {
     witness.finish(&ALL).await;
 }
 
-/// The old server comes back as if nothing had happened, and nobody has fenced it.
+/// The old primary restarts after the failover without having been fenced.
 #[tokio::test]
 async fn postgresql_fails_over_to_its_copy() {
     let mut server = Postgres::start().await;
@@ -142,7 +144,8 @@ for_both! {
     all_gateways_are_killed_and_find_everybody_again
 }
 
-/// Who has a link to that gateway only is gone once, after the grace; who has others stays.
+/// A user connected only to the killed gateway expires once, after the grace period. A user with another connection
+/// stays online.
 async fn with_a_gateway_that_is_killed_only_its_own_users_end_and_once(keeper: &impl Keeper) {
     let mut cluster = gateways(keeper, Keeps::Memory).await;
     let mut witness = Witness::start(cluster.places()).await;
@@ -170,7 +173,7 @@ async fn with_a_gateway_that_is_killed_only_its_own_users_end_and_once(keeper: &
     witness.finish(&ALL).await;
 }
 
-/// It is paused for longer than its lease, and the log forgets meanwhile what it has not read.
+/// The gateway is paused for longer than its lease, and the entries it has not read are trimmed meanwhile.
 async fn a_gateway_that_was_paused_says_nothing_old_and_does_nothing_late(keeper: &impl Keeper) {
     let mut cluster = gateways(keeper, Keeps::Memory).await;
     let mut witness = Witness::start(cluster.places()).await;
@@ -189,7 +192,7 @@ async fn a_gateway_that_was_paused_says_nothing_old_and_does_nothing_late(keeper
     other.register("late", 2).await;
     keeper.forget().await;
     cluster.cont(3);
-    // Whatever it makes of what was asked then, it is the other's.
+    // The write sent during the pause must fail, because another client has taken the name.
     if let Some(reply) = sleeper.reply_unless_closed(late).await {
         assert_eq!(reply["type"], "Error", "{reply}");
     }
@@ -216,7 +219,7 @@ async fn a_gateway_that_is_cut_off_says_so_and_comes_back_by_itself(keeper: &imp
     for _ in 0..LOOKUPS {
         client.refused("GetUserAddress", json!({ "usernames": ["ann"] }), "no_quorum").await;
     }
-    // It may have been given to the log, which is not denied then.
+    // The write may have reached the log store, in which case its outcome is unknown.
     let code = client.reply(write).await["payload"]["code"].clone();
     assert!(code == "outcome_unknown" || code == "no_quorum", "{code}");
     is_not_ready(cluster.server(3)).await;
@@ -229,7 +232,7 @@ async fn a_gateway_that_is_cut_off_says_so_and_comes_back_by_itself(keeper: &imp
     witness.finish(&ALL).await;
 }
 
-/// How many lookups are refused before clients are told to move.
+/// The number of lookups that are refused before the gateway disconnects its clients.
 const LOOKUPS: u32 = 2;
 
 async fn all_gateways_are_killed_and_find_everybody_again(keeper: &impl Keeper) {
@@ -237,7 +240,7 @@ async fn all_gateways_are_killed_and_find_everybody_again(keeper: &impl Keeper) 
     let mut witness = Witness::start(cluster.places()).await;
     witness.goes_on(&ALL).await;
     ALL.into_iter().for_each(|id| cluster.kill9(id));
-    // Each finds its number again, too: the witness knows them by these.
+    // Each gateway also recovers its node id, which the witness relies on.
     for id in ALL {
         cluster.restart(id).await;
     }
@@ -250,7 +253,7 @@ async fn all_gateways_are_killed_and_find_everybody_again(keeper: &impl Keeper) 
 async fn a_gateway_that_waits_for_its_place_ends_when_it_is_asked_to() {
     let etcd = Etcd::start(1).await;
     let _first = gateways(&etcd, Keeps::Memory).await;
-    // Then nobody can write, but all can read.
+    // With a `NOSPACE` alarm, etcd refuses writes but serves reads.
     let full = json!({ "action": "ACTIVATE", "alarm": "NOSPACE" });
     etcd.ask(0, "maintenance/alarm", &full).await;
     let mut late = Server::begin(9, vec![format!("--log={}", etcd.address("it"))]);
@@ -271,7 +274,7 @@ async fn a_gateway_learns_from_its_file_where_the_log_is() {
     assert_eq!(gateway.finished().await.code, Some(0));
 }
 
-/// They ask where clients do, and have to prove that they may.
+/// Gateways request snapshots on the client port, so `/peer` exists there and requires authentication.
 #[tokio::test]
 async fn a_gateway_with_an_address_inside_gives_its_state_to_others() {
     let etcd = Etcd::start(1).await;

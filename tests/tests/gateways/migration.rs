@@ -1,4 +1,5 @@
-//! Stores and data directories of releases 4d150c8 and 6aee268. `tests/data` describes them.
+//! Gateways open the log stores and data directories of releases 4d150c8 and 6aee268, which are recorded in
+//! `tests/data`.
 
 use rollcall_tests::{
     command::run_with,
@@ -59,7 +60,7 @@ async fn released_etcd(format: &str) -> Etcd {
         assert_eq!(revision, number(&pair["mod_revision"]));
     }
     etcd.ask(0, "kv/compaction", &json!({ "revision": dump["compacted"] })).await;
-    // The lease of the killed gateway expires.
+    // Simulate the expiry of the killed gateway's lease.
     for event in events.iter().filter(|event| event["kv"]["lease"].is_string()) {
         etcd.ask(0, "kv/deleterange", &json!({ "key": event["kv"]["key"] })).await;
     }
@@ -104,7 +105,8 @@ async fn a_trimmed_postgresql_needs_the_old_data_directory_only_once() {
     migrates("postgres", &postgres.address("it")).await;
 }
 
-/// Starts a gateway on a store of format 4, then replaces it with an empty one.
+/// Checks the recorded state on a gateway that opens a format 4 store, and again on a replacement with an empty
+/// data directory.
 async fn opens_whole(kind: &str, store: &str, keeps: Keeps) {
     let recording = Recording::new(&format!("gateway/{kind}/state.json.gz"));
     let first = start(store, keeps, &[&recording.flag()]).await;

@@ -1,4 +1,5 @@
-//! A directory moves from the built-in cluster to an etcd and back, by backups.
+//! Moving a directory between the built-in cluster and etcd by backup and restore, and snapshot transfer between
+//! gateways.
 
 use std::path::Path;
 
@@ -21,7 +22,7 @@ async fn done(folder: &Path, arguments: &[&str]) {
     assert_eq!(finished.code, Some(0), "{arguments:?}: {}", finished.stderr);
 }
 
-/// The next number of a server that has just begun, which must know ann.
+/// Waits until a newly started server knows `ann`, and returns its next sequence number.
 async fn next_number(server: &Server) -> u64 {
     let mut client = Client::new(server).await;
     eventually("the server knows who was there", async || {
@@ -47,7 +48,7 @@ async fn a_backup_moves_a_directory_to_an_etcd_and_back() {
     let etcd = Etcd::start(1).await;
     let data = Keeps::In(folder.join("for-gateway"));
     let gateway = Cluster::of_gateways(&[etcd.address("it")], data).await;
-    // One that comes later has it from the first, not from the log.
+    // A later gateway gets the restored state from the first gateway, not from the log.
     let others = Cluster::of_gateways(&[etcd.address("it")], Keeps::Memory).await;
     let number = next_number(others.server(1)).await;
     assert!(Some(number) >= first.as_u64().map(|first| first + 5), "{number} after {first}");
@@ -59,7 +60,7 @@ async fn a_backup_moves_a_directory_to_an_etcd_and_back() {
     assert!(next_number(&server).await > number + 1);
 }
 
-/// By then the log has forgotten all that is not in its folder.
+/// Before each restart the log is compacted, so the gateway depends on its own data directory.
 #[tokio::test]
 async fn a_newcomer_gets_a_copy_of_much_and_has_all_of_it_after_its_end() {
     let etcd = Etcd::start(1).await;
@@ -85,7 +86,7 @@ async fn a_newcomer_gets_a_copy_of_much_and_has_all_of_it_after_its_end() {
     }
 }
 
-/// The log does not have what was restored: whoever has it from another gateway keeps it for himself.
+/// The restored state is not in the log, so a gateway that receives it from a peer must persist it.
 #[tokio::test]
 async fn who_got_the_state_from_another_gateway_needs_that_no_more() {
     let folder = new_directory();
@@ -123,7 +124,7 @@ async fn a_directory_outlives_an_etcd_that_is_put_back_to_an_older_copy() {
     let mut ann = Client::new(cluster.server(1)).await;
     ann.register("ann", 7).await;
     done(folder, &["backup", "it", "--server", &cluster.url(2)]).await;
-    // More than the backup knows of.
+    // Issue sequence numbers that the backup does not include.
     let first = ann.call("GetSequenceNumber", json!({ "count": 5 })).await["first"].as_u64();
     let clients = one_at_each(&cluster).await;
     etcd.put_back(&copy).await;
@@ -140,6 +141,6 @@ async fn a_directory_outlives_an_etcd_that_is_put_back_to_an_older_copy() {
     assert!(next_number(cluster.server(1)).await >= first.expect("a number") + 5);
     let mut again = Client::with_id(cluster.server(1), ann.id()).await;
     again.skip_ids_to(ann.last_id());
-    // Only the session that registered her may do so.
+    // Only the session that registered ann may unregister her, so the session was restored too.
     again.unregister("ann").await;
 }

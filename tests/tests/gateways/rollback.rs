@@ -33,14 +33,15 @@ async fn halts(gateway: &Server) {
     }
 }
 
-/// Starts a gateway that must wait without ever having served.
+/// Starts a gateway and checks that it is fenced without ever having served.
 async fn is_refused(store: &str, keeps: Keeps) -> Server {
     let gateway = spawn(store, keeps, &[]);
     assert!(!gateway.says(FENCED).await.contains("gateway is up to date"));
     gateway
 }
 
-/// Checks that all gateways serve the state without `ann`, with numbers above `issued`. Returns the last number.
+/// Checks that all gateways serve the rolled-back state without `ann`, and issue numbers above `issued`. Returns
+/// the last number.
 async fn all_resume(gateways: &mut [Server], mut issued: u64) -> u64 {
     for gateway in gateways {
         becomes_ready(gateway).await;
@@ -72,7 +73,7 @@ async fn failover_to_a_lagging_standby_halts_old_and_new_gateways() {
     let issued = take_numbers(&gateways[1], 1).await;
     assert!(is_online(&gateways[2], "ann").await);
     primary.crash();
-    // The retries of these writes would refill the lost positions.
+    // Retries of these writes would refill the log positions that were lost.
     for client in &mut clients {
         client.submit("GetSequenceNumber", json!({})).await;
     }
@@ -146,7 +147,7 @@ async fn a_data_directory_exposes_a_log_that_was_refilled_and_compacted() {
     drop(old);
     etcd.put_back(&copy).await;
     etcd.leader().await;
-    // The only evidence is offline, so this gateway cannot know.
+    // The only gateway with evidence of the rollback is offline, so the new one cannot detect it.
     let unaware = start(&store, Keeps::Memory, &[]).await;
     for _ in 0..20 {
         take_numbers(&unaware, 1).await;

@@ -1,4 +1,4 @@
-//! The store alone is enough: gateways can be replaced with empty ones at any time.
+//! Snapshots in the log store: gateways can be replaced with empty ones at any time.
 
 use std::collections::BTreeSet;
 
@@ -98,7 +98,7 @@ fn padded(user: usize) -> String {
     format!("{user:01000}")
 }
 
-/// How many snapshots have chunks in the store, and how many are complete.
+/// The number of snapshots that have chunks in the store, and the number that are complete.
 async fn uploads(store: &str) -> (usize, usize) {
     let mut records = open(store).await.records();
     let chunks = records.list("chunk/").await.unwrap();
@@ -106,7 +106,8 @@ async fn uploads(store: &str) -> (usize, usize) {
     (names.len(), records.list("manifest/").await.unwrap().len())
 }
 
-/// A trim removes at least 1,000 entries. With the messages, the state exceeds etcd's request limit.
+/// Enough users for a trim, which removes at least 1,000 entries. With the messages, the state exceeds etcd's
+/// request size limit.
 const USERS: usize = 1_010;
-/// More than one chunk, and far less than the snapshot.
+/// The bytes uploaded before the stall: more than one chunk, and far less than the snapshot.
 const PART_BYTES: u64 = 500_000;

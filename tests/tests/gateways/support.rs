@@ -1,4 +1,4 @@
-//! Single gateways, and direct access to their store.
+//! Helpers that start single gateways and access their log store directly.
 
 use rollcall_log_store::{Log, Settings, open_existing};
 use rollcall_tests::{
@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// Starts a gateway whose sessions outlive the test, without waiting for it.
+/// Starts a gateway whose sessions outlive the test, without waiting for readiness.
 pub(crate) fn spawn(store: &str, keeps: Keeps, flags: &[&str]) -> Server {
     let store = format!("--log={store}");
     let usual = [
@@ -32,7 +32,7 @@ pub(crate) async fn start(store: &str, keeps: Keeps, flags: &[&str]) -> Server {
     gateway
 }
 
-/// Waits for a start or a restart.
+/// Waits until a started or restarted gateway is ready.
 pub(crate) async fn becomes_ready(gateway: &mut Server) {
     gateway.listens().await;
     eventually("the gateway is ready", async || match http::get(gateway, "/readyz").await.status {

@@ -59,7 +59,7 @@ async fn pending_events_keep_their_cluster_through_restore_rescue_and_resume(kee
     );
 
     receiver.set(HEALTHY);
-    // A reload ends the wait for the next attempt.
+    // A configuration reload ends the backoff before the next delivery attempt.
     server.reload().await;
     receiver.events_through(expected[4].1).await;
     let mut delivered = Vec::new();
@@ -71,7 +71,8 @@ async fn pending_events_keep_their_cluster_through_restore_rescue_and_resume(kee
     assert_eq!(delivered, expected);
 }
 
-/// Causes one event, and returns the key by which a receiver deduplicates it.
+/// Publishes one message, and returns the cluster id and revision by which a webhook receiver deduplicates its
+/// event.
 async fn publish(server: &Server) -> (Value, u64) {
     status_when(server, "app", |_| true).await;
     let mut client = Client::new(server).await;

@@ -65,7 +65,7 @@ async fn without_a_quorum_requests_and_streams_are_asked_to_retry() {
     cluster.kill9(2);
     cluster.kill9(3);
     let (server, message) = (cluster.server(1), json!({ "room": "a", "data": 1 }));
-    // The lease expires while the write waits.
+    // The server's read lease expires while this write waits.
     let write = publish(server, "", &message).await;
     let (read, stream) = tokio::join!(get(server, "/v1/rooms"), get(server, "/v1/events?room=a"));
     for response in [write, read] {
@@ -78,7 +78,7 @@ async fn without_a_quorum_requests_and_streams_are_asked_to_retry() {
 #[tokio::test]
 async fn responses_conform_to_the_openapi_document() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    // With the only connection taken, event streams end at once.
+    // Take the only connection slot, so that the event streams that schemathesis opens end at once.
     let server = Server::with(&["--max-connections", "1"]);
     let _taken = rollcall_tests::api::Events::open(&server, "user=nobody", "").await;
     let checks = "not_a_server_error,status_code_conformance,content_type_conformance,\

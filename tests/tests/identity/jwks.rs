@@ -17,7 +17,8 @@ async fn an_unknown_key_id_fetches_the_rotated_keys() {
     server.says("loaded JWKS").await;
     let mut before = log_in(&server, &old.token("ann")).await;
     provider.respond(200, &keys(&[&new]));
-    // Neither is retried, and the request behind `Hello` waits for it.
+    // `Hello` and the HTTP request both wait for the key fetch instead of failing, and the request after `Hello`
+    // waits too.
     let (mut bob, token) = (Client::new(&server).await, new.token("bob"));
     bob.submit("Hello", json!({ "token": token })).await;
     let bearer = format!("Authorization: Bearer {token}\r\n");

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
-/// Runs until its test ends.
+/// A mock JWKS endpoint that runs until its test ends.
 pub(crate) struct KeyServer {
     pub(crate) address: SocketAddr,
     state: Arc<Mutex<State>>,
@@ -45,7 +45,7 @@ impl KeyServer {
             format!("HTTP/1.1 {status} \r\nContent-Length: {}\r\n\r\n{body}", body.len());
     }
 
-    /// Leaves responses unfinished.
+    /// Makes the server send incomplete responses, so that fetches time out.
     pub(crate) fn stall(&self) {
         self.respond(200, "{}");
         self.state.lock().unwrap().response.pop();

@@ -20,7 +20,7 @@ async fn refusal(server: &Server, token: &str, code: &str) -> Value {
     Client::new(server).await.refused("Hello", json!({ "token": token }), code).await
 }
 
-/// Runs a command with this configuration, beside a file named `key` that is also its only CA file.
+/// Runs a command with this configuration and a file named `key`, which also serves as its only CA file.
 async fn command(config: &str, key: &str, arguments: &[&str]) -> Finished {
     let directory = new_directory();
     for (name, text) in [("rollcall.toml", config), ("key", key)] {

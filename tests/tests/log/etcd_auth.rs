@@ -106,7 +106,7 @@ async fn restrict_compaction(etcd: String) -> SocketAddr {
     address
 }
 
-/// How many gRPC responses with these labels etcd has sent.
+/// The number of gRPC responses with these labels that etcd has sent.
 async fn responses(etcd: &Etcd, labels: &str) -> u64 {
     let metrics = http(etcd, "GET /metrics HTTP/1.0\r\n\r\n").await;
     let prefix = format!("grpc_server_handled_total{{{labels}");

@@ -1,4 +1,4 @@
-//! What is left of a log when whoever keeps it is killed, stopped and comes back.
+//! The log's guarantees while the log store is killed, paused, restarted or rolled back.
 
 use std::{cell::Cell, collections::BTreeMap};
 
@@ -10,7 +10,7 @@ use crate::{
     order::settings,
 };
 
-/// It is the same for gateways as if all of etcd had gone.
+/// To gateways, a PostgreSQL crash looks the same as the loss of all etcd members.
 #[tokio::test]
 async fn postgresql_crashes_and_comes_back() {
     let mut server = Postgres::start().await;
@@ -28,7 +28,7 @@ async fn postgresql_crashes_and_comes_back() {
     .await;
 }
 
-/// As after a failover to a copy that lacked it: nobody goes on from there as if it were the same log.
+/// Simulates a failover to a lagging standby. The gateway must not continue as if it were the same log.
 #[tokio::test]
 async fn postgresql_that_has_lost_something_is_not_believed_again() {
     let server = Postgres::start().await;
@@ -46,14 +46,14 @@ async fn postgresql_that_has_lost_something_is_not_believed_again() {
     assert_eq!(ann.count(|event| matches!(event, Event::ReadPoint { ticket: 7, .. })), 0);
 }
 
-/// As a backup that is restored while gateways run.
+/// Simulates restoring an etcd backup while gateways are running.
 #[tokio::test]
 async fn etcd_that_is_put_back_to_an_older_copy_is_not_believed_again() {
     let mut etcd = Etcd::start(1).await;
     let (mut ann, _) = Gateway::join(settings(&etcd, "it"), "ann").await;
     ann.append("one").await;
     let copy = etcd.copy().await;
-    // It only comes back, with all that it had.
+    // Taking the backup only restarted etcd without losing data, so the gateway continues.
     ann.append("two").await;
     ann.hears("it", is_batch("two")).await;
     etcd.put_back(&copy).await;
@@ -84,7 +84,7 @@ async fn members_of_etcd_are_stopped_killed_and_come_back() {
         let leader = etcd.leader().await;
         etcd.kill(leader);
         both_write(written).await;
-        // One alone decides nothing.
+        // A single remaining etcd member has no quorum.
         let other = etcd.leader().await;
         etcd.kill(other);
         let is_away = |event: &Event| matches!(event, Event::Unreachable { .. });
@@ -97,7 +97,7 @@ async fn members_of_etcd_are_stopped_killed_and_come_back() {
     .await;
 }
 
-/// Writes until it is over; how far the log was after each batch.
+/// Appends batches until `is_over` is set. Returns the read point after each batch.
 async fn write(
     gateway: &mut Gateway,
     who: usize,
@@ -110,7 +110,7 @@ async fn write(
         let text = format!("{who} {number}");
         gateway.append(text.clone()).await;
         points.push(gateway.read_point(number).await);
-        // Also from a member that is as silent as if there were nothing.
+        // The batch must arrive even if the watched etcd member has stalled silently.
         gateway.hears("its batch", is_batch(&text)).await;
         written[who].set(number + 1);
     }
@@ -127,7 +127,8 @@ async fn both_write(written: &[Cell<u64>; 2]) {
     .await;
 }
 
-/// Breaks things while two gateways write and a third one watches. In the end all have heard the same.
+/// Injects faults while two gateways write and a third follows, then checks that all three received the same
+/// entries.
 async fn under_load(
     settings: Settings,
     break_things: impl AsyncFnOnce(&[Cell<u64>; 2], &mut Gateway),
@@ -155,11 +156,11 @@ async fn under_load(
     check(&entries, &[first, second]);
 }
 
-/// Nothing is twice or out of order, nothing missing that was appended, and no read point behind what had been appended
-/// before: those of each gateway, after each of its batches.
+/// Asserts that positions increase, that each writer's batches are present and in order, and that no read point
+/// precedes a batch appended before it.
 fn check(entries: &[(u64, Entry)], points: &[Vec<u64>]) {
     assert!(entries.is_sorted_by(|(a, _), (b, _)| a < b), "positions do not grow");
-    // A batch may come twice, but never late at first.
+    // A batch may be duplicated, so only its first occurrence must be in order.
     let mut places = BTreeMap::new();
     for (at, entry) in entries {
         if let Entry::Batch { bytes } = entry {

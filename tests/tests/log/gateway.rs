@@ -1,4 +1,4 @@
-//! A gateway that writes down all that it hears.
+//! A minimal test gateway that records every event from its log store.
 
 use std::thread;
 
@@ -7,17 +7,17 @@ use rollcall_shared::id::NodeId;
 use rollcall_tests::wire::within;
 use tokio::sync::{mpsc, watch};
 
-/// It runs on a thread of its own, so that a test can stop it.
+/// A test gateway. It runs on its own thread, so that a test can pause it.
 pub(crate) struct Gateway {
     requests: Option<mpsc::Sender<Request>>,
     heard: watch::Receiver<Vec<Event>>,
-    /// How many batches it has appended.
+    /// The number of batches that this gateway has appended.
     pub(crate) appended: u64,
     runtime: tokio::runtime::Handle,
 }
 
 impl Gateway {
-    /// Opens a log and follows it from its beginning.
+    /// Opens a log and follows it from its first entry.
     pub(crate) async fn follow(settings: Settings) -> Self {
         let log = open(settings, b"base".to_vec()).await.expect("etcd is there");
         let after = log.begins_at;
@@ -26,7 +26,7 @@ impl Gateway {
         gateway
     }
 
-    /// The same, and takes a place.
+    /// Follows a log and acquires a node id with its lease.
     pub(crate) async fn join(settings: Settings, about: &str) -> (Self, NodeId) {
         let mut gateway = Self::follow(settings).await;
         let node = gateway.take_place(about).await;
@@ -35,7 +35,7 @@ impl Gateway {
 
     pub(crate) fn run(log: Log) -> Self {
         let (requests, asked) = mpsc::channel(16);
-        // Small, so that the log has to wait for whoever reads it.
+        // The channel is small, so that the log store experiences backpressure.
         let (events, mut told) = mpsc::channel(4);
         let (write, heard) = watch::channel(Vec::new());
         let (started, runtime) = std::sync::mpsc::channel();
@@ -61,14 +61,14 @@ impl Gateway {
         within("the log takes a request", requests.send(request)).await.expect("it runs");
     }
 
-    /// Waits for an event, which may have come already.
+    /// Waits for a matching event, which may have arrived already.
     pub(crate) async fn hears(&mut self, what: &str, is_it: impl Fn(&Event) -> bool) -> Event {
         let heard = self.heard.wait_for(|heard| heard.iter().any(&is_it));
         let heard = within(what, heard).await.expect("it runs");
         heard.iter().rev().find(|event| is_it(event)).expect("it has come").clone()
     }
 
-    /// Takes a place and waits until it is in the log.
+    /// Acquires a node id and waits until its `Joined` entry is in the log.
     pub(crate) async fn take_place(&mut self, about: &str) -> NodeId {
         let places = |heard: &[Event]| {
             heard.iter().filter(|event| matches!(event, Event::Joined { .. })).count()
@@ -87,7 +87,7 @@ impl Gateway {
         node
     }
 
-    /// Appends a batch and waits for the answer.
+    /// Appends a batch and waits for the acknowledgement.
     pub(crate) async fn append(&mut self, batch: impl Into<Vec<u8>>) {
         self.appended += 1;
         let number = self.appended;
@@ -95,7 +95,7 @@ impl Gateway {
         self.hears("the batch is there", |event| *event == Event::Appended { number }).await;
     }
 
-    /// How far the log is.
+    /// Requests a read point: the position of the log's newest entry.
     pub(crate) async fn read_point(&mut self, ticket: u64) -> u64 {
         self.ask(Request::ReadPoint { ticket }).await;
         let is_it =
@@ -106,7 +106,7 @@ impl Gateway {
         at
     }
 
-    /// The entries that it has heard until now.
+    /// The log entries received so far, with their positions.
     pub(crate) fn entries(&self) -> Vec<(u64, Entry)> {
         let entry = |event: &Event| match event {
             Event::Entry { at, entry } => Some((*at, entry.clone())),
@@ -115,25 +115,25 @@ impl Gateway {
         self.heard.borrow().iter().filter_map(entry).collect()
     }
 
-    /// How often it heard this event.
+    /// The number of received events that match.
     pub(crate) fn count(&self, is_it: impl Fn(&Event) -> bool) -> usize {
         self.heard.borrow().iter().filter(|event| is_it(event)).count()
     }
 
-    /// Stops all that it does until the answer is dropped, as when its process is stopped.
+    /// Blocks the gateway's thread until the returned value is dropped, like a paused process.
     pub(crate) fn stop(&self) -> std::sync::mpsc::Sender<()> {
         let (go_on, stopped) = std::sync::mpsc::channel();
         self.runtime.spawn(async move { stopped.recv().err() });
         go_on
     }
 
-    /// Leaves as a gateway does that ends.
+    /// Closes the request channel, as a gateway does on shutdown.
     pub(crate) fn leave(&mut self) {
         self.requests = None;
     }
 }
 
-/// Whether an event is the entry of this batch.
+/// Returns a predicate that matches the log entry of the batch with this text.
 pub(crate) fn is_batch(text: &str) -> impl Fn(&Event) -> bool {
     let batch = Entry::Batch { bytes: text.to_owned().into() };
     move |event| matches!(event, Event::Entry { entry, .. } if *entry == batch)

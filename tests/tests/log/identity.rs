@@ -1,4 +1,4 @@
-//! Entry identity: a log that was rolled back and refilled is told apart from the original by every kind of request.
+//! Entry identity: every kind of request detects a log that was rolled back and refilled.
 
 use rollcall_log_store::{Entry, Event, Evidence, Log, Request, Settings, open};
 use rollcall_tests::{etcd::Etcd, for_both, keeper::Keeper, postgres::Postgres, wire::within};
@@ -24,7 +24,7 @@ async fn append(keeper: &impl Keeper, text: &str) -> (u64, Evidence) {
     (at, log.evidence())
 }
 
-/// Checks that each request halts a log with this evidence, without a result and without an effect.
+/// Checks that every kind of request halts a log that holds this evidence, with no result and no effect.
 async fn every_request_halts(keeper: &impl Keeper, (after, evidence): &(u64, Evidence)) {
     let mut observer = Gateway::run(log_of(keeper).await);
     let length = observer.read_point(1).await;
@@ -47,7 +47,7 @@ async fn every_request_halts(keeper: &impl Keeper, (after, evidence): &(u64, Evi
     assert_eq!(observer.read_point(2).await, length);
 }
 
-/// Refills the lost position with identical bytes, as a retry does.
+/// Refills the lost position with identical bytes, as a retry does, and checks that the rollback is still detected.
 async fn refilling_is_detected(keeper: &impl Keeper, kept: &Evidence, lost: &(u64, Evidence)) {
     let mut records = log_of(keeper).await.records();
     while append(keeper, "lost").await.0 <= lost.0 {}
@@ -84,7 +84,7 @@ async fn a_refilled_postgresql_is_detected() {
 async fn a_batch_in_place_of_a_lost_lease_expiry_is_detected() {
     let mut etcd = Etcd::start(1).await;
     let log = log_of(&etcd).await;
-    // /rollcall/it/gateway/1
+    // The etcd key `/rollcall/it/gateway/1`, in Base64.
     let key = json!({ "key": "L3JvbGxjYWxsL2l0L2dhdGV3YXkvMQ==" });
     etcd.ask(0, "kv/put", &key).await;
     let copy = etcd.copy().await;
@@ -112,7 +112,7 @@ async fn pruned_writer_keys_are_not_taken_for_a_rollback() {
         Gateway::run(log.clone()).append("from a new writer").await;
     }
     log.records().trim(append(&etcd, "last").await.0).await.unwrap();
-    // All keys below /rollcall/it/id/
+    // The range of all keys below `/rollcall/it/id/`, in Base64.
     let writers = json!({ "key": "L3JvbGxjYWxsL2l0L2lkLw==", "range_end": "L3JvbGxjYWxsL2l0L2lkMA==", "count_only": true });
     assert_eq!(etcd.ask(0, "kv/range", &writers).await["count"], "128");
     assert!(log.records().contains(&old).await.unwrap());

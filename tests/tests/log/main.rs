@@ -1,5 +1,5 @@
-//! The log of a directory in a real etcd: who may open it, what gateways hear of it, and what is left when members of
-//! etcd are killed, stopped and come back.
+//! The log store crate against real etcd and PostgreSQL: authentication and TLS, the order of entries, and store
+//! failures.
 
 mod database;
 mod etcd_auth;

@@ -1,4 +1,4 @@
-//! Who may open a log, and what the others are told.
+//! Opening a log: authentication, TLS, and the errors for failed attempts.
 
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -64,7 +64,7 @@ async fn a_user_with_a_password() {
     assert_eq!(refused(user("stranger", PASSWORD)).await.0, OpenError::Forbidden);
     let (mut gateway, _) = Gateway::join(user("rollcall", PASSWORD), "ann").await;
     gateway.append("hello").await;
-    // It forgets the tokens that it gave.
+    // A restarted etcd forgets the auth tokens that it issued.
     etcd.kill(0);
     etcd.start_again(0).await;
     gateway.append("hello again").await;
@@ -121,7 +121,7 @@ async fn postgresql_with_tls_and_a_password() {
     let (mut gateway, _) = Gateway::join(right.clone(), "ann").await;
     gateway.append("hello").await;
 
-    // A host that takes connections and says nothing keeps nobody from the next one.
+    // A host that accepts connections but never responds does not block the next host.
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
     let silent = silent.local_addr().expect("it is bound");
     let both = format!("postgress://{silent},{}/postgres/it", server.members());
@@ -139,7 +139,7 @@ async fn postgresql_with_tls_and_a_password() {
         let text = refused(wrong).await.1;
         assert!(text.contains(part), "{text}");
     }
-    // Who wants TLS does not go on without.
+    // A URL that requires TLS does not fall back to plaintext.
     let open = Postgres::start().await;
     let address = address(&open.address("it").replace("postgres:", "postgress:"));
     let text = refused(Settings { address, ..right }).await.1;

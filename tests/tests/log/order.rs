@@ -1,4 +1,5 @@
-//! What gateways hear of a log: all the same.
+//! All gateways receive the same log entries in the same order, including joins and lease expiries, and learn of
+//! trims.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ async fn all_gateways_hear_the_same_in_one_order(keeper: &impl Keeper) {
     let (mut ann, first) = Gateway::join(settings(keeper, "a"), "ann").await;
     let (mut bob, second) = Gateway::join(settings(keeper, "a"), "bob").await;
     assert_eq!((first, second), (NodeId(1), NodeId(2)));
-    // Another directory in the same etcd.
+    // A second directory in the same log store is independent.
     let (mut other, first) = Gateway::join(settings(keeper, "b"), "other").await;
     assert_eq!(first, NodeId(1));
     other.append("of another directory").await;
@@ -76,7 +77,7 @@ async fn a_place_ends_with_its_gateway_and_is_free_again(keeper: &impl Keeper) {
     let is_gone = |event: &Event| {
         matches!(event, Event::Entry { entry: Entry::Gone { node: NodeId(2) }, .. })
     };
-    // Longer than its lease.
+    // Pause bob's gateway for longer than its lease.
     let stopped = bob.stop();
     ann.hears("bob is gone", is_gone).await;
     let (_eve, third) = Gateway::join(settings(keeper, ""), "eve").await;
@@ -85,7 +86,7 @@ async fn a_place_ends_with_its_gateway_and_is_free_again(keeper: &impl Keeper) {
     bob.hears("it is gone itself", is_gone).await;
     assert_eq!(bob.take_place("bob again").await, NodeId(3));
 
-    // Its second place, which it gives back.
+    // On shutdown, bob releases his second lease.
     bob.leave();
     let is_gone = |event: &Event| {
         matches!(event, Event::Entry { entry: Entry::Gone { node: NodeId(3) }, .. })
@@ -114,12 +115,12 @@ async fn who_is_too_far_behind_is_told_so(keeper: &impl Keeper) {
         }
     })
     .await;
-    // From where it was trimmed to nothing is missing.
+    // Following from the trim point misses nothing.
     late.ask(Request::Follow { after: through }).await;
     ann.append("four").await;
     late.hears("what comes next", is_batch("four")).await;
 
-    // Who has heard everything has lost nothing.
+    // A trim does not affect a follower that is up to date.
     let through = ann.read_point(2).await;
     ann.ask(Request::Trim { through }).await;
     ann.append("five").await;

@@ -1,7 +1,7 @@
-//! The npm package where there is no browser: a program that has it installed, run by Node.js, Deno and
-//! Bun against a cluster that loses a server.
+//! The npm package outside browsers: a program that depends on it runs in Node.js, Deno and Bun against a cluster
+//! that loses a server.
 //!
-//! `cargo xtask test packaged` lays the program out; its sources are in `client-wasm/packaged`.
+//! `cargo xtask test packaged` builds the program from the sources in `client-wasm/packaged`.
 
 use std::{fs, process::Stdio};
 
@@ -28,7 +28,7 @@ async fn it_works_in_bun() {
     works_in("bun").await;
 }
 
-/// Node.js before 22 has no WebSocket: it says what helps, and that does.
+/// Node.js before version 22 has no `WebSocket`. The error suggests a fix, and that fix must work.
 #[tokio::test]
 async fn it_works_in_older_node_with_a_websocket_from_elsewhere() {
     let bare = command("bare node").arg("ws://127.0.0.1:1/ws").output().await;
@@ -79,7 +79,7 @@ async fn works_in(runtime: &str) {
     assert!(status.success(), "{runtime} ended with {status}");
 }
 
-/// How the program is started by this runtime.
+/// The command that runs the test program in this runtime.
 fn command(runtime: &str) -> Command {
     let file = packaged::folder().join("runtimes.json");
     let text = fs::read_to_string(&file).unwrap_or_else(|error| packaged::missing(&file, &error));
@@ -89,12 +89,12 @@ fn command(runtime: &str) -> Command {
     let (program, args) = words.split_first().expect("it begins with a program");
     let mut command = Command::new(program);
     command.args(args).current_dir(packaged::folder());
-    // What it downloads and compiles is nobody else's.
+    // Give Deno a private cache directory.
     command.env("DENO_DIR", packaged::folder().join(".deno"));
     command
 }
 
-/// The next line that the program says.
+/// Reads the program's next output line as JSON.
 async fn said(runtime: &str, lines: &mut Lines<BufReader<ChildStdout>>) -> Value {
     let Ok(line) = timeout(PATIENCE, lines.next_line()).await else {
         panic!("{runtime} says nothing");

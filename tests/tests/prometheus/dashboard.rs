@@ -1,4 +1,4 @@
-//! Whatever the rules and the dashboard ask for is there.
+//! Checks that every metric used by the alert rules and the Grafana dashboard exists.
 
 use std::{collections::BTreeSet, fs};
 
@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::shipped;
 
-/// Each query of the dashboard can be read and gives something, and each metric in it and in the rules has series.
+/// Asserts that each dashboard query parses and returns data, and that each metric in the dashboard and the rules
+/// has series.
 pub(crate) async fn shows_something(prometheus: &Prometheus) {
     let dashboard = fs::read(shipped("grafana/rollcall.json")).expect("it is there");
     let dashboard: Value = serde_json::from_slice(&dashboard).expect("it is JSON");
@@ -17,7 +18,7 @@ pub(crate) async fn shows_something(prometheus: &Prometheus) {
     assert!(queries.len() > 20, "only {queries:?}");
     let mut missing = Vec::new();
     for query in &queries {
-        // As Grafana does with its variables, but for all jobs at once.
+        // Substitute Grafana's variables, selecting all jobs at once.
         let query = query.replace("job=\"$job\"", "job=~\".+\"").replace("$__rate_interval", "1m");
         if prometheus.query(&query).await.expect("Prometheus can read it").is_empty() {
             missing.push(query);
@@ -35,7 +36,7 @@ pub(crate) async fn shows_something(prometheus: &Prometheus) {
     assert!(missing.is_empty(), "nothing is there for {missing:#?}");
 }
 
-/// The names of metrics in an expression.
+/// The metric names in a PromQL expression.
 fn metrics_in(expression: &str) -> impl Iterator<Item = &str> {
     let words = expression.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_' || c == ':'));
     words.filter(|word| {

@@ -1,5 +1,5 @@
-//! What is shipped for Prometheus and Grafana, against a real Prometheus and real servers: each alert fires when its cause
-//! is made and for nobody else, and whatever rules and dashboard ask for exists.
+//! Tests the shipped Prometheus and Grafana files against a real Prometheus and real servers. Each alert must fire
+//! only for the servers with its cause, and every queried metric must exist.
 
 mod dashboard;
 mod scene;
@@ -38,7 +38,7 @@ async fn each_alert_has_its_cause_and_each_panel_its_series() {
     })
     .await;
 
-    // All at once, so that each alert is seen to be about its own servers.
+    // Trigger the causes together, to show that each alert fires only for the affected servers.
     scene.fill_the_server_alone().await;
     let _slow = scene.slow_it_down(&prometheus).await;
     scene.let_the_certificate_end_soon();
@@ -81,7 +81,7 @@ async fn each_alert_has_its_cause_and_each_panel_its_series() {
     assert_eq!(fired.await, expected, "some fired without a cause");
 }
 
-/// Waits until just these alerts fire.
+/// Waits until exactly these alerts are firing.
 async fn fire(prometheus: &Prometheus, expected: &[&str]) {
     let expected: BTreeSet<_> = expected.iter().map(ToString::to_string).collect();
     eventually("the alerts that have a cause fire", async || {
@@ -93,7 +93,7 @@ async fn fire(prometheus: &Prometheus, expected: &[&str]) {
     .await;
 }
 
-/// The rules with each `for` made [`HURRY`] times as short.
+/// The alert rules with each `for` duration divided by [`HURRY`].
 fn hurried(rules: &str) -> String {
     let hurry = |line: &str| match line.trim().strip_prefix("for: ") {
         Some(time) => {
@@ -107,10 +107,10 @@ fn hurried(rules: &str) -> String {
     rules.lines().map(hurry).collect()
 }
 
-/// A minute of the rules is a second here. What looks back for minutes stays as it is.
+/// The speed-up of alerts: one minute of `for` becomes one second. Range selectors are unchanged.
 const HURRY: u32 = 60;
 
-/// A file that operators are given.
+/// The path of a file under `packaging`.
 fn shipped(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../packaging").join(name)
 }

@@ -1,4 +1,4 @@
-//! The servers that Prometheus looks after, and what is done to them so that alerts fire.
+//! The servers that Prometheus monitors, and the faults that make its alerts fire.
 
 use std::{
     fs,
@@ -22,14 +22,14 @@ use rollcall_tests::{
 use serde_json::json;
 use tempfile::TempDir;
 
-/// A cluster, a server alone, one that speaks TLS, and gateways.
+/// The monitored servers: a cluster, a single server, a TLS server and gateways.
 pub(crate) struct Scene {
     pub(crate) cluster: Cluster,
     alone: Server,
     disk: SmallDisk,
     /// A dead webhook endpoint of the single server.
     _receiver: Receiver,
-    /// Of the server alone.
+    /// Client connections to the single server.
     links: Vec<Client>,
     tls: Server,
     certificate: TempDir,
@@ -65,14 +65,14 @@ impl Scene {
         }
     }
 
-    /// What Prometheus is told of them.
+    /// The Prometheus scrape jobs for these servers.
     pub(crate) async fn jobs(&self) -> [Job; 4] {
         let job = async |name, servers: Vec<&Server>| {
             let keys = join_all(servers.iter().map(|server| http::operator_key(server))).await;
             let addresses = servers.iter().map(|server| server.address());
             Job { name, tls: false, servers: addresses.zip(keys).collect() }
         };
-        // Who does not speak TLS is not told where this is.
+        // Read the key from its file, because the TLS server does not reveal the path over plain HTTP.
         let key = fs::read_to_string(self.tls.data_dir().join("operator-key"));
         let tls = vec![(self.tls.address(), key.expect("it is there from the start"))];
         [
@@ -83,10 +83,10 @@ impl Scene {
         ]
     }
 
-    /// It has as many links as it may, and little room on its disk.
+    /// Brings the single server to its connection limit and shrinks its disk.
     pub(crate) async fn fill_the_server_alone(&mut self) {
         self.disk.resize(TOO_FEW_MIB);
-        // Somebody says what is no message: his link is closed.
+        // Send an invalid frame, so that the server counts a closed connection.
         let mut rude = RawLink::upgrade(&self.alone).await;
         rude.send_frame(FINAL | BINARY, b"?").await;
         assert!(rude.close_code().await.is_some());
@@ -105,12 +105,12 @@ impl Scene {
         assert_eq!(http::upgrade(&self.alone, "").await.status, 503);
     }
 
-    /// Its disk takes longer for each write than anybody should wait.
+    /// Delays the single server's disk syncs enough to trigger the latency alert.
     pub(crate) async fn slow_it_down(&mut self, prometheus: &Prometheus) -> Injection {
         let client = self.links.first_mut().expect("there are links");
         client.register("ann", 1).await;
         client.refused("DisconnectUser", json!({ "username": "bob" }), "not_found").await;
-        // What has grown is known only of what was seen before.
+        // Prometheus can compute a rate only for a series that it has scraped before.
         let seen = r#"rollcall_requests_total{job="rollcall-alone", type="ConnectUser"}"#;
         eventually("Prometheus has seen a write", async || match prometheus.query(seen).await {
             Ok(series) if !series.is_empty() => Ok(()),
@@ -124,7 +124,7 @@ impl Scene {
         slow
     }
 
-    /// In five days.
+    /// Replaces the TLS certificate with one that expires in five days.
     pub(crate) fn let_the_certificate_end_soon(&self) {
         certify(&self.certificate, 5);
     }
@@ -133,7 +133,7 @@ impl Scene {
         self.etcd.kill(0);
     }
 
-    /// Neither reaches the other; the leader reaches both. Somebody else is no server at all.
+    /// Partitions two followers from each other but not from the leader, and makes one invalid peer connection.
     pub(crate) async fn part_two_followers(&self) {
         let leader = self.cluster.leader().await;
         let others = self.cluster.others(leader);
@@ -143,7 +143,7 @@ impl Scene {
         assert!(stranger.head().await.starts_with("HTTP/1.1 400 "));
     }
 
-    /// Each one stands still until another leads.
+    /// Pauses the leader five times, each time until another server takes over.
     pub(crate) async fn change_the_leader_often(&mut self) {
         for _ in 0..5 {
             let leader = self.cluster.leader().await;
@@ -159,7 +159,7 @@ fn all(cluster: &Cluster) -> Vec<&Server> {
     cluster.running().into_iter().map(|id| cluster.server(id)).collect()
 }
 
-/// Makes a certificate that ends in so many days, in place of the one before.
+/// Overwrites the certificate with one that expires in `days` days.
 fn certify(folder: &TempDir, days: u64) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
     let key = KeyPair::generate().expect("it is made");
@@ -171,8 +171,8 @@ fn certify(folder: &TempDir, days: u64) {
     }
 }
 
-/// How many links the server alone may have.
+/// The connection limit of the single server.
 const LINKS: usize = 10;
-/// Room on its disk, MiB: enough at first, and then less than its folder may come to take.
+/// The single server's disk size in MiB: enough at first, and later less than its data directory may need.
 const ENOUGH_MIB: u64 = 512;
 const TOO_FEW_MIB: u64 = 200;

@@ -1,7 +1,8 @@
-//! The Python client on real clusters: programs that use it, while servers die, stop, are cut off and are restarted
-//! under them, and what they say of it.
+//! The Python client on real clusters: test programs report their results while servers are killed, paused,
+//! partitioned and restarted.
 //!
-//! The programs are in `client-python/tests`; `cargo xtask test python` makes the Python that runs them.
+//! The programs are in `client-python/tests`; `cargo xtask test python` creates the Python environment that runs
+//! them.
 
 use std::{
     fs,
@@ -47,7 +48,8 @@ async fn nothing_fails_while_each_server_is_cut_off_from_the_others() {
     each_in_turn(Fault::Cut).await;
 }
 
-/// Hurts each of three servers and mends it again, while clients call, watch and talk.
+/// Injects and repairs the fault on each of three servers while clients send requests, subscribe and exchange
+/// messages.
 async fn each_in_turn(fault: Fault) {
     let mut cluster = Cluster::strict(3, &[]).await;
     let mut program = Program::start("crowd.py", &crowd::urls(&cluster));
@@ -61,7 +63,7 @@ async fn each_in_turn(fault: Fault) {
     }
     let outcome = program.ends().await;
     assert_eq!(outcome["faults"], json!([]));
-    // Who was resynced is held to less.
+    // Resynced clients are checked less strictly, so only a few are allowed.
     assert!(outcome["resynced"].as_u64() <= Some(3), "{outcome}");
 }
 
@@ -134,7 +136,7 @@ async fn an_outage_shorter_than_the_grace_is_not_noticed() {
     let mut program = Program::start("outage.py", &urls[..1]);
     let before = program.answers("before").await;
     ways.iter().for_each(Proxy::cut);
-    // It has to find out by itself that no link carries anything.
+    // The client must detect by itself that all its connections are silent.
     assert_ne!(program.answers("lost").await, "connected");
     ways.iter().for_each(Proxy::heal);
     let after = program.answers("after").await;
@@ -165,12 +167,12 @@ async fn tokens_are_shown_renewed_and_make_one_user_of_several_devices() {
     assert_eq!(seen, json!([["connected", "closed"], room, ended]));
 }
 
-/// The folder of the client.
+/// The Python client's source directory.
 fn client() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../client-python")
 }
 
-/// A Python program that uses the client; it is ended when this is dropped.
+/// A Python program that uses the client. Dropping it kills the process.
 struct Program {
     child: Child,
     input: Option<ChildStdin>,
@@ -182,7 +184,7 @@ impl Program {
         Self::trusting(None, name, args)
     }
 
-    /// One that trusts whoever has this certificate, and nobody else.
+    /// Starts a program that trusts only this certificate, if one is given.
     fn trusting(certificate: Option<&Path>, name: &str, args: &[String]) -> Self {
         let python = client().join("../target/tools/python/bin/python");
         let mut child = Command::new(&python)
@@ -202,14 +204,14 @@ impl Program {
         Self { input: child.stdin.take(), child, lines }
     }
 
-    /// Says a line to it, and what it answers.
+    /// Writes a line to the program and returns its JSON reply.
     async fn answers(&mut self, line: &str) -> Value {
         let input = self.input.as_mut().expect("it is open");
         input.write_all(format!("{line}\n").as_bytes()).await.expect("it reads");
         self.says().await
     }
 
-    /// The next line that it says, as JSON.
+    /// Reads the program's next output line as JSON.
     async fn says(&mut self) -> Value {
         let line = self.line().await;
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"))
@@ -222,7 +224,7 @@ impl Program {
         line.expect("it says UTF-8").expect("it has not ended")
     }
 
-    /// Lets it end, which it does by itself; the last that it says.
+    /// Closes the program's input, waits for a clean exit and returns its last output line.
     async fn ends(mut self) -> Value {
         drop(self.input.take());
         let last = self.says().await;

@@ -26,7 +26,7 @@ async fn the_python_programs_work() {
 
 #[tokio::test]
 async fn the_http_back_end_works() {
-    // It has its own timeouts, so that it always stops the server that it starts.
+    // The script has its own timeouts, so that it always stops the server that it starts.
     let (mut python, directory) = (python("6aee268/backend.py"), new_directory());
     assert_eq!(output(python.arg(binary()).current_dir(&directory)).await, "ok\n");
 }

@@ -1,5 +1,5 @@
-//! What earlier builds have written is read by this one: the folders of a cluster, a backup, and frames
-//! between servers. `tests/data/README.md` says what they hold and how to add those of a new format.
+//! This build reads what earlier releases wrote: data directories, backups and peer frames. `tests/data/README.md`
+//! describes the samples and how to add those of a new format.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -13,7 +13,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// Keeps the stored sessions from expiring during a test.
+/// Flags that keep the stored sessions from expiring during a test.
 const LASTING: &[&str] = &["--session-grace-ms", "3600000"];
 
 /// Starts three servers on copies of a format's data directories.
@@ -104,7 +104,7 @@ async fn a_cluster_goes_on_with_folders_of_format_1() {
     for id in 1..=3 {
         let mut client = Client::new(cluster.server(id)).await;
         let all = client.call("Subscribe", json!({ "all": true })).await;
-        // Restored with the backup, registered one by one, and last of all.
+        // These users came from the restored backup, from single registrations and from the last write.
         let known = ["early-20", "late-19", "other-4", "user-0"];
         let found = client.lookup(&[&known[..], &["early-1", "gone-0", "user-1"]].concat()).await;
         assert_eq!(found["unknown"], json!(["early-1", "gone-0", "user-1"]), "{found}");

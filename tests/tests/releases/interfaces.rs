@@ -19,7 +19,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
 }
 
-/// This file of each release.
+/// Reads the frozen file `name` of each release.
 fn frozen(name: &str) -> [String; 2] {
     RELEASES.map(|release| read(&format!("releases/{release}/{name}")))
 }
@@ -38,7 +38,7 @@ async fn the_shell_scripts_work() {
 
 #[tokio::test]
 async fn every_flag_is_accepted() {
-    // `--help` keeps the command from running; an unknown word before it is still an error.
+    // `--help` keeps the command from running, but an unknown argument before it is still an error.
     let is_known = async |command: &str, flag: &str| {
         let arguments: Vec<_> = command.split(' ').chain([flag, "--help", "--help"]).collect();
         let errors = run(&arguments).await.stderr;
@@ -92,7 +92,7 @@ async fn every_metric_keeps_its_name_and_type() {
     let cluster = Cluster::on_disk(3, &[]).await;
     let mut metrics = String::new();
     for server in [1, 2, 3].map(|id| cluster.server(id)) {
-        // A metric with labels appears with its first sample.
+        // A labelled metric appears only with its first sample, so cause some activity.
         let mut client = Client::new(server).await;
         client.register(&format!("user-{}", server.id()), 1).await;
         client.leave(1000).await;

@@ -1,7 +1,7 @@
-//! The samples on the pages that people begin with do what is said there. Each is taken from its page and run, in its
-//! language, with servers of its own; a block of text behind it is what it prints.
+//! Runs the code samples of the introductory documentation pages against their own servers. A `text` block after a
+//! sample is its expected output.
 //!
-//! Those of other pages have tests of their own: `recipes` in `end_to_end`, and `python`.
+//! Samples on other pages are tested by `recipes` in `end_to_end` and by `python`.
 
 mod page;
 mod quotes;
@@ -45,7 +45,7 @@ const PAGES: &[&[&str]] = &[
 /// Directories in which every `rollcall` command is at least parsed, including those for remote machines.
 const OPERATORS: [&str; 4] = ["docs/deployment", "docs/operations", "docs/clients", "docs/guides"];
 
-/// Marks of samples that are not run, and why.
+/// The marks that exempt a sample from being run, each with its reason.
 const NOT_RUN: [(&str, &str); 4] = [
     ("build", "it builds and tests everything; the step `dev smoke` runs `cargo xtask dev`"),
     ("forever", "it runs until Ctrl-C"),
@@ -56,7 +56,7 @@ const NOT_RUN: [(&str, &str); 4] = [
     ),
 ];
 
-/// What is run here: in a browser, in a terminal (settings are files there), and by themselves.
+/// The sample languages that are run: in a browser, in a shell (with TOML written to a file), or as programs.
 const LANGUAGES: [&str; 6] = ["js", "html", "sh", "toml", "python", "rust"];
 
 #[test]
@@ -71,11 +71,11 @@ fn every_sample_is_run_or_says_why_not() {
     for (mark, why) in NOT_RUN {
         assert!(samples.iter().any(|sample| sample.mark == mark), "no sample is marked: {why}");
     }
-    // `tests/build.rs` takes one.
+    // `tests/build.rs` compiles exactly one Rust sample.
     assert_eq!(samples.iter().filter(|sample| sample.language == "rust").count(), 1);
 }
 
-/// Those in one of these languages that are run.
+/// The runnable samples in any of these languages.
 fn samples(languages: &[&str]) -> Vec<Sample> {
     let mut samples: Vec<Sample> = PAGES.concat().into_iter().flat_map(page::samples).collect();
     samples.retain(|it| it.mark.is_empty() && languages.contains(&it.language.as_str()));
@@ -83,7 +83,7 @@ fn samples(languages: &[&str]) -> Vec<Sample> {
     samples
 }
 
-/// First ann, then bob; what a page prints is what ann sees.
+/// Ann opens each sample first and bob second. The documented output is what ann sees.
 #[tokio::test]
 async fn two_people_open_each_page() {
     for sample in samples(&["js", "html"]) {
@@ -122,7 +122,7 @@ async fn the_curl_command_of_the_readme_appears_in_its_page() {
     ann.wait_equal("the published message", last_line, "server order shipped").await;
 }
 
-/// Whether somebody reads what the page says, where `…` stands for anything.
+/// Compares actual with documented output, in which `…` matches any text.
 fn is_said(found: Option<&str>, prints: &str) -> Result<(), String> {
     let found = found.unwrap_or_default();
     let is_same = match prints.split_once('…') {
@@ -132,7 +132,8 @@ fn is_said(found: Option<&str>, prints: &str) -> Result<(), String> {
     if is_same { Ok(()) } else { Err(format!("{found:?} is not {prints:?}")) }
 }
 
-/// Opens a sample as a page of another origin than the server's; on a page of its own it has what it logs.
+/// Opens a sample as a page of another origin. A script without its own HTML gets a page that displays its
+/// `console.log` output.
 async fn open(who: &str, server: &Server, sample: &Sample) -> (Site, Browser) {
     let host = server.address().to_string();
     let code = sample.code.replace("127.0.0.1:7101", &host);
@@ -151,10 +152,10 @@ async fn open(who: &str, server: &Server, sample: &Sample) -> (Site, Browser) {
 
 const SCRIPT: &str = "<script type=\"module\">";
 const PAGE: &str = "<!doctype html>\n<meta charset=\"utf-8\">\n<pre></pre>\n";
-/// Without one a browser asks for it, which the site does not allow.
+/// An empty favicon. Without it the browser requests one, which the site does not allow.
 const ICON: &str = "<link rel=\"icon\" href=\"data:,\">\n";
 
-/// One person types all that is on a page, in one terminal and one folder.
+/// Runs all shell samples of a group of pages in one shell and one directory.
 #[tokio::test]
 async fn what_is_typed_in_a_terminal_works() {
     let samples = samples(&["sh", "toml"]);
@@ -173,14 +174,14 @@ async fn what_is_typed_in_a_terminal_works() {
         shell.args(["-euc", &with_servers_of(&cluster, &script)]).current_dir(&folder);
         shell.env("PATH", format!("{}:{path}", folder.path().display()));
         shell.env("ROLLCALL_SERVER", [1, 2, 3].map(|id| cluster.url(id)).join(","));
-        // No other folder of the machine is touched, whatever settings say.
+        // Override the data directory, so that no sample's settings touch a path outside the test.
         shell.env("ROLLCALL_DATA_DIR", folder.path().join("data"));
         output(&pages.join(", "), &mut shell).await;
     }
 }
 
-/// On pages for operators much is about machines that are not here. So it is only looked whether the program takes what is
-/// typed, and whether servers would start with it.
+/// Many operator commands refer to other machines and cannot run here. This only checks that they parse, and that
+/// `serve` flags pass `check-config`.
 #[tokio::test]
 async fn whatever_operators_type_is_a_command() {
     let folder = new_directory();
@@ -204,7 +205,7 @@ async fn whatever_operators_type_is_a_command() {
     let pages = OPERATORS.into_iter().flat_map(page::pages_in);
     let samples = pages.flat_map(|page| page::samples(&page)).filter(|it| it.language == "sh");
     for Sample { place, code, .. } in samples {
-        // What is left out there is missing here, too.
+        // Join continued lines and drop the `…` placeholders.
         let lines = code.replace("\\\n", "").replace(" …", "");
         let lines = lines.lines().map(|line| line.split(" #").next().unwrap_or_default().trim());
         for line in lines.filter(|line| line.starts_with("rollcall ")) {
@@ -219,7 +220,7 @@ async fn whatever_operators_type_is_a_command() {
     }
 }
 
-/// What a person does with a sample.
+/// The shell commands that run a sample and check its output.
 fn typed(Sample { language, code, prints, place, .. }: &Sample) -> String {
     if !prints.is_empty() {
         let pattern = prints.trim().replace('\'', r"'\''").replace('…', "'*'");
@@ -228,12 +229,12 @@ fn typed(Sample { language, code, prints, place, .. }: &Sample) -> String {
     }
     match language.as_str() {
         "toml" => format!("cat > rollcall.toml <<'END'\n{code}END\n"),
-        // However busy the machine is.
+        // Sleep longer than documented, to tolerate a busy machine.
         _ => code.replace("sleep 1;", "sleep 3;"),
     }
 }
 
-/// The pages speak of what `rollcall dev` prints: servers 1 to 3 are processes 4242 to 4244.
+/// Replaces the documentation's example URL and pids (4242 to 4244 for servers 1 to 3) with those of this cluster.
 fn with_servers_of(cluster: &Cluster, script: &str) -> String {
     let script = script.replace("http://127.0.0.1:7101/v1/", &format!("{}/v1/", cluster.http(1)));
     (1..=3).fold(script, |script, id| {
@@ -265,7 +266,7 @@ async fn the_program_in_rust_prints_what_is_said() {
     assert_eq!(output(&sample.place, &mut program).await, sample.prints);
 }
 
-/// What a program prints that ends by itself, and well.
+/// Runs a program that must exit successfully, and returns its standard output.
 async fn output(place: &str, program: &mut Command) -> String {
     let ended = within(place, program.kill_on_drop(true).output()).await;
     let ended = ended.unwrap_or_else(|error| {

@@ -1,19 +1,17 @@
-//! The samples on a page of the documentation: each fenced block, and the block of text behind it, if there is one.
-//!
-//! It runs nothing.
+//! Extracts the code samples from a documentation page, each with the output block that follows it.
 
 use std::{fs, path::Path};
 
-/// A block of code on a page.
+/// A fenced code block on a documentation page.
 #[derive(Debug)]
 pub(crate) struct Sample {
-    /// File and line.
+    /// The sample's file and line number.
     pub(crate) place: String,
     pub(crate) language: String,
-    /// Why it is not run: a word behind the language, where no reader sees it.
+    /// The reason that the sample is not run, if any: a word after the fence's language, invisible to readers.
     pub(crate) mark: String,
     pub(crate) code: String,
-    /// What it prints, where the page says that.
+    /// The documented output, or empty if the page shows none.
     pub(crate) prints: String,
 }
 
@@ -25,7 +23,7 @@ pub(crate) fn pages_in(directory: &str) -> Vec<String> {
     names.map(|name| format!("{directory}/{}", name.display())).collect()
 }
 
-/// All samples of a page in their order.
+/// All samples of a page, in order.
 pub(crate) fn samples(page: &str) -> Vec<Sample> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
     let text = fs::read_to_string(&file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
@@ -40,7 +38,7 @@ pub(crate) fn samples(page: &str) -> Vec<Sample> {
         let (language, mark) = info.split_once(' ').unwrap_or((info, ""));
         let place = format!("{page}:{number}");
         if language == "text" {
-            // Text before the first sample is a diagram.
+            // A `text` block before the first sample is a diagram, not output.
             if let Some(sample) = samples.last_mut() {
                 sample.prints = code;
             }

@@ -1,4 +1,4 @@
-//! Invalid and loosely typed arguments. Rust's types rule out the latter, so it is given strings.
+//! Invalid and loosely typed arguments. Rust's types rule out the latter, so the Rust client is given strings.
 
 use rollcall_tests::server::Server;
 use serde_json::json;

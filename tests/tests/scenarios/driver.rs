@@ -152,7 +152,7 @@ pub(crate) fn ann(handle: &str, mut options: Value) -> Value {
     options
 }
 
-/// Asserts that a value has these fields. An absent flag counts as false.
+/// Asserts that a JSON object has these fields. An absent flag counts as false.
 pub(crate) fn assert_fields(value: &Value, fields: &Value) {
     for (name, expected) in fields.as_object().expect("fields are an object") {
         let is_absent_flag = *expected == false && value[name].is_null();

@@ -28,7 +28,7 @@ scenarios!(failover_is_reported);
 
 async fn survives(language: Language, fault: Fault, advertise: Advertise) {
     let mut setup = Setup::start(language, advertise).await;
-    // The first failure hits a new client, the second one a client that has failed over before.
+    // The first failure hits a new client, and the second hits a client that has already failed over.
     for _ in 0..2 {
         let node = setup.client.node().await;
         fault.begin(&mut setup.cluster, node).await;
@@ -44,7 +44,8 @@ async fn survives_drain(language: Language, advertise: Advertise) {
         Running::start(&["drain", "--json", "--over", "60s", "--server", &setup.cluster.url(node)]);
     drain.line().await;
     setup.chat().await;
-    // A lone client would be the last to go. The signal sends it away now, still with `retry_after_ms` of 60 s.
+    // The only client would be disconnected last. SIGTERM disconnects it now, still with a `retry_after_ms` of 60
+    // s.
     setup.cluster.terminate(node);
     setup.chat_until_moved_from(node).await;
 }
@@ -67,7 +68,7 @@ async fn failover_is_reported(language: Language) {
 #[derive(Clone, Copy)]
 enum Advertise {
     Balancer,
-    /// One per server, where connections hang as they do at a firewall.
+    /// One URL per server, on which connections hang as they do at a firewall.
     Unreachable,
 }
 

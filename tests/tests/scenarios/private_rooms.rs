@@ -28,7 +28,7 @@ scenarios!(
 async fn a_grant_costs_one_token_and_no_reconnect(language: Language) {
     let app = App::start(1).await;
     let mut client = app.log_in(language, &[]).await;
-    // Every new connection would call the callback too.
+    // A reconnect would also invoke the token callback, so counting its calls detects one.
     let mut calls = token_calls(&mut client).await;
     client.fails("join", ann("room", json!({})), "forbidden").await;
     calls += 1;

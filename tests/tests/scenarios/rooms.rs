@@ -107,7 +107,7 @@ async fn members_are_current_without_iterating(language: Language) {
     let mut client = Driver::connect(language, &server.url()).await;
     client.join("room", json!({ "read": "none" })).await;
     assert_eq!(client.members("room").await, json!({ "ann": null, "bob": null }));
-    // More events than a client buffers for its iterator.
+    // Cause more events than a client buffers for its iterator.
     for i in 0..=1100 {
         bob.call("ConnectUser", json!({ "username": "hall/eve", "meta": { "i": i } })).await;
     }

@@ -83,7 +83,7 @@ async fn rate_limited_sends_keep_their_order(language: Language) {
     observer.expect_push("UserDisconnected").await;
 }
 
-/// Three servers whose advertised URLs all lead over one slow line.
+/// Three servers whose advertised URLs all go through one slow network link.
 struct Setup {
     cluster: Cluster,
     line: SlowLine,
@@ -94,7 +94,7 @@ struct Setup {
 impl Setup {
     async fn start(round_trip_ms: u64, bytes_per_s: u32) -> Self {
         let line = SlowLine::new(Duration::from_millis(round_trip_ms), bytes_per_s);
-        // The proxies provide addresses before the servers have any.
+        // The proxies provide addresses to advertise before the servers have started.
         let network = Network::new();
         let proxies = [(); 3].map(|()| network.open());
         let urls = proxies.iter().map(|proxy| format!("ws://{}/ws", line.open(proxy.address())));

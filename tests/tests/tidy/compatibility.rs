@@ -1,9 +1,10 @@
-//! New public types can grow without breaking programs, and only the edge uses the released ones.
+//! Checks that new public types can grow without breaking programs, and that the server and the client session do
+//! not use the frozen released types.
 
 use crate::project::{File, project_files};
 use crate::{check, words};
 
-/// The exhaustive types outside `compat` that a release has. Never add to this list.
+/// The exhaustive types outside `compat` that have been released. Never add to this list.
 const RELEASED: [(&str, &str); 3] = [
     (
         "shared/src",
@@ -24,7 +25,7 @@ fn new_public_types_are_non_exhaustive() {
     let files = project_files();
     let mut faults = Vec::new();
     for (directory, released) in RELEASED {
-        // Each entry excuses one type, so a new type cannot borrow the name of a released one.
+        // Each entry exempts one type, so a new type cannot reuse the name of a released one.
         let mut released: Vec<_> = released.split_whitespace().collect();
         for file in files.iter().filter(|it| it.within(&[directory]) && is_current(it)) {
             for name in exhaustive_types(&file.text) {
@@ -42,7 +43,7 @@ fn new_public_types_are_non_exhaustive() {
 #[test]
 fn the_server_and_the_session_do_not_use_released_types() {
     let directories = ["server/src", "crates", "shared/src", "client-wasm/src"];
-    // They give the released types their public paths.
+    // These files re-export the released types at their public paths.
     let exports = ["shared/src/lib.rs", "shared/src/codec.rs", "server/src/health.rs"];
     check("uses a released type; use `wire` or `client_session`", |file| {
         if !(file.within(&directories) && is_current(file)) {

@@ -1,9 +1,9 @@
-//! The web console is the first example of how to use the browser client: it reaches the cluster by
-//! that client's public interface only. And what that client itself is built on.
+//! The web console is the main example of the browser client, so it must use only that client's public API. Also
+//! checks the client's own dependencies.
 
 use crate::project::{File, dependencies, project_files};
 
-/// What reaches a server past the client, or past its public interface.
+/// Code patterns that reach a server without going through the client's public API.
 const PAST_THE_CLIENT: [&str; 8] = [
     "new WebSocket(",
     "WebSocketStream",
@@ -22,7 +22,7 @@ fn modules() -> Vec<File> {
     files
 }
 
-/// The places with what they have at fault.
+/// Lists each file and line where `bad` finds a violation, with the offending text.
 fn places<'a>(files: &'a [File], bad: impl Fn(&'a str) -> Option<&'a str>) -> Vec<String> {
     let mut places = Vec::new();
     for file in files {
@@ -62,7 +62,7 @@ fn the_browser_client_is_built_on_what_was_agreed() {
     }
 }
 
-/// What is an operator's has pages of its own, over HTTP: one module asks for them.
+/// The only console module that may call `fetch`, for the operator HTTP endpoints.
 const FOR_OPERATORS: &str = "web/operator.js";
-/// The public client as every server serves it beside the console.
+/// The URL of the public browser client, relative to the console.
 const CLIENT: &str = "./client/rollcall.js";

@@ -1,7 +1,7 @@
-//! The project's rules as tests: file headers and sizes, words that must not stay, what may depend
-//! on what, purity, the console's content security, links. Each rule is one test.
+//! The project's conventions, one test per rule: file headers and sizes, forbidden markers, crate dependencies,
+//! purity, the console's CSP and documentation links.
 //!
-//! It reads text only; what the compiler and clippy can check is left to them.
+//! These checks read only text, and leave to the compiler and clippy whatever those can check.
 
 mod compatibility;
 mod console;
@@ -12,10 +12,10 @@ mod shell;
 
 use project::{File, dependencies, manifest, project_files, root};
 
-/// Lines a source file may have.
+/// The maximum number of lines in a source file.
 const LINES_LIMIT: usize = 600;
 
-/// Which of our crates each of our crates may depend on.
+/// The workspace crates that each crate may depend on.
 const EDGES: [(&str, &[&str]); 16] = [
     ("shared", &[]),
     ("crates/replica", &["rollcall-shared"]),
@@ -93,7 +93,7 @@ fn source_files_stay_short() {
 
 #[test]
 fn no_unfinished_work_is_left() {
-    // Put together here, so that this file does not contain them.
+    // Build the markers from parts, so that this file does not contain them.
     let calls = ["todo", "unimplemented"].map(|name| format!("{name}!("));
     let markers =
         [["TO", "DO"], ["FIX", "ME"], ["XX", "X"], ["HA", "CK"]].map(|word| word.concat());
@@ -199,7 +199,7 @@ fn the_console_has_nothing_inline() {
             let script = line.contains("<script") && !line.contains(" src=");
             script || line.contains("<style") || line.contains("javascript:") || attribute(&line)
         });
-        // A script that has a source has no body either.
+        // A script element must also have an empty body, even if it has a `src`.
         let text = file.text.to_ascii_lowercase();
         for (start, _) in text.match_indices("<script") {
             let body =
@@ -212,7 +212,7 @@ fn the_console_has_nothing_inline() {
     });
 }
 
-/// Whether a line of HTML in lower case has a `style` or an event handler attribute.
+/// Whether a lowercased line of HTML has a `style` or an event handler attribute.
 fn attribute(line: &str) -> bool {
     line.split([' ', '\t']).filter_map(|word| word.split_once('=')).any(|(name, _)| {
         let handler = name.strip_prefix("on").is_some_and(|event| {
@@ -240,7 +240,7 @@ fn the_console_evaluates_no_text() {
 
 #[test]
 fn files_name_no_machine_and_no_mirror() {
-    // Each as two halves, so that this file does not contain them.
+    // Split each path in two, so that this file does not contain them.
     let folders = [["/ro", "ot/"], ["/ho", "me/"], ["/Us", "ers/"], ["/wo", "rk/"], ["/tm", "p/"]]
         .map(|halves| halves.concat());
     let hosts = ["registry.", "index.", "mirror", "artifactory", "nexus", "static.crates"];
@@ -281,7 +281,7 @@ fn links_in_documents_lead_somewhere() {
     });
 }
 
-/// The relative files a line of Markdown links to.
+/// The relative file paths that a line of Markdown links to.
 fn link_targets(line: &str) -> Vec<&str> {
     line.split("](")
         .skip(1)
@@ -291,7 +291,7 @@ fn link_targets(line: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Fails with every place a rule finds fault with; the rule returns line numbers.
+/// Applies a rule to every project file and fails with all violations. The rule returns the offending line numbers.
 #[track_caller]
 fn check(fault: &str, rule: impl Fn(&File) -> Vec<usize>) {
     let files = project_files();

@@ -1,12 +1,10 @@
-//! What the rules look at: the project's text files and its manifests.
-//!
-//! It judges nothing.
+//! Loads the project's text files and Cargo manifests for the tidy rules.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders of the workspace that hold nothing of ours.
+/// Directories that contain no project sources.
 const SKIPPED: [&str; 4] = [".git", "target", "rollcall-data", "node_modules"];
 
 /// A text file of the project; its path is relative to the workspace.
@@ -56,13 +54,13 @@ pub(crate) fn project_files() -> Vec<File> {
     files
 }
 
-/// Names of all dependencies of a package, of whatever kind and platform.
+/// The names of all dependencies of a package, of every kind and platform.
 pub(crate) fn dependencies(folder: &str) -> Vec<String> {
     let mut names = Vec::new();
     for (section, entries) in manifest(folder) {
         match section.rsplit_once("dependencies") {
             Some((_, "")) => names.extend(entries.into_keys()),
-            // `[dependencies.name]`
+            // A section of the form `[dependencies.name]`.
             Some((_, name)) => names.push(name.trim_start_matches('.').to_owned()),
             None => {}
         }
@@ -70,8 +68,8 @@ pub(crate) fn dependencies(folder: &str) -> Vec<String> {
     names
 }
 
-/// A manifest's sections with the values of their keys as they are written; a key's dotted rest
-/// (`tokio.workspace`) is left out.
+/// Parses a Cargo manifest into sections of keys and raw values. A dotted key such as `tokio.workspace` is cut at
+/// its first dot.
 pub(crate) fn manifest(folder: &str) -> BTreeMap<String, BTreeMap<String, String>> {
     let path = root().join(folder).join("Cargo.toml");
     let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));

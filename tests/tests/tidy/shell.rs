@@ -1,10 +1,10 @@
-//! That those who serve clients know nothing of how the cluster agrees, and that the server decides nothing
-//! of the protocol: it looks into no message, no record and no log.
+//! Checks the server's layering: client-facing code knows nothing about consensus, and the server makes no protocol
+//! decisions, so it never inspects a peer message, record or log.
 
 use crate::project::{File, project_files};
 
-/// What of the consensus the server may name: what it must be told, and numbers that it passes on. A frame
-/// is carried and a record is stored unseen.
+/// The consensus items that the server may refer to: its configuration, and values that it only passes on. Frames
+/// and records stay opaque.
 const MAY_NAME: [&str; 9] = [
     "RoleKind",
     "StopReason",
@@ -66,7 +66,7 @@ fn only_the_service_writes_to_the_backend() {
 
 #[test]
 fn a_write_that_bypasses_admission_is_found() {
-    // From `transport/http/pusher.rs` of release 6aee268.
+    // This sample is from `transport/http/pusher.rs` of release 6aee268.
     let trigger = "
         let call = Call::Publish { messages: take_entry(&mut trigger.messages), key: None };
         service.backend.calls().call(call).await.map_err(|why| {";
@@ -79,12 +79,13 @@ fn a_write_that_bypasses_admission_is_found() {
     assert!(forbidden_writes("server/src/service/ops/caller.rs", trigger).is_empty());
 }
 
-/// The ways to write to the backend that this file uses but must not.
+/// The backend write calls that the file at `path` contains but is not allowed to use.
 fn forbidden_writes(path: &str, code: &str) -> Vec<&'static str> {
     let writes = ["Call::", ".calls()", "ClientInput::Write", "backend.change_members("];
     let is_within =
         |places: &[&str]| places.iter().any(|it| path.starts_with(&format!("server/src/{it}")));
-    // The last two write on the server's own behalf: they reserve a prefix and enforce a revocation.
+    // `reserved.rs` and `admission.rs` write on the server's own behalf: they reserve a prefix and enforce a
+    // revocation.
     let may_write = ["service/ops", "service/reserved.rs", "service/shard/admission.rs"];
     if !is_within(&["transport", "protocol", "service"]) || is_within(&may_write) {
         return Vec::new();
@@ -116,7 +117,7 @@ fn only_the_node_drives_the_replica() {
     let drives = ["replica.handle(", ".handle_timeout(", ".poll_output("];
     let mut found = Vec::new();
     for file in server_files() {
-        // Tests in the same file stand behind the code.
+        // Ignore the unit tests in the same file.
         let code = without_tests(&file.text);
         if drives.iter().any(|call| code.contains(call)) {
             found.push(file.path.display().to_string());
@@ -125,7 +126,7 @@ fn only_the_node_drives_the_replica() {
     assert_eq!(found, ["server/src/backend/cluster/node.rs", "server/src/backend/gateway/node.rs"]);
 }
 
-/// A lease that the machine slept through is over (R20 of docs/internals/replication.md).
+/// A lease must expire while the machine is suspended (R20 in `docs/internals/replication.md`).
 #[test]
 fn what_drives_the_replica_reads_a_clock_that_counts_suspended_time() {
     let files = server_files();
@@ -168,7 +169,7 @@ pub(crate) fn without_tests(text: &str) -> String {
     code
 }
 
-/// The code of the server without its tests in files of their own.
+/// The server's source files, excluding separate test files.
 fn server_files() -> Vec<File> {
     let is_code = |file: &File| {
         let is_test = file.path.iter().any(|part| part == "tests" || part == "tests.rs");

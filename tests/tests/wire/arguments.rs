@@ -1,9 +1,9 @@
-//! Section 4: which values the payload of a request may have, and the error that names the wrong field.
+//! Validation of request payloads, and the errors that name the invalid field.
 
 use rollcall_tests::{server::Server, wire::Client};
 use serde_json::{Value, json};
 
-/// A good `ConnectUser` with one field set to something else.
+/// A valid `ConnectUser` payload with one field replaced.
 fn connect_with(field: &str, value: Value) -> Value {
     let mut payload = json!({ "username": "ann", "ip": "192.0.2.1", "port": 1 });
     payload[field] = value;
@@ -16,11 +16,11 @@ fn connect_without(field: &str) -> Value {
     payload
 }
 
-/// Names that neither a user nor a device may have.
+/// Values that are invalid as both a username and a device name.
 fn bad_names(bytes_max: usize) -> Vec<Value> {
     let mut names = vec![json!(7), json!(["ann"]), json!({}), json!(true), json!("")];
     names.push(json!("x".repeat(bytes_max + 1)));
-    // Bytes count, not characters.
+    // The limit is in bytes, not characters.
     names.push(json!("é".repeat(bytes_max / 2 + 1)));
     let white = ['\t', '\n', '\r', ' ', '\u{A0}', '\u{1680}', '\u{2003}', '\u{2028}', '\u{3000}'];
     let control = ['\0', '\u{1F}', '\u{7F}', '\u{85}', '\u{9F}'];
@@ -183,7 +183,7 @@ async fn meta_has_at_most_1024_bytes_in_compact_form() {
     let error = client.refused("ConnectUser", connect_with("meta", meta(1025)), "too_large").await;
     assert_eq!(error["retry"], false);
     client.refused("ConnectUser", connect_with("meta", meta(100_000)), "too_large").await;
-    // Bytes count, not characters: this has 1025 of them but far fewer letters.
+    // The limit is in bytes: this value has 1025 bytes but far fewer characters.
     let letters = json!({ "k": format!("{}x", "é".repeat(508)) });
     assert_eq!(letters.to_string().len(), 1025);
     client.refused("ConnectUser", connect_with("meta", letters), "too_large").await;
@@ -200,7 +200,7 @@ async fn white_space_between_tokens_of_meta_does_not_count() {
     );
     client.send_text(message).await;
     assert_eq!(client.reply(1).await["type"], "Connected");
-    // White space within a string does count.
+    // Whitespace inside a string does count towards the limit.
     let meta = json!({ "k": " ".repeat(1025 - r#"{"k":""}"#.len()) });
     client.skip_ids_to(1);
     client.refused("ConnectUser", connect_with("meta", meta), "too_large").await;

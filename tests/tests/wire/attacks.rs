@@ -185,7 +185,7 @@ async fn unread_responses_take_little_kernel_memory() {
 
 #[tokio::test]
 async fn who_begins_more_messages_than_there_is_memory_for_is_closed_and_counted() {
-    // A quarter of it is for one address: a little more than the largest message.
+    // One address may use a quarter of the buffer limit, slightly more than the largest message.
     let server = Server::with(&["--trust-proxy=127.0.0.0/8", "--buffer-bytes=1048576"]);
     let begin = || send_incomplete_message(&server);
     let (mut one, mut other) = (begin().await, begin().await);

@@ -1,4 +1,4 @@
-//! Private rooms, public rooms and revocation.
+//! Authorization of private and public rooms, and token revocation.
 
 mod matrix;
 mod revocation;
@@ -47,12 +47,12 @@ async fn log_in(server: &Server, token: &str) -> Client {
     client
 }
 
-/// The header line for a token, unless it is empty.
+/// The `Authorization` header line for a token, or nothing for an empty token.
 fn bearer(token: &str) -> String {
     if token.is_empty() { String::new() } else { format!("Authorization: Bearer {token}\r\n") }
 }
 
-/// Sends `METHOD PATH [BODY]`.
+/// Sends an HTTP request written as `METHOD PATH [BODY]`.
 async fn send(server: &Server, token: &str, request: &str) -> Response {
     let (request, body) = request.split_at(request.find(" {").unwrap_or(request.len()));
     api::send(server, request, &(bearer(token) + JSON), body).await
@@ -63,7 +63,7 @@ async fn http(server: &Server, token: &str, request: &str) -> (u16, Value) {
     (response.status, serde_json::from_slice(&response.body).unwrap())
 }
 
-/// Returns `issued_before`.
+/// Posts a revocation and returns its `issued_before` time.
 async fn revoke(server: &Server, body: &Value) -> u64 {
     let (status, body) = http(server, &backend(), &format!("POST /v1/revocations {body}")).await;
     assert_eq!(status, 200, "{body}");

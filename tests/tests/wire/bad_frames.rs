@@ -1,4 +1,5 @@
-//! Broken, foreign and oversized frames: each link gets the close code it deserves, the server goes on.
+//! Malformed, unsupported and oversized WebSocket frames close the connection with the right code, and the server
+//! keeps running.
 
 use rollcall_tests::{
     MESSAGE_BYTES_MAX,
@@ -13,14 +14,14 @@ use serde_json::{Value, json};
 
 const PING_TEXT: &str = r#"{"type":"Ping","id":1}"#;
 
-/// Sends bytes on a fresh link and returns the code the server closes it with.
+/// Sends raw bytes on a new connection and returns the server's close code.
 async fn close_code_for(server: &Server, bytes: &[u8]) -> Option<u16> {
     let mut link = RawLink::upgrade(server).await;
     link.send(bytes).await;
     link.close_code().await
 }
 
-/// A `Ping` that is exactly this long.
+/// A `Ping` request padded to exactly `bytes` bytes.
 fn padded_ping(bytes: usize) -> String {
     let bare = r#"{"type":"Ping","id":1,"pad":""}"#;
     format!(r#"{{"type":"Ping","id":1,"pad":"{}"}}"#, "x".repeat(bytes - bare.len()))
@@ -87,7 +88,7 @@ async fn a_message_of_nothing_does_not_go_on_for_ever() {
     let server = Server::start();
     let mut link = RawLink::upgrade(&server).await;
     link.send_frame(TEXT, b"").await;
-    // As many bytes as four of the largest messages, all of them headers.
+    // Empty continuation frames whose headers add up to four times the message size limit.
     let nothing = encode_frame(CONTINUATION, b"");
     link.send(&nothing.repeat(4 * MESSAGE_BYTES_MAX / nothing.len() + 1)).await;
     assert_eq!(link.close_code().await, Some(1009));
@@ -103,7 +104,7 @@ async fn a_length_alone_is_enough_to_refuse_a_frame() {
         let code = close_code_for(&server, &bytes).await;
         assert_eq!(code, Some(1009), "{length} bytes announced");
     }
-    // The top bit of a length is never set.
+    // RFC 6455 forbids a length with the top bit set.
     for length in [1 << 63, u64::MAX] {
         let mut bytes = frame_header(FINAL | TEXT, 0x80, length);
         bytes.extend([1, 2, 3, 4, 5]);
@@ -160,7 +161,7 @@ async fn fragments_with_pings_between_them_are_one_message() {
         "username": "ünïcödé", "ip": "::1", "port": 1,
     }});
     let text = text.to_string().into_bytes();
-    // One byte at a time, so that letters are cut too, with an empty part and pings in between.
+    // One byte per fragment, which splits UTF-8 characters, plus empty fragments and a ping.
     link.send_frame(TEXT, &text[..1]).await;
     link.send_frame(CONTINUATION, b"").await;
     for byte in &text[1..] {

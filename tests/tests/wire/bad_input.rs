@@ -1,4 +1,4 @@
-//! What an attacker would send: nothing of it costs memory, ends the server, or is felt by others.
+//! Hostile input must not exhaust memory, crash the server or affect other clients.
 
 use rollcall_tests::{
     raw::RawLink,
@@ -40,7 +40,7 @@ async fn meta_can_not_be_so_deep_that_others_choke_on_it() {
     let mut client = Client::anonymous(&server).await;
     let mut watcher = Client::new(&server).await;
     watcher.call("Subscribe", json!({ "all": true })).await;
-    // 170 levels fit into 1024 bytes, and are more than common parsers take.
+    // 170 nesting levels fit into 1024 bytes but exceed the depth limit of common parsers.
     let meta = format!("{}{{}}{}", r#"{"a":"#.repeat(169), "}".repeat(169));
     let message = format!(
         r#"{{"type":"ConnectUser","id":1,"payload":{{"username":"ann","ip":"::1","port":1,"meta":{meta}}}}}"#
@@ -52,7 +52,7 @@ async fn meta_can_not_be_so_deep_that_others_choke_on_it() {
         assert_eq!(failed("invalid_argument", &reply)["field"], "meta");
     }
     client.skip_ids_to(1);
-    // The watcher's parser is a common one: it reads whatever the server pushes.
+    // The subscriber uses an ordinary JSON parser, which must be able to read every event.
     client.register("bob", 1).await;
     while watcher.expect_push("UserConnected").await["username"] != "bob" {}
 }
@@ -113,7 +113,7 @@ async fn repeated_fields_and_ids_get_some_answer() {
     client.call("Ping", json!({})).await;
 }
 
-/// A deterministic mixture of everything that is wrong in some way.
+/// A deterministic invalid request; `round` selects the kind of error.
 fn garbage(round: u64) -> String {
     let big = "x".repeat(30_000);
     let port: [Value; 4] = [json!(0), json!(65536), json!("1"), json!(null)];
@@ -139,7 +139,7 @@ fn garbage(round: u64) -> String {
     }
 }
 
-/// Sends garbage on one link and checks that every piece is answered with an error.
+/// Sends invalid requests on one connection and checks that each gets an error.
 async fn barrage(server: &Server, rounds: u64) {
     let mut client = Client::new(server).await;
     for round in 0..rounds {
@@ -155,7 +155,7 @@ async fn a_barrage_of_bad_input_costs_no_memory_and_nobody_notices() {
     let mut watcher = Client::new(&server).await;
     let all = watcher.call("Subscribe", json!({ "all": true })).await["subscription"].take();
     let mut actor = Client::new(&server).await;
-    // Once to let the server reach its usual size.
+    // Warm up, so that the server reaches its steady memory use.
     barrage(&server, 400).await;
     let before = server.resident_kib();
     for _ in 0..4 {

@@ -1,5 +1,5 @@
-//! What makes the server fast in bulk: one batch to the owner of the state per wake-up, one write
-//! per socket. Counted by the server's own metrics, with room for a busy machine.
+//! Batching: each wake-up sends one batch to the node and makes one write per socket. Measured with the server's
+//! metrics, with a margin for busy machines.
 
 use std::time::{Duration, Instant};
 
@@ -11,15 +11,15 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-/// How many batches the owner of the state handled, and how many writes to sockets there were.
+/// The number of batches that the node has handled, and the number of socket writes.
 async fn work(server: &Server) -> (u64, u64) {
     let metrics = Metrics::of(server).await;
     let count = |name| metrics.value(name) as u64;
     (count("rollcall_node_batch_size_count"), count("rollcall_socket_writes_total"))
 }
 
-/// The work since `before`, once there were `writes` writes: a client may hear of a write before it
-/// is counted.
+/// The increase in both counters since `before`. Waits for `writes` socket writes, because a client can receive
+/// data before its write is counted.
 async fn work_since(server: &Server, before: (u64, u64), writes: u64) -> (u64, u64) {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
@@ -33,7 +33,7 @@ async fn work_since(server: &Server, before: (u64, u64), writes: u64) -> (u64, u
     }
 }
 
-/// Sends 50 requests at once and waits for their answers.
+/// Sends 50 requests at once and waits for their responses.
 async fn burst(link: &mut RawLink, request: impl Fn(u64) -> serde_json::Value) {
     let frames: Vec<u8> = (1..=REQUESTS)
         .flat_map(|id| encode_frame(FINAL | TEXT, request(id).to_string().as_bytes()))
@@ -72,11 +72,11 @@ async fn changes_of_one_batch_leave_a_subscriber_s_socket_together() {
     for _ in 0..REQUESTS {
         watcher.push_of(&subscription).await;
     }
-    // Answers to one socket, pushes to the other.
+    // Responses go to one socket and events to the other.
     let (_, writes) = work_since(&server, before, 2).await;
     assert!(writes <= 2 * FEW, "{REQUESTS} changes in {writes} writes");
 }
 
 const REQUESTS: u64 = 50;
-/// Far fewer than one each; more than one because a busy machine may cut the burst.
+/// The most batches or writes allowed for a burst. More than one, because a busy machine may split the burst.
 const FEW: u64 = 10;

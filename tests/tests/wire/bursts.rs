@@ -1,4 +1,4 @@
-//! Much at once, from one cause: nobody who reads is taken for slow, nobody else waits.
+//! Bursts of events or connections must neither close reading clients as slow nor stall other clients.
 
 use futures::future::join_all;
 use rollcall_tests::{
@@ -8,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-/// Sends `count` writes of one client without waiting for each, and returns the last revision.
+/// Registers `count` users with pipelined requests and returns the last revision.
 async fn register_many(client: &mut Client, count: usize) -> u64 {
     let mut newest = 0;
     for chunk in (0..count).collect::<Vec<_>>().chunks(64) {
@@ -23,7 +23,7 @@ async fn register_many(client: &mut Client, count: usize) -> u64 {
 
 #[tokio::test]
 async fn the_end_of_a_large_session_makes_no_reader_slow() {
-    // Together more than a queue holds.
+    // Together these events exceed a connection's send queue.
     const USERS: usize = 500;
     const SUBSCRIPTIONS: usize = 24;
     let server = Server::with(&["--session-grace-ms", "100"]);
@@ -52,7 +52,7 @@ async fn what_begins_within_a_burst_has_no_gap() {
     let mut holder = Client::new(&server).await;
     let newest = register_many(&mut holder, USERS).await;
     drop(holder);
-    // New links begin while the changes are announced, some from a picture, some from the history.
+    // Subscribe on new connections during the expiry, some with a snapshot and some resuming from the history.
     let mut links = Vec::new();
     let mut prober = Client::new(&server).await;
     loop {
@@ -102,7 +102,7 @@ async fn resumes_that_take_many_turns_complete() {
     other.register("marker", 1).await;
     let mut busy = Client::new(&server).await;
     for _ in 0..SUBSCRIPTIONS {
-        // Each scans the whole history and matches its last entry.
+        // Each subscription scans the whole history and matches only its last entry.
         busy.submit("Subscribe", json!({ "usernames": ["marker"], "since": since })).await;
     }
     for _ in 0..SUBSCRIPTIONS {
@@ -112,11 +112,11 @@ async fn resumes_that_take_many_turns_complete() {
 
 #[tokio::test]
 async fn clients_that_come_at_once_are_heard_though_the_server_is_busy() {
-    // More than most programs have a queue for.
+    // More connections than a typical listen backlog holds.
     const CLIENTS: usize = 400;
     let server = Server::start();
     server.stop().await;
-    // It takes nobody in now. Who finds the queue full is never connected.
+    // The paused server accepts nothing, so a connection beyond the listen backlog would hang.
     let all = join_all((0..CLIENTS).map(|_| RawLink::connect(&server)));
     let mut links = within("a place in the queue for each", all).await;
     for link in &mut links {

@@ -1,4 +1,4 @@
-//! `POST /drain` to one server: who may, and what its clients and load balancers see.
+//! `POST /drain` on a single server: authorization, and what clients and load balancers observe.
 
 use rollcall_tests::{
     http::{self, get, request},
@@ -30,7 +30,7 @@ async fn only_an_operator_has_a_server_drained_and_says_over_how_long() {
         assert_eq!(refused.status, 400, "{wrong}");
         assert!(refused.text().contains("/drain?over_ms=60000"), "{}", refused.text());
     }
-    // A page could have it asked for by a link.
+    // `GET` is refused, because a link on a web page could trigger it.
     assert_eq!(get(&server, "/drain?over_ms=0").await.status, 405);
     assert_eq!(get(&server, "/readyz").await.status, 200);
 }
@@ -45,7 +45,7 @@ async fn it_takes_nobody_any_more_and_serves_who_is_there_until_it_is_their_turn
     assert_eq!(get(&server, "/readyz").await.status, 503);
     assert_eq!(http::upgrade(&server, "").await.status, 503);
     ann.register("ann", 1).await;
-    // To ask again changes nothing.
+    // A second drain request changes nothing.
     let again = drain(&server, "?over_ms=0", "ops").await;
     assert_eq!(again.status, 200);
     let left = |answer: &http::Response| {
@@ -55,7 +55,8 @@ async fn it_takes_nobody_any_more_and_serves_who_is_there_until_it_is_their_turn
     assert!((1..=left(&begun)).contains(&left(&again)), "{}", again.text());
     assert!(ann.is_online("ann").await);
 
-    // A signal ends it sooner. Nobody else is there to serve its clients: they are to be back when it has ended.
+    // SIGTERM cuts the drain short. With no other server to move to, clients are told to retry after the planned
+    // end.
     server.terminate();
     let told = ann.expect_push("GoingAway").await;
     let away = told["retry_after_ms"].as_u64().expect("a number");

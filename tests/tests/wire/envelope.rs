@@ -1,4 +1,4 @@
-//! Section 3: the fields every message has, and the errors about those fields.
+//! The envelope fields that every message has, and the errors about them.
 
 use rollcall_tests::{
     server::Server,
@@ -52,7 +52,7 @@ async fn the_payload_may_be_left_out_where_it_would_be_empty() {
         let reply = client.reply(id).await;
         assert_ne!(reply["type"], "Error", "{reply}");
     }
-    // Where something is required, its absence is what is reported.
+    // If the payload has a required field, the error names that field.
     client.send_text(r#"{"type":"GetUserAddress","id":9}"#).await;
     let error = failed("invalid_argument", &client.reply(9).await);
     assert_eq!(error["field"], "usernames");
@@ -66,7 +66,7 @@ async fn the_order_of_fields_and_white_space_do_not_matter() {
         .send_text("\n{ \"payload\" : { \"count\" :\t2 } ,\r\n \"id\" : 3, \"type\":\"GetSequenceNumber\" } ")
         .await;
     assert_eq!(client.reply(3).await["payload"], json!({ "first": 1, "count": 2 }));
-    // Escapes in names of fields and types are JSON's business.
+    // JSON escapes in field names and types are decoded.
     client.send_text(r#"{"\u0074ype":"P\u0069ng","id":4}"#).await;
     assert_eq!(client.reply(4).await["type"], "Pong");
 }
@@ -252,7 +252,7 @@ async fn a_link_belongs_to_the_client_of_its_first_message() {
         let error = failed("invalid_argument", &client.reply(50).await);
         assert_eq!(error["field"], "origin");
     }
-    // Left out, it is the link's: this session may end what it registered.
+    // Without `origin`, the request belongs to the connection's client, which may remove its own registration.
     let message = json!({ "type": "DisconnectUser", "id": 51, "payload": {"username": "ann"} });
     client.send_text(message.to_string()).await;
     assert_eq!(client.reply(51).await["type"], "Disconnected");

@@ -70,7 +70,7 @@ async fn a_stream_ends_with_its_token_which_is_never_logged() {
         .await
         .expect(403);
     let token = issuer.sign(&json!({ "sub": "ann", "exp": now() + 3 }));
-    // HTTP/1.0, as nginx sends by default.
+    // Use HTTP/1.0, which nginx sends upstream by default.
     let request = format!("GET /v1/events?user=ann&access_token={token} HTTP/1.0\r\n\r\n");
     let response = Response::parse(&exchange(server.address(), request.as_bytes()).await);
     assert_eq!(response.header("transfer-encoding"), None);

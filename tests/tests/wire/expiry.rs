@@ -1,4 +1,4 @@
-//! How registrations end with their session: the grace period, what keeps a session alive, half-open links.
+//! Session expiry: the grace period, what keeps a session alive, and half-open connections.
 
 use std::time::{Duration, Instant};
 
@@ -10,15 +10,15 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// A client that sees all changes.
+/// A client subscribed to all changes.
 async fn watcher(server: &Server) -> Client {
     let mut client = Client::new(server).await;
     client.call("Subscribe", json!({ "all": true })).await;
     client
 }
 
-/// Registers a user with a session of its own and drops its only link, so that its expiry marks
-/// that the grace period has passed for whatever was dropped before.
+/// Registers a marker user in a new session and drops its connection. The marker's expiry shows that the grace
+/// period has passed for any connection dropped earlier.
 async fn drop_marker(server: &Server, watcher: &mut Client, username: &str) {
     let mut client = Client::new(server).await;
     client.register(username, 1).await;
@@ -105,7 +105,7 @@ async fn any_link_of_the_client_keeps_its_session_alive() {
     let mut client = Client::with_id(&server, &id).await;
     client.register("ann", 1).await;
     watcher.expect_push("UserConnected").await;
-    // A second link that never writes and never says hello is a link nevertheless.
+    // A second connection keeps the session alive even without a write or `Hello`.
     let mut second = Client::with_id(&server, &id).await;
     second.call_as(50, "GetUserAddress", json!({ "usernames": ["ann"] })).await;
     drop(client);
@@ -165,7 +165,7 @@ async fn one_expiry_ends_all_registrations_each_at_its_own_revision() {
         last = revision(&push);
         online_after.push((push["username"].clone(), push["online"].clone()));
     }
-    // Of two devices, the first to end leaves the user online; the other session's device stays.
+    // Ann stays online until her second device expires. Carl stays online through the other session's device.
     let ann: Vec<_> = online_after.iter().filter(|(name, _)| name == "ann").collect();
     assert_eq!((&ann[0].1, &ann[1].1), (&json!(true), &json!(false)));
     assert!(online_after.contains(&(json!("bob"), json!(false))));
@@ -200,7 +200,7 @@ async fn a_link_that_answers_no_ping_is_gone() {
     let push = watcher.expect_push("UserDisconnected").await;
     let took = began.elapsed();
     assert_eq!((&push["username"], &push["reason"]), (&json!("dead"), &json!("expired")));
-    // Three heartbeats of silence and the grace, counted from its last byte.
+    // Expiry takes three silent heartbeat intervals plus the grace period, counted from the client's last byte.
     assert!(took >= Duration::from_millis(690), "gone after {took:?}");
     let mut pings = 0;
     let mut code = None;
@@ -211,7 +211,7 @@ async fn a_link_that_answers_no_ping_is_gone() {
             other => panic!("a frame with opcode {other}"),
         }
     }
-    // One ping a heartbeat: no fourth fits into the three after its last byte.
+    // The server pings once per heartbeat interval, so at most three times before the timeout.
     assert!((2..=3).contains(&pings), "{pings} pings");
     assert_eq!(code, Some(4003), "how the link was closed");
 }

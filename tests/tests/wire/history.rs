@@ -1,4 +1,5 @@
-//! `since`: exactly the changes after a revision where the server has them, an honest snapshot where not.
+//! Resuming with `since`: the server replays exactly the later changes if it retains them, and otherwise sends a
+//! snapshot.
 
 use rollcall_tests::{
     model::Directory,
@@ -7,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// Subscribes with `since`, and returns the reply and all that was due when it was answered.
+/// Subscribes with `since`, and returns the response and the replayed events.
 async fn resume(server: &Server, actor: &mut Client, since: u64) -> (Value, Vec<Value>) {
     let mut client = Client::new(server).await;
     let payload = json!({ "all": true, "since": since });
@@ -62,7 +63,7 @@ async fn a_recovered_push_says_what_it_said_the_first_time() {
         first_time.push(watcher.push().await);
     }
     assert_eq!(first_time[3]["payload"]["reason"], "expired");
-    // By now another device is there; what `online` said then is said again.
+    // Ann is online again, but the replayed events must keep their original `online` value.
     let mut actor = Client::new(&server).await;
     actor.register("ann", 9).await;
     let (subscribed, again) = resume(&server, &mut actor, revision(&start)).await;
@@ -102,7 +103,7 @@ async fn what_follows_a_recovery_is_pushed_as_it_happens() {
     let mut actor = Client::new(&server).await;
     let since = actor.register("ann", 1).await;
     let mut client = Client::new(&server).await;
-    // The newest revision: there is nothing to recover, and that is known for sure.
+    // Resuming from the newest revision counts as recovered, with nothing to replay.
     let subscribed = client.call("Subscribe", json!({ "all": true, "since": since })).await;
     assert_eq!((&subscribed["recovered"], &subscribed["users"]), (&json!(true), &json!([])));
     let next = actor.register("ann", 2).await;
@@ -123,14 +124,14 @@ async fn changes_beyond_the_count_kept_are_answered_with_the_full_set() {
     assert_eq!(revision(&subscribed), written[29]);
     let model = Directory::from_users(&subscribed["users"]);
     assert_eq!(model.address("ann", "default").map(|address| address.port), Some(30));
-    // The last few are there, and then they are told rather than the set.
+    // The last few changes are retained, so they are replayed instead of a snapshot.
     let subscribed = client.call("Subscribe", json!({ "all": true, "since": written[24] })).await;
     assert_eq!(subscribed["recovered"], true);
     for expected in &written[25..] {
         let push = client.push_of(&subscribed["subscription"]).await;
         assert_eq!(revision(&push["payload"]), *expected);
     }
-    // Both go on alike.
+    // Both subscriptions receive later changes.
     let next = actor.register("ann", 99).await;
     for number in [1, 2] {
         assert_eq!(revision(&client.push_of(&json!(number)).await["payload"]), next);
@@ -193,7 +194,7 @@ async fn a_reconnecting_watcher_misses_nothing() {
                 actor.register(&username, 1 + round * 10 + step).await;
             }
         }
-        // Reads some of what came, then loses its link in the middle.
+        // Read only some of the events, then drop the connection.
         for _ in 0..round % 5 {
             let push = watcher.push().await;
             since = revision(&push["payload"]);

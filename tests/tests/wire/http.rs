@@ -1,4 +1,4 @@
-//! Plain HTTP on the same port: console, browser client, metrics, health.
+//! Plain HTTP on the client port: the console, the browser client, metrics and health checks.
 
 use rollcall_tests::{
     http::{Response, exchange, get, get_as_operator, request},
@@ -50,7 +50,7 @@ async fn the_policy_lets_the_console_connect_to_every_member() {
     for (url, source) in [
         ("wss://rollcall.example.org/ws", "wss://rollcall.example.org"),
         ("ws://192.0.2.7:7101/ws", "ws://192.0.2.7:7101"),
-        // A source with a path would match no other path.
+        // The path is dropped, because a CSP source with a path matches only that path.
         ("wss://example.org/rollcall/ws", "wss://example.org"),
     ] {
         let server = Server::advertised(url, &[]);

@@ -1,4 +1,5 @@
-//! Answers over 256 KiB: parts in order and complete, never mistaken for slow reading, never mixed with pushes.
+//! Responses over 256 KiB arrive in complete, ordered parts. They never count as slow reading, and a subscription's
+//! events follow its last part.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// How many users with [`META_BYTES`] each the directory holds: some 700 KiB.
+/// The number of users, each with [`META_BYTES`] of metadata: about 700 KiB in total.
 const USERS: usize = 600;
 const META_BYTES: usize = 1000;
 
@@ -22,7 +23,7 @@ fn connect(n: usize, port: u16) -> Value {
     json!({ "username": username(n), "ip": "192.0.2.1", "port": port, "meta": meta })
 }
 
-/// Fills the directory and returns the client that holds it with what it registered.
+/// Fills the directory, and returns the registering client and a model of its registrations.
 async fn fill(server: &Server) -> (Client, Directory) {
     let mut client = Client::new(server).await;
     let mut model = Directory::default();
@@ -41,15 +42,14 @@ async fn fill(server: &Server) -> (Client, Directory) {
     (client, model)
 }
 
-/// Collects all parts of the answer to a request: its first message, everybody in it, and the
-/// unknown names.
+/// Collects all parts of a response. Returns the first part, all users and all unknown names.
 async fn collect(client: &mut Client, id: u64, kind: &str) -> (Value, Directory, BTreeSet<String>) {
     let first = client.reply(id).await;
     assert_eq!(first["type"], kind, "{}", first["type"]);
     collect_rest(client, id, first).await
 }
 
-/// Collects the parts after the first.
+/// Collects the remaining parts of a response whose first part was already read.
 async fn collect_rest(
     client: &mut Client,
     id: u64,
@@ -94,7 +94,7 @@ async fn a_large_lookup_comes_in_parts_and_is_complete() {
     let server = Server::start();
     let (_holder, model) = fill(&server).await;
     let mut client = Client::new(&server).await;
-    // Long names of nobody, with characters that JSON escapes, among those who are there.
+    // Mix in long unknown names whose characters JSON must escape.
     let nobody = |n: usize| format!("{}{n:04}", "\"".repeat(124));
     let names: Vec<String> =
         (0..1000).map(|n| if n < USERS { username(n) } else { nobody(n) }).collect();
@@ -110,7 +110,7 @@ async fn a_large_lookup_comes_in_parts_and_is_complete() {
 async fn unknown_names_alone_can_need_parts() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
-    // 1000 names of 128 bytes fit a request; escaped in the answer they still fit its bound.
+    // 1000 names of 128 bytes fit into a request, and their escaped form must not exceed the response size limit.
     let names: Vec<String> = (0..1000).map(|n| format!("{}{n:04}", "\\".repeat(124))).collect();
     let id = client.submit("GetUserAddress", json!({ "usernames": names })).await;
     let (first, received, unknown) = collect(&mut client, id, "UserAddress").await;
@@ -203,7 +203,7 @@ async fn other_replies_pass_between_the_parts() {
 
 #[tokio::test]
 async fn a_large_answer_is_not_slow_reading() {
-    // Together the answers are twenty times the queue, and the reader does not read while all are due.
+    // The responses total twenty times the send queue, and the client reads none until all are pending.
     let server = Server::start();
     let (mut holder, model) = fill(&server).await;
     let mut client = Client::with_small_buffer(&server).await;

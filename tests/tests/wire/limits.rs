@@ -1,4 +1,5 @@
-//! What is bounded besides sizes: registrations, devices, subscriptions. Full is `overloaded`, and not an outcome.
+//! Limits on the number of registrations, devices and subscriptions. Reaching one returns `overloaded`, which is
+//! not stored as the request's result.
 
 use rollcall_tests::{
     http::Metrics,
@@ -12,7 +13,7 @@ fn connect(device: &str, meta: Value) -> Value {
     json!({ "username": "ann", "device": device, "ip": "::1", "port": 1, "meta": meta })
 }
 
-/// Checks that somebody met this limit, and once.
+/// Asserts that the metrics count exactly one hit of this limit.
 async fn was_met_once(server: &Server, limit: &str) {
     let sample = format!("rollcall_limited_total{{limit=\"{limit}\"}}");
     assert_eq!(Metrics::of(server).await.value(&sample), 1.0, "{limit}");
@@ -29,11 +30,11 @@ async fn a_full_directory_refuses_more_until_there_is_room() {
     let reply = client.request_as(100, "ConnectUser", fourth.clone()).await;
     assert_eq!(failed("overloaded", &reply)["retry"], true);
     was_met_once(&server, "registrations").await;
-    // What is there can still move and go.
+    // Existing registrations can still be updated and removed.
     client.skip_ids_to(200);
     client.register("a", 2).await;
     client.unregister("b").await;
-    // The copy that was refused was not applied, so the very same request may succeed now.
+    // The refused request was not applied, so a retry with the same id succeeds.
     client.call_as(100, "ConnectUser", fourth).await;
     assert!(client.is_online("d").await);
 }
@@ -66,7 +67,7 @@ async fn the_subscriptions_of_a_link_name_a_bounded_number_of_users() {
     }
     client.refused("Subscribe", names(5), "overloaded").await;
     was_met_once(&server, "names").await;
-    // Names that are given up make room, and a filter without names needs none.
+    // A prefix filter uses no names, and unsubscribing frees a subscription's names.
     client.call("Subscribe", json!({ "prefix": "5-" })).await;
     client.call("Unsubscribe", json!({ "subscription": 1 })).await;
     let last = client.call("Subscribe", names(5)).await;
@@ -123,7 +124,7 @@ async fn an_idle_link_costs_little_memory() {
         links.push(link);
     }
     let each = server.resident_kib().saturating_sub(before) / LINKS;
-    // About 10 in a release build. The WebSocket library's own buffer sizes would make it 140.
+    // A release build needs about 10 KiB. The WebSocket library's default buffer sizes would need 140.
     assert!(each <= 40, "{each} KiB for each of {LINKS} links");
 }
 

@@ -1,4 +1,4 @@
-//! `GetUserAddress`: what it answers, and that all of it is true at one revision.
+//! `GetUserAddress` responses, and their consistency at a single revision.
 
 use rollcall_tests::{
     http,
@@ -137,7 +137,7 @@ async fn all_names_of_an_answer_are_true_at_its_revision() {
     writer.register("second", 1).await;
     let steps = 400;
     let writing = tokio::spawn(async move {
-        // `first` moves, then `second` follows: at any revision it is at most one step behind.
+        // `first` is updated before `second`, so at any revision `second` is at most one step behind.
         for port in 2..=steps {
             let mut ids = Vec::new();
             for username in ["first", "second"] {
@@ -160,7 +160,7 @@ async fn all_names_of_an_answer_are_true_at_its_revision() {
         };
         let ((first, first_revision), (second, second_revision)) = (of("first"), of("second"));
         assert!(first == second || first == second + 1, "{answer}");
-        // Nobody else writes, so the newest of both is the directory's revision.
+        // There is no other writer, so the newer of the two revisions is the directory's.
         assert_eq!(revision(&answer), first_revision.max(second_revision), "{answer}");
         assert!((first, second) >= last, "went back to {first}, {second} after {last:?}");
         last = (first, second);
@@ -171,7 +171,7 @@ async fn all_names_of_an_answer_are_true_at_its_revision() {
     drop(writing.await.expect("the writer is done"));
 }
 
-/// The status and the JSON of a lookup over HTTP.
+/// Looks up a user over HTTP and returns the status and JSON body.
 async fn get(server: &Server, path: &str) -> (u16, Value) {
     let answer = http::get(server, &format!("/v1/users/{path}")).await;
     assert_eq!(answer.header("content-type"), Some("application/json"));

@@ -1,8 +1,9 @@
-//! The contract over real sockets, as far as one server goes: every request, reply, push, error and close code.
+//! Protocol tests over real sockets, mostly against one server: every request, response, event, error and close
+//! code.
 //!
-//! Each module is a topic; each test starts a server of its own. The tests know the contract only,
-//! nothing of the server's code, but for `schemas`, which compares it with what is published. What several
-//! servers do together is tested elsewhere, and so is the command line.
+//! Each module covers one topic, and each test starts its own server. The tests rely only on the documented
+//! protocol (`docs/reference/websocket-protocol.md`), except `schemas`, which compares the code with the published
+//! schemas. Clusters and the command line have their own tests.
 
 mod arguments;
 mod attacks;

@@ -18,7 +18,7 @@ use crate::tls::Certificate;
 
 const FLAGS: [&str; 4] = ["--heartbeat-ms", "600000", "--threads", "1"];
 const LIMITED: [&str; 3] = ["--threads=1", "--trust-proxy=127.0.0.0/8", "--buffer-bytes=8388608"];
-/// A quarter of that `--buffer-bytes`.
+/// One address's share of the buffer limit: a quarter of `--buffer-bytes` in `LIMITED`.
 const SHARE_KIB: u64 = 2048;
 const CONNECTIONS: u64 = 150;
 
@@ -41,7 +41,8 @@ async fn tls_adds_only_its_keys_and_read_buffer() {
 
 #[tokio::test]
 async fn incomplete_messages_of_one_address_stay_within_its_share() {
-    // Each fragment is in the read buffer and in the message, whose capacity the second one doubles.
+    // Each fragment is held in both the read buffer and the partial message, whose capacity a second fragment
+    // doubles.
     for fragments in [&[31_000][..], &[63_000], &[40_000, 40_000]] {
         let server = Server::keeping(Keeps::Memory, &LIMITED);
         let kib = growth_kib(&server, async || {
@@ -64,7 +65,7 @@ async fn a_large_message_leaves_no_buffer_behind() {
     let server = Server::keeping(Keeps::Memory, &LIMITED);
     let kib = growth_kib(&server, async || {
         let mut socket = open_remote(&server, dial(&server).await).await;
-        // The second request arrives with the end of the first, and must survive the release.
+        // The second request arrives with the end of the first, and must survive the release of the read buffer.
         let ping = |id, padding| format!(r#"{{"type":"Ping","id":{id}{}}}"#, " ".repeat(padding));
         socket.feed(ping(2, 60_000).into()).await.unwrap();
         socket.send(ping(3, 0).into()).await.unwrap();
@@ -94,7 +95,7 @@ async fn an_incomplete_tls_record_is_counted() {
     let dial = async || tls::dial(server.address(), tls::CLIENTS).await.unwrap();
     let record = [&[23, 3, 3, 0x40, 0][..], &[0; 16_000]].concat();
     let mut sockets = Vec::new();
-    // Each takes 28 KiB.
+    // Each connection with an incomplete TLS record takes 28 KiB.
     for _ in 0..=SHARE_KIB / 28 {
         let mut socket = open_remote(&server, dial().await).await;
         socket.get_mut().get_mut().0.write_all(&record).await.unwrap();
@@ -121,7 +122,7 @@ async fn dial(server: &Server) -> TcpStream {
     stream
 }
 
-/// Opens a connection to which the limits of an address apply.
+/// Opens a connection with a forwarded remote address, so that per-address limits apply.
 async fn open_remote<S: AsyncRead + AsyncWrite + Unpin>(
     server: &Server,
     stream: S,
@@ -135,13 +136,14 @@ async fn open_remote<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 fn blank_frame(flags: u8, length: usize) -> Vec<u8> {
-    // The first four zeros are the mask.
+    // The first four zero bytes are the WebSocket masking key.
     [frame_header(flags, 0x80, length as u64), vec![0; 4 + length]].concat()
 }
 
-/// The resident memory that [`CONNECTIONS`] add. `connect` returns those that stay open.
+/// The server's growth in resident memory over [`CONNECTIONS`] connections, in KiB. `connect` returns a socket if
+/// it stays open.
 async fn growth_kib<S>(server: &Server, connect: impl AsyncFn() -> Option<S>) -> u64 {
-    // The first connection loads the code.
+    // Warm up with one connection, so that loading the server's code is not measured.
     let mut sockets = vec![connect().await];
     let before = server.resident_kib();
     for _ in 0..CONNECTIONS {
@@ -158,7 +160,7 @@ async fn buffered_reaches(server: &Server, is_expected: impl Fn(f64) -> bool) {
     .await;
 }
 
-/// Includes the connection, its session, its registration and its subscription.
+/// Measures server memory per room member, including its connection, session, registration and subscription.
 async fn bytes_per_member<S: AsyncRead + AsyncWrite + Unpin>(
     server: &Server,
     connect: impl AsyncFn() -> S,
@@ -195,7 +197,7 @@ async fn bytes_per_member<S: AsyncRead + AsyncWrite + Unpin>(
     server.resident_kib().saturating_sub(before) * 1024 / MEMBERS
 }
 
-/// Returns the size of the response, which is too slow to parse in an unoptimized build.
+/// Sends a request and returns only the response's size, because parsing it is too slow in an unoptimized build.
 async fn call(
     socket: &mut WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>,
     id: u64,

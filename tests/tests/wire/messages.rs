@@ -1,4 +1,4 @@
-//! What is said: to a room and to one, in one order with who comes and goes, once, and kept for who comes back.
+//! Room and direct messages: ordered with presence events, delivered once, and retained for clients that resume.
 
 use rollcall_tests::{
     server::Server,
@@ -18,7 +18,7 @@ async fn say_to(client: &mut Client, name: &str, to: &str, data: Value) -> u64 {
     client.call("SendMessage", payload).await["revision"].as_u64().expect("a revision")
 }
 
-/// What each of these is about: its type or what it says, and its revision.
+/// Summarizes an event as its message data (or else its type) and its revision.
 fn told(push: &Value) -> (Value, Value) {
     let payload = &push["payload"];
     let what = if push["type"] == "Message" { &payload["data"] } else { &push["type"] };
@@ -37,7 +37,7 @@ async fn a_room_hears_what_is_said_in_one_order_with_who_comes_and_goes() {
     let room = json!({ "prefix": "general/", "messages": 0 });
     let watch = ann.call("Subscribe", room).await;
     assert_eq!((&watch["messages"], &watch["revision"]), (&json!([]), &json!(here)));
-    // One who did not ask for messages, and one who watches another room.
+    // One subscriber did not ask for messages, and the other subscribes to a different room.
     let (mut quiet, mut apart) = (Client::new(&server).await, Client::new(&server).await);
     quiet.call("Subscribe", json!({ "prefix": "general/" })).await;
     apart.call("Subscribe", json!({ "prefix": "gen/", "messages": 5 })).await;
@@ -82,7 +82,7 @@ async fn what_is_said_to_one_is_heard_by_whom_it_was_meant_for() {
     let first = say_to(&mut ann, "ann", "bob", json!("for bob")).await;
     assert_eq!(next(&mut bob).await, (json!("for bob"), json!(first)));
 
-    // Who has the name later hears nothing of it, and whose name is gone hears nothing more.
+    // A later owner of the name receives no earlier messages, and the former owner receives no later ones.
     bob.unregister("bob").await;
     eve.register("bob", 3).await;
     let kept = eve.call("Subscribe", json!({ "inbox": "bob", "messages": 10 })).await;
@@ -138,7 +138,7 @@ async fn a_loud_room_keeps_a_mebibyte_and_says_what_is_lost() {
     assert_eq!(watch["recovered"], true, "{watch}");
     assert_eq!(back.push().await["type"], "UserConnected");
     assert_eq!(next(&mut back).await, (json!("psst"), json!(quiet)));
-    // In parts: a message has 256 KiB.
+    // The response arrives in parts of at most 256 KiB.
     let id = back.submit("Subscribe", resume("loud/")).await;
     let mut parts = vec![back.reply(id).await["payload"].take()];
     while parts.last().is_some_and(|part| part["more"] == true) {
@@ -203,7 +203,7 @@ async fn what_can_not_be_said_is_refused_and_nothing_is_heard() {
     let revision = say(&mut ann, "ann", serde_json::from_str(&most).expect("JSON")).await;
     assert_eq!(bob.push_of(&watch["subscription"]).await["payload"]["revision"], revision);
 
-    // Said again under its number it is said once.
+    // A retry with the same request id is not delivered again.
     let id = ann.last_id();
     let again = ann.request_as(id, "SendMessage", json!({ "username": "ann", "data": 2 })).await;
     assert_eq!(again["payload"]["revision"], revision);
@@ -238,7 +238,7 @@ async fn many_subscriptions_that_fall_behind_get_all_of_it_once_and_in_order() {
     let mut ann = Client::new(&server).await;
     let mut expected = Vec::new();
     let text = "x".repeat(16_000);
-    // All at once: the changes of one batch, in which many fall behind.
+    // Pipeline the writes into one batch, during which many subscriptions fall behind.
     let mut requests = Vec::new();
     for n in 0..5 {
         let (name, other) = (format!("ann-{n}"), format!("bob-{n}"));
@@ -277,7 +277,7 @@ async fn a_session_says_as_much_on_several_links_as_on_one() {
             accepted += 1;
         }
     }
-    // On each link once more may have come in time while this went on.
+    // Allow for tokens that refilled during the test, plus one more per connection.
     let most = 12 + (3.0 * begun.elapsed().as_secs_f64()) as usize + 2;
     assert!((12..=most).contains(&accepted), "{accepted}, and not {most} at most");
 }

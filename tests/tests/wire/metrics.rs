@@ -1,6 +1,6 @@
-//! What `/metrics` counts: the figures after a known history are the right ones.
+//! Checks the values in `/metrics` after a known sequence of requests.
 //!
-//! That the text is Prometheus' is tested in `http`; drops for slow readers in `slow_reader`.
+//! The `http` module tests the Prometheus format, and `slow_reader` tests the queue drop counter.
 
 use rollcall_tests::{
     http::Metrics,
@@ -58,7 +58,7 @@ async fn the_directory_and_its_audience_are_measured() {
     let phone = json!({ "username": "ann", "device": "phone", "ip": "::1", "port": 1 });
     actor.call("ConnectUser", phone).await;
     let newest = actor.register("bob", 1).await;
-    // Who only listens has no session. Two subscriptions hear of ann's devices, one of bob.
+    // Two subscriptions match ann's two devices and one matches bob. The subscriber itself has no session.
     for _ in 0..5 {
         watcher.push().await;
     }
@@ -120,7 +120,7 @@ async fn limits_and_what_the_process_takes_are_told() {
     let (open, most) = (metrics.value("process_open_fds"), metrics.value("process_max_fds"));
     assert!(5.0 < open && open < most, "{open} of {most}");
     assert!(metrics.value("process_cpu_seconds_total") > 0.0);
-    // It keeps its state in memory, and speaks no TLS.
+    // The server has neither a data directory nor TLS, so these metrics are absent.
     for sample in ["rollcall_storage_free_bytes", "rollcall_certificate_expiry_timestamp_seconds"] {
         assert!(!metrics.has(sample), "{sample} in {metrics:?}");
     }

@@ -1,4 +1,4 @@
-//! What is for operators: who reads it, and who ends sessions.
+//! Operator access: the protected endpoints, the operator key and ending sessions.
 
 use std::net::SocketAddr;
 
@@ -42,7 +42,7 @@ async fn with_tokens_only_operators_read_what_is_theirs() {
     assert_eq!(get(&server, "/healthz").await.status, 200);
 }
 
-/// Neither by being open to all nor by being on one machine.
+/// Neither `--open-to-all` nor a loopback address grants operator access.
 #[tokio::test]
 async fn who_lets_everybody_in_keeps_what_is_an_operators() {
     for server in [Server::on_all_interfaces(&["--open-to-all"]), Server::start()] {
@@ -52,7 +52,7 @@ async fn who_lets_everybody_in_keeps_what_is_an_operators() {
             refused.header("rollcall-key-file").is_some(),
             "its own user is told where the key is"
         );
-        // Whoever came by a proxy is not here.
+        // A proxied request is not local, so it does not get the key file's path.
         let by_proxy = "X-Forwarded-For: 203.0.113.7\r\n";
         let refused = request(&server, "GET", "/metrics", by_proxy).await;
         assert_eq!((refused.status, refused.header("rollcall-key-file")), (401, None));
@@ -65,7 +65,7 @@ async fn who_lets_everybody_in_keeps_what_is_an_operators() {
     assert_eq!(log.matches("open to all").count(), 1, "it says so once:\n{log}");
 }
 
-/// A page can make a name of its own lead to this machine.
+/// DNS rebinding lets a web page point its own host name at this machine.
 #[tokio::test]
 async fn a_page_under_a_name_of_its_own_reads_nothing() {
     let inside: SocketAddr = ([127, 0, 0, 1], free_port()).into();
@@ -87,7 +87,7 @@ async fn a_page_under_a_name_of_its_own_reads_nothing() {
         assert_eq!(answer.status, if is_own { 200 } else { 401 }, "{host}");
         let answer = ask(server.address(), "/v1/users/ann").await;
         assert_eq!(answer.status, if is_own { 404 } else { 403 }, "{host}");
-        // Nor is it told where the key is.
+        // A foreign host name does not get the key file's path either.
         let file = ask(server.address(), "/metrics").await.header("rollcall-key-file").is_some();
         assert_eq!(file, is_own, "{host}");
     }
@@ -103,7 +103,7 @@ async fn other_servers_and_operators_can_have_an_address_of_their_own() {
     };
     let outside = server.address().port();
     assert_eq!((ask(outside, "/metrics").await, ask(inside, "/metrics").await), (401, 200));
-    // There is nothing here, or an upgrade is wanted.
+    // `/peer` exists only on the internal address, where it requires an upgrade.
     assert_eq!((ask(outside, "/peer").await, ask(inside, "/peer").await), (404, 426));
     assert_eq!((ask(outside, "/").await, ask(inside, "/healthz").await), (200, 200));
 }

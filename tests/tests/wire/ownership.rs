@@ -1,4 +1,5 @@
-//! Who may change a registration: other principals may not, the same principal takes over.
+//! Registration ownership: other principals cannot change a registration, and another session of the same principal
+//! takes it over.
 
 use rollcall_tests::{
     random_client_id,
@@ -91,11 +92,11 @@ async fn the_same_principal_takes_over_at_once() {
     assert!(second > first);
     let replaced = laptop.expect_push("SessionReplaced").await;
     assert_eq!(replaced, json!({ "username": "ann", "device": "default" }));
-    // The old session's late goodbye changes nothing.
+    // A late `DisconnectUser` from the old session changes nothing.
     laptop.refused("DisconnectUser", json!({ "username": "ann" }), "not_owner").await;
     let users = watcher.lookup(&["ann"]).await["users"].take();
     assert_eq!(users[0]["addresses"][0]["port"], 2);
-    // One change for those who watch, never a leave and a join.
+    // Subscribers see one update instead of a leave and a join.
     watcher.expect_push("UserConnected").await;
     let push = watcher.expect_push("UserUpdated").await;
     assert_eq!((revision(&push), &push["port"]), (second, &json!(2)));
@@ -116,7 +117,7 @@ async fn a_takeover_of_an_equal_address_is_a_change_nevertheless() {
     laptop.expect_push("SessionReplaced").await;
     watcher.expect_push("UserConnected").await;
     assert_eq!(revision(&watcher.expect_push("UserUpdated").await), second);
-    // The end of the old session ends only what it still holds.
+    // When the old session expires, only the registrations that it still holds are removed.
     laptop.register("left-behind", 1).await;
     drop(laptop);
     watcher.expect_push("UserConnected").await;
@@ -142,11 +143,11 @@ async fn every_link_of_the_old_session_hears_of_a_takeover_and_nobody_else() {
         let replaced = link.expect_push("SessionReplaced").await;
         assert_eq!(replaced, json!({ "username": "ann", "device": "tablet" }));
     }
-    // And the other way round: the first session takes it back.
+    // The first session takes the device back.
     let back = json!({ "username": "ann", "device": "tablet", "ip": "::1", "port": 3 });
     old[1].call_as(11, "ConnectUser", back).await;
     new.expect_push("SessionReplaced").await;
-    // A marker that only the bystander loses, to see that it heard of nothing else.
+    // Take a marker from the bystander to prove that it received no earlier `SessionReplaced`.
     bystander.register("marker", 1).await;
     new.register("marker", 1).await;
     let replaced = bystander.expect_push("SessionReplaced").await;
@@ -163,7 +164,7 @@ async fn a_client_id_belongs_to_the_principal_that_used_it_first() {
     let mut thief = Client::with_id(&server, &id).await;
     thief.skip_ids_to(100);
     thief.refused("Hello", json!({ "token": "bob-secret" }), "forbidden").await;
-    // The same person's other token is fine.
+    // Another token of the same subject may use the client id.
     let mut phone = Client::with_id(&server, &id).await;
     phone.skip_ids_to(200);
     phone.call("Hello", json!({ "token": "ann-phone" })).await;

@@ -19,7 +19,7 @@ pub(crate) fn with_publishers(flags: &[&str]) -> Server {
     Server::with_auth(&format!("[auth.tokens]\n{}", tokens.concat()), &[], flags)
 }
 
-/// One field of every item of a list.
+/// Extracts one field from every item of a JSON array.
 pub(crate) fn column(list: &Value, field: &str) -> Value {
     list.as_array().expect("a list").iter().map(|item| item[field].clone()).collect()
 }

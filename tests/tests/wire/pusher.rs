@@ -18,7 +18,7 @@ const REMOVED: &str = "pusher_internal:member_removed";
 const SUCCEEDED: &str = "pusher_internal:subscription_succeeded";
 const PATIENT: [&str; 2] = ["--heartbeat-ms", "120000"];
 
-/// `backend` may do everything in app 1, and `root` everything that wildcards allow.
+/// The token configuration: `backend` may do everything in app 1, and `root` everything that wildcards allow.
 fn tokens() -> String {
     let all =
         |it| format!("register = {it}, look_up = {it}, watch = {it}, publish = {it}, admin = true");
@@ -32,12 +32,12 @@ fn tokens() -> String {
     format!("[auth]\npublic_rooms = ['*', '$pusher/1/news']\n[auth.tokens]\n{}", lines.concat())
 }
 
-/// App 1 has client events and these settings, and app 2 has the defaults.
+/// A configuration in which app 1 has client events and these settings, and app 2 has the defaults.
 fn config(settings: &str) -> String {
     tokens() + &app(1, &format!("client_events = true\n{settings}")) + &app(2, "")
 }
 
-/// A server, a socket of app 1 and the native client `backend`.
+/// Starts a server, and returns it with a Pusher socket of app 1 and the native client `backend`.
 async fn start(settings: &str, flags: &[&str]) -> (Server, Socket, Client) {
     let server = Server::with_auth(&config(settings), &[], &[&PATIENT, flags].concat());
     let (socket, backend) = (Socket::open(&server).await, log_in(&server, "backend").await);

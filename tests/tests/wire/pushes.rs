@@ -1,4 +1,4 @@
-//! The shape of each push, and which change causes which.
+//! The fields of each presence event, and which change causes which event.
 
 use rollcall_tests::{
     server::Server,
@@ -78,7 +78,7 @@ async fn an_equal_registration_changes_nothing_and_pushes_nothing() {
     for _ in 0..3 {
         assert_eq!(actor.call("ConnectUser", connect(1, Some(meta.clone()))).await, first);
     }
-    // The default device by its name is the same one.
+    // Naming the device `default` explicitly addresses the same device.
     let mut named = connect(1, Some(meta));
     named["device"] = json!("default");
     assert_eq!(actor.call("ConnectUser", named).await, first);
@@ -114,7 +114,7 @@ async fn each_part_of_a_registration_can_be_what_changed() {
         connect(2, Some(json!({ "a": 1 }))),
         connect(2, Some(json!({ "a": 2 }))),
         json!({ "username": "ann", "ip": "192.0.2.2", "port": 2, "meta": {"a": 2} }),
-        // Left out, it is gone: a registration is replaced as a whole.
+        // Omitting `meta` removes it, because a registration is replaced as a whole.
         connect(2, None),
     ];
     let mut last = 0;
@@ -210,6 +210,6 @@ async fn pushes_keep_the_order_of_revisions_and_replies_agree_with_them() {
     for _ in &acknowledged {
         seen.push(revision(&watcher.push().await["payload"]));
     }
-    // In order, each once, none missing, none made up.
+    // The events match the acknowledged writes exactly, in order.
     assert_eq!(seen, acknowledged);
 }

@@ -1,5 +1,5 @@
-//! What one address and one link may take. The clients of these tests come from this machine, which is free of it;
-//! a trusted proxy can say otherwise.
+//! Quotas per address, connection and subject. Loopback clients are exempt, so these tests supply remote addresses
+//! through a trusted proxy header.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -55,12 +55,12 @@ async fn one_address_leaves_links_for_others() {
     assert_eq!(counted, 1.0);
 }
 
-/// Whoever is in their network could be one, and is a client like others where he speaks for nobody else.
+/// A client in a trusted proxy network is limited like any other unless it forwards for a remote address.
 #[tokio::test]
 async fn a_client_among_the_trusted_proxies_is_counted_too() {
     let flags = ["--open-to-all", "--trust-proxy=0.0.0.0/0", "--address-connections=1"];
     let server = Server::on_all_interfaces(&[&flags[..], &["--first-message-ms=500"]].concat());
-    // Loopback is free of limits.
+    // Use a non-loopback address, because loopback is exempt from limits.
     let address = SocketAddr::new(own_address(), server.address().port());
     let ask = async |headers: &str| {
         let answer = exchange(address, upgrade_request(headers).as_bytes()).await;
@@ -71,7 +71,7 @@ async fn a_client_among_the_trusted_proxies_is_counted_too() {
     assert!(matches!(both, (101, 429) | (429, 101)), "{both:?}");
 }
 
-/// Where this machine is for others; nothing is sent for it.
+/// This machine's non-loopback address. Connecting a UDP socket finds it without sending a packet.
 fn own_address() -> IpAddr {
     let socket = UdpSocket::bind("0.0.0.0:0").expect("the system has sockets");
     socket.connect("203.0.113.1:9").expect("there is a way to others");
@@ -97,7 +97,7 @@ async fn who_asks_too_much_is_told_when_to_ask_again() {
     let wait = refused["retry_after_ms"].as_u64().expect("a time");
     tokio::time::sleep(std::time::Duration::from_millis(wait + 50)).await;
     let again = ask(&mut greedy, 1000, "GetSequenceNumber", json!({})).await;
-    // Nothing was taken by what was refused.
+    // The refused request consumed no sequence number.
     assert_eq!(again["payload"]["first"], served + 1);
 }
 
@@ -105,7 +105,7 @@ async fn who_asks_too_much_is_told_when_to_ask_again() {
 async fn pings_count_as_requests() {
     let server = Server::with(&[&TRUST[..], &["--link-requests-s", "1"]].concat());
     let mut link = link(&server, "203.0.113.7").await;
-    // Five may come at once.
+    // The burst allowance is five requests.
     link.send(&encode_frame(FINAL | PING, b"").repeat(7)).await;
     link.send_text(r#"{"type":"GetSequenceNumber","id":1}"#).await;
     let answer = loop {
@@ -119,7 +119,7 @@ async fn pings_count_as_requests() {
 
 #[tokio::test]
 async fn fragments_with_nothing_in_them_count_by_their_size() {
-    // Fifty KiB may come at once, in whole messages as in one that never ends.
+    // The burst allowance is 50 KiB, for complete messages and for one endless message alike.
     let whole = fragmented(r#"{"type":"Ping","id":1}"#, 1_500).repeat(10);
     let endless =
         [encode_frame(TEXT, b""), encode_frame(CONTINUATION, b"").repeat(15_000)].concat();
@@ -158,7 +158,7 @@ async fn who_asks_too_much_over_http_is_told_too() {
             }
         }
         assert_eq!((answer.status, answer.header("retry-after")), (429, Some("1")), "{path}");
-        // Whoever looks whether it lives is heard, whatever others at his address ask.
+        // Liveness probes have their own quota, independent of other requests from the address.
         let other = if path == "/healthz" { "/readyz" } else { "/healthz" };
         assert_eq!(get(other, address).await.status, 200);
         assert_eq!(get(path, "203.0.113.99").await.status, status, "{path}");
@@ -179,14 +179,14 @@ async fn one_address_leaves_registrations_for_others() {
         taken += 1;
     };
     assert!(refused == "rate_limited" && (80..95).contains(&taken), "{refused} after {taken}");
-    // What is there can still move.
+    // Existing registrations can still be updated.
     let moved = json!({ "username": "user-0", "ip": "::1", "port": 2 });
     assert_eq!(ask(&mut greedy, 1000, "ConnectUser", moved).await["type"], "Connected");
     let mut other = link(&server, "203.0.113.8").await;
     assert_eq!(ask(&mut other, 1, "ConnectUser", connect(1000)).await["type"], "Connected");
 }
 
-/// However many sessions he has.
+/// The limit applies across all sessions of a subject.
 #[tokio::test]
 async fn one_subject_leaves_registrations_for_others() {
     let config = format!("[auth]\n{}", table(&[("a", "ann"), ("b", "bob")]));
@@ -224,7 +224,7 @@ async fn guesses_are_looked_at_only_so_often() {
         }
     }
     assert_eq!(code, "rate_limited");
-    // Others behind the same address go on, and services come in; so does everybody elsewhere.
+    // Authenticated connections and static tokens from the same address still work, as do other addresses.
     assert_eq!(ask(&mut standing, 2, "Hello", signed.clone()).await["type"], "Welcome");
     for (address, token) in [("203.0.113.7", json!({ "token": "t" })), ("203.0.113.8", signed)] {
         let mut other = link(&server, address).await;

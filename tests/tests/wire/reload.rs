@@ -1,5 +1,5 @@
-//! SIGHUP: what a server reads again, each thing at once, while links go on. Whose token was taken back is
-//! `signed_tokens`' and `rights`' business, the certificate is `tls`'.
+//! Reloading on SIGHUP applies new settings immediately and keeps connections open. The `signed_tokens` and
+//! `rights` modules cover revoked tokens, and `tls` covers certificates.
 
 use rollcall_tests::{
     http,
@@ -25,7 +25,7 @@ async fn keys_origins_and_the_log_level_are_read_again_and_links_go_on() {
     let mut client = Client::new(&server).await;
     client.call("Hello", json!({ "token": token(&old) })).await;
     client.register("ann", 1).await;
-    // Links that the server closes are told from this level on.
+    // Makes the server close a connection, which it logs only at debug level.
     let closed = async |issuer: &Issuer| {
         let mut guest = Client::new(&server).await;
         let answer = guest.request("Hello", json!({ "token": token(issuer) })).await;

@@ -1,4 +1,5 @@
-//! Retries: the same (origin, id) is applied once and gets the first outcome, within a window of 64.
+//! Retries: a write with the same origin and id is applied once and returns the first result, within a window of 64
+//! writes.
 
 use rollcall_tests::{
     random_client_id,
@@ -88,10 +89,10 @@ async fn the_first_outcome_stands_whatever_happened_since() {
     let mut client = Client::new(&server).await;
     let connected = client.call_as(1, "ConnectUser", connect("ann", 1)).await;
     client.call_as(2, "DisconnectUser", json!({ "username": "ann" })).await;
-    // A late copy of the first request must not bring the user back.
+    // A late retry of the first request must not register the user again.
     assert_eq!(client.call_as(1, "ConnectUser", connect("ann", 1)).await, connected);
     assert!(!client.is_online("ann").await);
-    // Nor does it matter what a copy says.
+    // A retry's payload is ignored.
     assert_eq!(client.call_as(1, "ConnectUser", connect("bob", 2)).await, connected);
     assert!(!client.is_online("bob").await);
 }
@@ -115,7 +116,7 @@ async fn refusals_are_outcomes_too() {
     assert_eq!(client.request_as(2, "DisconnectUser", name).await, not_owner);
     let retry = client.request_as(3, "DisconnectUser", json!({ "username": "bob" })).await;
     assert_eq!(retry, not_found);
-    // A new request is a new question.
+    // A new request id is evaluated afresh.
     client.call_as(4, "ConnectUser", connect("ann", 2)).await;
 }
 
@@ -135,7 +136,7 @@ async fn an_outcome_is_repeated_after_the_session_ended() {
     assert_eq!(client.call_as(1, "GetSequenceNumber", json!({})).await, numbers);
     assert_eq!(client.call_as(2, "ConnectUser", connect("ann", 1)).await, connected);
     assert!(!client.is_online("ann").await);
-    // Only `Hello` tells that the session is another one.
+    // Only `Hello` reveals that the session has expired.
     let welcome = client.call_as(3, "Hello", json!({})).await;
     assert_eq!(welcome["resumed"], false);
     assert_eq!(client.call_as(1, "GetSequenceNumber", json!({})).await, numbers);
@@ -153,7 +154,7 @@ async fn an_applied_id_with_another_type_is_an_invalid_argument() {
     let reply = client.request_as(1, "DisconnectUser", json!({ "username": "ann" })).await;
     failed("invalid_argument", &reply);
     assert!(!client.is_online("ann").await);
-    // The first outcome is still known.
+    // The original result is still stored.
     let numbers = client.call_as(1, "GetSequenceNumber", json!({})).await;
     assert_eq!(numbers["first"], 1);
 }
@@ -170,7 +171,7 @@ async fn the_last_64_writes_are_remembered_and_older_ones_are_stale() {
     client.call_as(650, "GetSequenceNumber", json!({})).await;
     let reply = client.request_as(10, "GetSequenceNumber", json!({})).await;
     failed("stale_request", &reply);
-    // One that was never sent, older than all that is remembered, may have been forgotten.
+    // An unused id below the window is also stale, since the server cannot tell it from an evicted one.
     let reply = client.request_as(5, "ConnectUser", connect("ann", 1)).await;
     failed("stale_request", &reply);
     assert!(!client.is_online("ann").await);
@@ -227,7 +228,7 @@ async fn next_id_is_above_every_applied_id() {
     client.call_as(5_000_000_000_000, "GetSequenceNumber", json!({})).await;
     client.call_as(4_999_999_999_999, "GetSequenceNumber", json!({})).await;
     drop(client);
-    // A page that was reloaded knows its client id, and nothing else.
+    // A reloaded page knows its client id but not its last request id.
     let mut client = Client::with_id(&server, &id).await;
     let next = next_id(client.call_as(1, "Hello", json!({})).await);
     assert!(next > 5_000_000_000_000, "{next}");

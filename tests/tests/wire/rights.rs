@@ -1,4 +1,4 @@
-//! What a token allows: each request within its right and outside it, and hidden characters in names.
+//! Token permissions: each request with and without its permission, and invisible characters in names.
 
 use rollcall_tests::{
     http::request,
@@ -8,7 +8,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// The table for ann, with these rights.
+/// An `[auth.tokens]` table that gives ann the token `t` with these permissions.
 fn table(rights: &str) -> String {
     format!("[auth.tokens]\n\"{}\" = {{ sub = \"ann\"{rights} }}\n", sha256("t"))
 }
@@ -35,7 +35,7 @@ async fn who_has_no_other_rights_is_himself_and_sees_rooms() {
     }
     for other in ["bob", "anna", "general/bob", "ann/x"] {
         ann.refused_field("ConnectUser", connect(other), "forbidden", "username").await;
-        // The same whether or not there is one.
+        // The error is the same whether or not the registration exists.
         ann.refused_field("DisconnectUser", json!({ "username": other }), "forbidden", "username")
             .await;
     }
@@ -76,7 +76,7 @@ async fn who_speaks_and_who_listens_needs_a_right_to_those_names() {
     ann.refused("SendMessage", say("a/ann", Some("b/bob")), "not_found").await;
     ann.refused_field("SendMessage", say("a/ann", Some("c/eve")), "forbidden", "to").await;
     ann.refused_field("SendMessage", say("a/bob", Some("a/ann")), "forbidden", "username").await;
-    // Whom one may look up one need not hear.
+    // Permission to look up a user does not include receiving that user's messages.
     ann.call("Subscribe", json!({ "usernames": ["a/bob", "b/bob"] })).await;
     ann.call("Subscribe", json!({ "usernames": ["a/bob"], "messages": 0 })).await;
     let both = json!({ "usernames": ["a/bob", "b/bob"], "messages": 0 });
@@ -139,7 +139,7 @@ async fn a_name_has_no_hidden_characters() {
         client.refused_field("ConnectUser", connect(hidden), "invalid_argument", "username").await;
         let device = json!({ "username": "ann", "device": hidden });
         client.refused_field("ConnectUser", device, "invalid_argument", "device").await;
-        // Whoever is there already can be found.
+        // Lookups accept such names, so that existing registrations can still be found.
         client.call("GetUserAddress", json!({ "usernames": [hidden] })).await;
     }
     for seen in ["👩\u{200d}🚀", "علی\u{200c}رضا", "名前"] {

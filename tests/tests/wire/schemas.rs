@@ -1,5 +1,5 @@
-//! What is published of the protocol in `docs/reference/schema`. By that all messages of these tests are judged
-//! (`rollcall_tests::schema`); here it is compared with the code, and with what is said over HTTP.
+//! Compares the published schemas in `docs/reference/schema` with the code and with HTTP responses.
+//! `rollcall_tests::schema` validates every message in these tests against them.
 
 use std::{collections::BTreeSet, fs, path::Path};
 

@@ -1,4 +1,4 @@
-//! Sequence numbers: from 1, never twice, without gaps, growing in real time.
+//! Sequence numbers start at 1, never repeat, have no gaps and increase in real-time order.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ async fn they_start_at_one_and_leave_no_gap() {
     );
     assert_eq!(take(&mut client, 10).await, 2);
     assert_eq!(take(&mut client, 1).await, 12);
-    // Nobody else's requests take one.
+    // Other writes and refused requests consume no number.
     client.register("ann", 1).await;
     client.refused("GetSequenceNumber", json!({ "count": 0 }), "invalid_argument").await;
     assert_eq!(take(&mut client, 1).await, 13);
@@ -66,7 +66,7 @@ async fn concurrent_clients_share_them_without_overlap_or_gap() {
     let mut all = BTreeSet::new();
     for client in clients {
         let taken = client.await.expect("the client is done");
-        // In the order the writes were sent: each number is larger than the one before.
+        // One client's numbers increase in the order of its requests.
         assert!(taken.is_sorted_by(|a, b| a.0 + a.1 <= b.0), "{taken:?}");
         for (first, count) in taken {
             for number in first..first + count {

@@ -1,4 +1,4 @@
-//! `Hello` and `Welcome`, resuming, status, and what links of one session share.
+//! `Hello` and `Welcome`, resuming a session, `GetStatus`, and the state that a session's connections share.
 
 use rollcall_tests::{random_client_id, server::Server, wire::Client};
 use serde_json::{Value, json};
@@ -58,7 +58,7 @@ async fn status_describes_the_server_and_the_cluster() {
 #[tokio::test]
 async fn a_server_is_what_its_id_says() {
     let server = Server::numbered(7);
-    // The client holds every message against the origin `server/7`.
+    // The test client checks that every message has the origin `server/7`.
     let mut client = Client::new(&server).await;
     let welcome = client.call("Hello", json!({})).await;
     assert_eq!((&welcome["node"], &welcome["leader"]), (&json!(7), &json!(7)));
@@ -98,7 +98,7 @@ async fn a_session_is_resumed_by_its_name() {
     assert_eq!(again["session"], first["session"]);
     assert_eq!(again["cluster"], first["cluster"]);
     assert_eq!(again["client"], first["client"]);
-    // Registering again what stands changes nothing.
+    // Repeating an identical registration changes nothing.
     assert_eq!(client.register("ann", 1).await, written);
 }
 
@@ -115,7 +115,7 @@ async fn without_its_name_a_session_is_not_resumed_but_stands() {
     let again = client.call("Hello", json!({})).await;
     assert_eq!(again["resumed"], false);
     assert_eq!(client.register("ann", 1).await, written);
-    // Nor is it by the name of another one.
+    // Another client's session number does not resume anything either.
     let mut other = Client::new(&server).await;
     let welcome = other.call("Hello", json!({ "session": first["session"] })).await;
     assert_eq!(welcome["resumed"], false);
@@ -157,7 +157,7 @@ async fn a_session_number_is_as_opaque_as_it_came() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let welcome = client.call("Hello", json!({})).await;
-    // It survives a round trip through any JSON reader, browsers included.
+    // The numbers must survive a round trip through any JSON parser, including JavaScript's.
     let session: Value = serde_json::from_str(&welcome["session"].to_string()).expect("JSON");
     assert!(session.as_u64().is_none_or(|number| number < 1 << 53), "{session}");
     assert!(welcome["next_id"].as_u64().is_some_and(|number| number < 1 << 53), "{welcome}");

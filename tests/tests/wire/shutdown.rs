@@ -1,4 +1,5 @@
-//! How a server ends: politely with `GoingAway` and 1001, in time whatever clients do, or by force.
+//! Server shutdown: graceful with `GoingAway` and close code 1001, on time despite unresponsive clients, or by a
+//! kill.
 
 use rollcall_tests::{
     http,
@@ -43,7 +44,7 @@ async fn a_link_in_the_middle_of_work_hears_it_too() {
     client.expect_close(1001).await;
     let said = |kind: &str| client.unread().filter(|message| message["type"] == kind).count();
     assert_eq!(said("GoingAway"), 1);
-    // What it still answered was carried out, and so was pushed or cut off by the close.
+    // Requests answered before the close were applied, so none got an error.
     assert!(said("Error") == 0, "{:?}", client.unread().find(|message| message["type"] == "Error"));
     assert!(server.exited().await.success());
 }
@@ -61,7 +62,7 @@ async fn clients_that_do_not_take_part_do_not_hold_it_up() {
     server.terminate();
     let farewell = deaf.text().await.expect("it is told");
     assert!(farewell.contains("GoingAway"), "{farewell}");
-    // While it still answers somebody, nobody else can take its port and pose as it.
+    // The server keeps its port until it exits, so no other process can impersonate it.
     TcpListener::bind(server.address()).await.expect_err("the port is in use");
     assert!(server.exited().await.success());
 }
@@ -78,7 +79,7 @@ async fn a_server_that_is_asked_to_end_is_not_ready_and_serves_on_for_a_moment()
     })
     .await;
     client.register("ann", 1).await;
-    // Load balancers that have not looked yet send it new ones.
+    // Load balancers that have not yet seen the failed readiness check still send new connections.
     assert!(Client::new(&server).await.is_online("ann").await);
 }
 

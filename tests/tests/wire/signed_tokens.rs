@@ -1,4 +1,4 @@
-//! Signed tokens: which are accepted, which never, and that they can be renewed and taken back while the server runs.
+//! JWT validation, and renewing or revoking tokens while the server runs.
 
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use rollcall_tests::{
@@ -10,17 +10,17 @@ use serde_json::{Value, json};
 
 const AUTH: &str = "[auth]\nkeys = \"keys.json\"\nissuer = \"app\"\naudience = \"rollcall\"\n";
 
-/// A server that takes what `issuer` signs.
+/// A server that accepts tokens signed by `issuer`.
 fn server(issuer: &Issuer) -> Server {
     Server::with_auth(AUTH, &[("keys.json", &keys(&[issuer]))], &[])
 }
 
-/// What a good token says.
+/// The claims of a valid token.
 fn claims() -> Value {
     json!({ "sub": "ann", "exp": now() + 60, "iss": "app", "aud": "rollcall" })
 }
 
-/// The same with other claims; those that are null are left out.
+/// The valid claims with these changes applied; a null value removes a claim.
 fn with(changes: Value) -> Value {
     let mut claims = claims();
     for (name, value) in changes.as_object().expect("an object") {
@@ -54,7 +54,7 @@ async fn a_token_is_good_as_it_should_be() {
     }
 }
 
-/// Keycloak publishes one for encryption, others those of curves or algorithms that are new.
+/// Keycloak publishes an encryption key, and other providers publish keys with unsupported curves or algorithms.
 #[tokio::test]
 async fn keys_for_other_purposes_stand_in_nobodys_way() {
     let issuer = Issuer::new("k1");
@@ -79,13 +79,13 @@ async fn whatever_is_wrong_with_a_token_it_opens_nothing() {
     };
     let said = |header: Value| {
         use jsonwebtoken::{Header, encode};
-        // Base64 of some JSON, as the library writes it in the middle of a token.
+        // Get the base64url encoding of some JSON from the payload of a throwaway token.
         let key = EncodingKey::from_secret(b"x").expect("a secret");
         let token = encode(&Header::default(), &header, &key).expect("it is signed");
         token.split('.').nth(1).expect("three parts").to_owned()
     };
     let none = |alg: &str| said(json!({ "alg": alg, "typ": "JWT" }));
-    // The public key as the secret of another algorithm: it is known to everybody.
+    // Algorithm confusion: sign with HS256, using the public key as the secret.
     let public = keys(&[&issuer]);
     let confused = Header { kid: Some("k1".into()), ..Header::new(Algorithm::HS256) };
     let confused =
@@ -158,7 +158,7 @@ async fn a_link_ends_with_its_token_unless_that_is_renewed() {
         client.call("Hello", json!({ "token": token(2) })).await;
     }
     one.register("ann", 1).await;
-    // A bad one harms no link that has a good one.
+    // An invalid renewal does not close a connection that has a valid token.
     one.refused("Hello", json!({ "token": "x" }), "unauthenticated").await;
     let welcome = one.call("Hello", json!({ "token": token(60) })).await;
     assert!(welcome["token_expires_in_ms"].as_u64() > Some(50_000), "{welcome}");

@@ -1,4 +1,4 @@
-//! A client that reads too slowly is closed with 4000; nobody else waits for it or loses anything.
+//! A client that reads too slowly is closed with code 4000, without delaying other clients or losing their events.
 
 use rollcall_tests::{
     http::Metrics,
@@ -8,9 +8,10 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// Each change is pushed this many times to the slow link, so that few changes make many bytes.
+/// Subscriptions on the slow connection. Each receives every change, so a few changes produce many bytes.
 const SUBSCRIPTIONS: usize = 64;
-/// Times about 1.2 KiB times [`SUBSCRIPTIONS`]: more than the kernel's buffers and the queue take.
+/// Enough changes, at about 1.2 KiB for each of [`SUBSCRIPTIONS`], to overflow the kernel buffers and the send
+/// queue.
 const CHANGES: u16 = 400;
 
 fn change(port: u16) -> Value {
@@ -18,7 +19,7 @@ fn change(port: u16) -> Value {
     json!({ "username": "ann", "ip": "192.0.2.1", "port": port, "meta": meta })
 }
 
-/// A link with many subscriptions to everything that reads nothing more.
+/// A client with many subscriptions to `ann` and a small receive buffer, which stops reading.
 async fn sluggish(server: &Server) -> Client {
     let mut client = Client::with_small_buffer(server).await;
     client.register("slow", 1).await;
@@ -50,7 +51,7 @@ async fn a_slow_reader_is_closed_and_others_notice_nothing() {
     assert_eq!(reading.await.expect("the other reader is fine"), written);
     let grown = server.resident_kib().saturating_sub(before);
     assert!(grown < 12 * 1024, "the server keeps {grown} KiB for a link that does not read");
-    // Nothing was made up or skipped in what it got before it was given up.
+    // The events that the slow client received before the close have no gaps or duplicates.
     let mut next = vec![0; SUBSCRIPTIONS];
     slow.expect_close(4000).await;
     let pushes: Vec<_> = slow.unread().collect();
@@ -60,11 +61,11 @@ async fn a_slow_reader_is_closed_and_others_notice_nothing() {
         assert_eq!(revision(&push["payload"]), written[next[number - 1]], "a gap");
         next[number - 1] += 1;
     }
-    // Operators see it.
+    // The metrics report the close.
     let metrics = Metrics::of(&server).await;
     assert_eq!(metrics.value("rollcall_links_closed_total{code=\"4000\"}"), 1.0);
     assert!(metrics.value("rollcall_queue_drops_total") > 0.0);
-    // Its session is as alive as after any other loss of a link.
+    // The slow client's session survives as after any other disconnect.
     assert!(writer.is_online("slow").await);
 }
 
@@ -77,13 +78,13 @@ async fn a_link_that_never_reads_again_is_dropped_all_the_same() {
     for port in 1..=CHANGES {
         writer.call("ConnectUser", change(port)).await;
     }
-    // The session ends although the client never reads to the end of its link.
+    // The session expires although the client never reads the close frame.
     let push = writer.expect_push("UserDisconnected").await;
     assert_eq!((&push["username"], &push["reason"]), (&json!("slow"), &json!("expired")));
     drop(slow);
 }
 
-/// To let it read why would keep the memory that others need.
+/// Waiting for the client to read a close frame would hold memory that other clients need.
 #[tokio::test]
 async fn a_link_that_does_not_read_is_dropped_at_once_where_memory_is_short() {
     let server = Server::with(&["--buffer-bytes=1048576", "--link-queue-bytes=16777216"]);
@@ -105,8 +106,8 @@ async fn asking_without_reading_is_bounded_too() {
     other.register("ann", 1).await;
     let mut link = RawLink::upgrade(&server).await;
     let before = server.resident_kib();
-    // Far more requests than any queue holds, from a client that does not read the answers. It
-    // runs until the server stops reading too, or gives up on it.
+    // Send far more requests than any queue holds without reading the responses, until the server stops reading or
+    // closes the connection.
     let asking = async {
         for id in 1..=200_000_u64 {
             link.send_text(&json!({ "type": "GetStatus", "id": id }).to_string()).await;
@@ -116,7 +117,7 @@ async fn asking_without_reading_is_bounded_too() {
     let grown = server.resident_kib().saturating_sub(before);
     assert!(grown < 12 * 1024, "the server keeps {grown} KiB for a link that does not read");
     assert!(other.is_online("ann").await);
-    // Now it reads: every answer that comes is whole, then nothing more or a close that says why.
+    // Start reading. Every response must be complete, and any close code must be 4000.
     let mut answers = 0;
     let reading = async {
         while let Some(frame) = link.frame().await {

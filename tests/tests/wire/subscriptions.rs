@@ -1,4 +1,5 @@
-//! `Subscribe` and `Unsubscribe`: filters, snapshots, numbers, and that no change is lost or told twice.
+//! `Subscribe` and `Unsubscribe`: filters, snapshots, subscription numbers, and delivery without gaps or
+//! duplicates.
 
 use rollcall_tests::{
     model::Directory,
@@ -15,7 +16,7 @@ fn names_of(users: &Value) -> Vec<&str> {
     names
 }
 
-/// The usernames of pushes, in order.
+/// The usernames in these events, in order.
 fn pushed(pushes: &[Value]) -> Vec<&str> {
     pushes.iter().map(|push| push["payload"]["username"].as_str().expect("a name")).collect()
 }
@@ -46,7 +47,7 @@ async fn each_filter_selects_its_users_in_snapshot_and_pushes() {
         }
         watcher.pushes_until_marker(&all["subscription"], &mut actor).await;
         let mut seen = Vec::new();
-        // What matches was pushed before the change after it.
+        // The matching events arrived before the marker.
         let matching: Vec<&str> = ["nobody", "team-new", "Team-new", "team-a"]
             .into_iter()
             .filter(|name| matches(&filter, name))
@@ -98,10 +99,10 @@ async fn a_prefix_compares_bytewise() {
         let subscribed = actor.call("Subscribe", json!({ "prefix": prefix })).await;
         assert_eq!(names_of(&subscribed["users"]), expected);
     }
-    // The largest character has no successor to bound a range with.
+    // The largest code point has no successor to serve as a range's upper bound.
     let subscribed = actor.call("Subscribe", json!({ "prefix": "\u{10FFFF}" })).await;
     assert_eq!(names_of(&subscribed["users"]), ["\u{10FFFF}"]);
-    // A prefix may be a whole name.
+    // A prefix may equal a whole username.
     let subscribed = actor.call("Subscribe", json!({ "prefix": "\u{e8}re" })).await;
     assert_eq!(names_of(&subscribed["users"]), ["\u{e8}re"]);
 }
@@ -117,7 +118,7 @@ async fn subscriptions_are_numbered_within_their_link() {
     }
     let subscribed = second.call_as(50, "Subscribe", json!({ "all": true })).await;
     assert_eq!(subscribed["subscription"], 1);
-    // A number is not used again.
+    // Subscription numbers are never reused.
     first.call("Unsubscribe", json!({ "subscription": 3 })).await;
     let subscribed = first.call("Subscribe", json!({ "all": true })).await;
     assert_eq!(subscribed["subscription"], 4);
@@ -211,7 +212,7 @@ async fn a_subscription_belongs_to_its_link() {
 
 #[tokio::test]
 async fn links_on_every_thread_see_the_very_first_changes() {
-    // More threads than cores, so that some start late.
+    // Use more threads than cores, so that some start late.
     for _ in 0..5 {
         let server = Server::with(&["--threads", "16"]);
         let mut actor = Client::new(&server).await;
@@ -255,7 +256,7 @@ async fn snapshot_and_pushes_give_the_whole_picture_whenever_one_joins() {
     for watcher in 0..6 {
         let mut client = Client::new(&server).await;
         watchers.push(tokio::spawn(async move {
-            // Each joins at another moment of the storm.
+            // Each subscriber starts at a different point during the writes.
             for _ in 0..watcher * 40 {
                 client.call("Ping", json!({})).await;
             }
@@ -263,7 +264,7 @@ async fn snapshot_and_pushes_give_the_whole_picture_whenever_one_joins() {
             let mut model = Directory::from_users(&subscribed["users"]);
             let mut last = revision(&subscribed);
             assert!(model.newest_revision() <= last);
-            // The last of them may come after the storm.
+            // The last subscribers may start after all writes, with the final user already in their snapshot.
             while !model.has("the-end") {
                 let push = client.push().await;
                 let at = revision(&push["payload"]);

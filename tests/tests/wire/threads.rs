@@ -1,4 +1,4 @@
-//! What runs on which thread, as far as one can tell from outside.
+//! Which work runs on which server thread, observed from outside the process.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ async fn one_thread_can_do_it_all() {
     assert!(bob.is_online("ann").await);
 }
 
-/// Each wake-up costs more than all the work of a write.
+/// Waking a thread costs more than processing a write.
 #[tokio::test]
 async fn a_write_wakes_only_who_must_hear_of_it() {
     const WRITES: u16 = 300;
@@ -35,14 +35,14 @@ async fn a_write_wakes_only_who_must_hear_of_it() {
     assert!(woken < u64::from(WRITES) / 10, "{WRITES} writes woke the others {woken} times");
 }
 
-/// How long the thread that keeps the cluster together has worked, and all others.
+/// The CPU time of the node thread, which runs consensus, and of all other threads combined.
 fn worked(server: &Server) -> (Duration, Duration) {
     let mut threads = worked_by_thread(server.pid());
     let node = threads.remove("node").expect("it is there");
     (node, threads.into_values().sum())
 }
 
-/// A handshake takes longer than many writes, and a heartbeat must wait for neither.
+/// A TLS handshake takes longer than many writes and must not delay peer heartbeats.
 #[tokio::test]
 async fn tls_handshakes_are_not_done_where_the_cluster_is_kept_together() {
     let certificate = Certificate::new();
@@ -51,7 +51,7 @@ async fn tls_handshakes_are_not_done_where_the_cluster_is_kept_together() {
         let done = tls::dial(server.address(), tls::CLIENTS).await;
         done.expect("it takes a client");
     };
-    // Then all of its threads are there.
+    // After the first handshake, all server threads have started.
     shake_hands().await;
     let before = worked(&server);
     for _ in 0..50 {
@@ -62,12 +62,12 @@ async fn tls_handshakes_are_not_done_where_the_cluster_is_kept_together() {
     assert!(node < others / 2, "its thread worked for {node:?}, the others for {others:?}");
 }
 
-/// Everybody is listed for whoever subscribes to all.
+/// A subscription to all users has a large snapshot, which is expensive to encode.
 #[tokio::test]
 async fn large_answers_are_not_made_where_the_cluster_is_kept_together() {
     const USERS: u16 = 2_000;
     let server = Server::with(&["--threads=2"]);
-    // The first clients are served by that very thread.
+    // The first clients are served by the shard on the node thread.
     let (mut ann, mut bob) = (Client::new(&server).await, Client::new(&server).await);
     for n in 0..USERS {
         let user = json!({ "username": format!("user-{n}") });

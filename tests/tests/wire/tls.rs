@@ -1,4 +1,4 @@
-//! TLS with clients, on the one port.
+//! TLS for clients on the server's single port.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use rollcall_tests::{
 };
 use tempfile::TempDir;
 
-/// The files of a certificate for 127.0.0.1.
+/// The files of a self-signed certificate for 127.0.0.1.
 pub(crate) struct Certificate(TempDir);
 
 impl Certificate {
@@ -21,7 +21,7 @@ impl Certificate {
         certificate
     }
 
-    /// Puts another one in its place.
+    /// Overwrites the files with a new certificate and key.
     fn renew(&self) {
         let names = vec!["127.0.0.1".to_owned()];
         let CertifiedKey { cert, key_pair } =

@@ -1,4 +1,4 @@
-//! A server that asks for tokens: what it answers before a good `Hello`, and when it closes.
+//! A server that requires tokens: its responses before a successful `Hello`, and when it closes the connection.
 
 use rollcall_tests::{
     random_client_id,
@@ -53,7 +53,7 @@ async fn requests_before_hello_are_refused_and_not_applied() {
     for (kind, payload) in requests {
         client.refused(kind, payload, "unauthenticated").await;
     }
-    // The link is still good for a proper beginning, and nothing of the above has happened.
+    // The connection can still authenticate, and none of the refused requests was applied.
     client.call("Hello", json!({ "token": "open-sesame" })).await;
     assert!(!client.is_online("ann").await);
     let numbers = client.call("GetSequenceNumber", json!({})).await;
@@ -80,9 +80,9 @@ async fn a_link_stays_with_the_principal_of_its_first_good_hello() {
     client.register("ann", 1).await;
     let error = client.refused("Hello", json!({ "token": "open-barley" }), "forbidden").await;
     assert_eq!(error["retry"], false);
-    // Refused and nothing else: the link is still open, and still ann's.
+    // The connection stays open and authenticated as ann.
     client.unregister("ann").await;
-    // Another token of the same principal is as good: tokens are renewed.
+    // Another token of the same principal is accepted, which is how tokens are renewed.
     client.call("Hello", json!({ "token": "again" })).await;
     client.register("ann", 2).await;
 }
@@ -116,7 +116,7 @@ async fn a_refused_hello_of_a_stranger_touches_no_session() {
     owner.call("Hello", json!({ "token": "open-sesame" })).await;
     owner.register("ann", 1).await;
     watcher.expect_push("UserConnected").await;
-    // Somebody who knows the client id but has no token cannot keep its session alive.
+    // A client that knows the client id but has no token cannot keep the session alive.
     let mut stranger = Client::with_id(&server, &id).await;
     stranger.call_as(100, "Ping", json!({})).await;
     drop(owner);

@@ -1,4 +1,4 @@
-//! The way to a link: subprotocols, browsers' origins, deadlines before the first message.
+//! The WebSocket upgrade: subprotocols, origin checks and the deadline for the first message.
 
 use std::time::{Duration, Instant};
 
@@ -60,7 +60,7 @@ async fn pages_of_any_loopback_origin_may_connect() {
     }
 }
 
-/// A console goes on with another server when its own is lost, wherever origins are looked at.
+/// A console fails over to another server, so members' origins are allowed even when origins are restricted.
 #[tokio::test]
 async fn the_consoles_of_the_other_members_may_connect() {
     let member = |id: u32| format!("--member={id}=ws://127.0.0.1:{id}/peer");
@@ -101,7 +101,7 @@ async fn pages_of_other_origins_may_not() {
         if log.contains("refused origin localhost;") { Ok(log) } else { Err(log) }
     })
     .await;
-    // It came twice.
+    // This origin was refused twice but is logged once.
     assert_eq!(log.matches("refused origin http://example.org;").count(), 1, "{log}");
 }
 
@@ -114,13 +114,13 @@ async fn a_server_for_other_machines_accepts_no_page_that_is_not_configured() {
         ("http://localhost:8080", 403),
         ("http://127.0.0.1:3000", 403),
         ("http://example.org", 403),
-        // Its own console, as seen from here.
+        // The origin of the server's own console.
         (&server.http(), 101),
     ] {
         let header = format!("Origin: {origin}\r\n");
         assert_eq!(http::upgrade(&server, &header).await.status, status, "{origin}");
     }
-    // What is no page says no origin.
+    // Clients other than browsers send no `Origin` header.
     assert_eq!(http::upgrade(&server, "").await.status, 101);
 }
 
@@ -182,7 +182,7 @@ async fn a_link_without_a_message_is_closed() {
     let server = Server::with(&["--first-message-ms", "300"]);
     let mut link = RawLink::upgrade(&server).await;
     let began = Instant::now();
-    // A ping is no message.
+    // A ping frame does not count as the first message.
     link.send_frame(FINAL | PING, b"").await;
     assert_eq!(link.close_code().await, Some(4003));
     assert!(began.elapsed() >= Duration::from_millis(290), "after {:?}", began.elapsed());
@@ -193,7 +193,7 @@ async fn one_message_is_enough_to_stay() {
     let server = Server::with(&["--first-message-ms", "300"]);
     let mut link = Client::new(&server).await;
     link.call("Ping", json!({})).await;
-    // Another link meets its deadline meanwhile, from a later start.
+    // A later connection times out, which proves that the first one's deadline has passed too.
     let mut silent = RawLink::upgrade(&server).await;
     assert_eq!(silent.close_code().await, Some(4003));
     link.call("Ping", json!({})).await;
@@ -245,7 +245,7 @@ async fn links_over_the_bound_are_refused_while_operators_are_served() {
     assert_eq!(http::get(&server, "/healthz").await.status, 200);
     assert_eq!(http::get_as_operator(&server, "/metrics").await.status, 200);
     first.leave(1000).await;
-    // The room is free when the server has noticed the end of the link.
+    // The slot is freed only once the server has noticed the closed connection.
     let deadline = Instant::now() + Duration::from_secs(10);
     while http::upgrade(&server, "").await.status != 101 {
         assert!(Instant::now() < deadline, "the room of a link that left is not given back");

@@ -21,7 +21,8 @@ const NAT: &str = "203.0.113.7";
 const ELSEWHERE: &str = "203.0.113.8";
 const TRUST: &str = "--trust-proxy=127.0.0.0/8";
 
-/// Each token is its subject. `ann` and `eve` are users, `app` is a back end and `root` an operator.
+/// Starts a server on which each token equals its subject. `ann` and `eve` are users, `app` is a back end and
+/// `root` an operator.
 fn start(flags: &[&str]) -> Server {
     let tokens = [
         ("ann", ""),
@@ -65,7 +66,8 @@ impl Session {
     }
 }
 
-/// Repeats a write until `limit`, which allows one per second, refuses it after `burst`.
+/// Repeats a write until it is rate-limited, and checks that `limit`, set to one per second, first admitted `burst`
+/// writes.
 async fn exhaust(
     server: &Server,
     (limit, burst): (&str, u64),
@@ -203,7 +205,7 @@ async fn claiming_a_client_id_does_not_spend_its_messages() {
 
 #[tokio::test]
 async fn a_client_restores_more_registrations_than_its_burst() {
-    // Eight of these nine registrations fit the burst.
+    // Only eight of the nine registrations below fit in the rate limit's burst.
     let config = format!("[auth]\n{}", table(&[("t", "ann")]));
     let mut server = Server::with_auth(&config, &[], &["--user-bytes-s=1024"]);
     let builder = rollcall_client::Client::builder().servers([server.url()]).token("t");
@@ -239,7 +241,7 @@ async fn pusher_sockets_of_an_address_share_their_limits() {
         assert!(reply["event"] == "pusher:pong" || reply["data"]["code"] == 4301, "{reply}");
         events += 1;
     }
-    // SDKs repeat a subscription only on a new connection, so a refused join closes the socket.
+    // Pusher SDKs repeat a subscription only on a new connection, so a refused join closes the socket.
     let (started, mut joins) = (Instant::now(), 0);
     let refused = loop {
         let mut socket = open().await;

@@ -15,14 +15,14 @@ use serde_json::{Value, json};
 
 const JOINS: &[&str] = &["user.connected"];
 
-/// A server with these tables, and a client that does not wait for readiness.
+/// Starts a server with these webhook tables, and connects a client without waiting for readiness.
 async fn start(tables: &str) -> (Server, Client) {
     let server = Server::with_auth(tables, &[], &["--heartbeat-ms", "120000"]);
     let client = Client::new(&server).await;
     (server, client)
 }
 
-/// Registers new users and returns the revisions.
+/// Registers `count` new users and returns their revisions.
 async fn join(server: &Server, count: usize) -> Vec<u64> {
     let (mut client, mut revisions) = (Client::new(server).await, Vec::new());
     for number in 0..count {

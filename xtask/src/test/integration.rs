@@ -8,17 +8,18 @@ use crate::workspace::Workspace;
 /// Runs the integration tests called `name`, of whichever packages have one.
 pub(super) fn integration_test(workspace: &Workspace, name: &str) -> Task {
     let mut variables = vec![("ROLLCALL_BIN", workspace.binary("debug").display().to_string())];
-    // Servers are waited for more than anything works. Browsers take all there is.
+    // Oversubscribe the cores, because tests mostly wait for servers. Browser tests already saturate the CPUs.
     if !in_browser(name) {
         let at_once = 2 * std::thread::available_parallelism().map_or(1, usize::from);
         variables.push(("RUST_TEST_THREADS", at_once.to_string()));
     }
     let task = Task::words(&format!("cargo test {PACKAGES} --test {name}"));
-    // Where there is no way to be root, the system may let its users do it, or the test says so.
+    // Without root or sudo, run the test anyway: the system may permit what it needs, and otherwise the test
+    // reports it.
     let Some(root) = needs_root(name).then(|| tools::root_prefix(&workspace.root)).flatten() else {
         return variables.into_iter().fold(task, |task, (name, value)| task.env(name, value));
     };
-    // Root may not get our variables.
+    // Pass the variables through `env`, because `sudo` may drop them.
     variables.extend(std::env::var("ROLLCALL_HUNT").map(|hunt| ("ROLLCALL_HUNT", hunt)));
     let mut runner: Vec<String> = root.split(' ').map(str::to_owned).collect();
     runner.push("env".to_owned());
@@ -26,8 +27,8 @@ pub(super) fn integration_test(workspace: &Workspace, name: &str) -> Task {
     task.arg("--config").arg(format!("target.'cfg(unix)'.runner={runner:?}"))
 }
 
-/// Runs tests of what clients may rely on once more, on gateways to a log that `keeper` keeps. `filters` say which, as
-/// tests are told.
+/// Reruns tests of client-visible behavior on gateways, with `keeper` as the log store. `filters` are passed to the
+/// test harness.
 pub(super) fn on_gateways(
     workspace: &Workspace,
     keeper: &str,
@@ -43,13 +44,13 @@ pub(super) fn on_gateways(
     test.args(filters.iter().copied())
 }
 
-/// Leaves out these.
+/// The test harness arguments that skip these tests.
 pub(super) fn without(names: impl IntoIterator<Item = &'static str>) -> Vec<&'static str> {
     names.into_iter().flat_map(|name| ["--skip", name]).collect()
 }
 
-/// Tests of `wire` and `clients` that do not run on gateways, and why; all others do. What is different there,
-/// docs/internals/gateways.md says.
+/// The `wire` and `clients` tests that are skipped on gateways, each with its reason. `docs/internals/gateways.md`
+/// describes how gateways differ.
 pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 18] = [
     ("arguments::", BEFORE_THE_LOG),
     ("attacks::", BEFORE_THE_LOG),
@@ -77,7 +78,7 @@ pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 18] = [
 const BEFORE_THE_LOG: &str = "all of it is done before a request gets that far";
 const WANTS_A_SECRET: &str = "one that other machines reach wants a secret and a URL";
 
-/// What is not done once more for PostgreSQL: it would find nothing that etcd does not.
+/// Tests that are not repeated on PostgreSQL, because they would find nothing that the run on etcd does not.
 pub(super) const ON_ETCD_ONLY: [&str; 13] = [
     "bursts::",
     "envelope::",
@@ -94,15 +95,16 @@ pub(super) const ON_ETCD_ONLY: [&str; 13] = [
     "threads::",
 ];
 
-/// Of the tests in browsers, which are slow, those whose pages speak with one another through the directory.
+/// The browser tests that also run on gateways. Browser tests are slow, so these are only the ones whose pages
+/// exchange events through the servers.
 pub(super) const IN_BROWSERS: [&str; 2] = ["examples::", "rooms::"];
 
-/// Whether a test mounts file systems and traces processes.
+/// Whether a test needs root, to mount file systems and trace processes.
 fn needs_root(name: &str) -> bool {
     matches!(name, "durability" | "prometheus")
 }
 
-/// Tests that drive a browser carry it in their name.
+/// Whether a test drives a browser, judging by its name.
 fn in_browser(name: &str) -> bool {
     name.contains("browser") || name.contains("end_to_end")
 }

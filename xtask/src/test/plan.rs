@@ -66,7 +66,7 @@ const LOWEST: u8 = 19;
 const WITH_BENCH: &str = "--workspace --exclude xtask --exclude rollcall-client-wasm \
     --no-default-features --features test-support";
 
-/// All steps in their order.
+/// All steps of `cargo xtask test`, in order.
 pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
     let mut steps = Vec::from(searches().map(|step| step.in_background(LOWEST)));
     steps.extend(installations());
@@ -84,7 +84,7 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
     steps.push(call(Clients, "dev smoke", &["web"], smoke::run));
     // Linters lock the `dev` build directory, so they start late, while the release build ends on one core.
     steps.extend(lints().into_iter().map(|step| step.in_background(LOW)));
-    // The only build with jemalloc, on which the memory limits depend.
+    // The release build is the only one with jemalloc, on which the memory limits depend.
     steps.push(call(Package, "wire on release", &["build"], |workspace| {
         dev::build_release(workspace)?;
         integration_test(workspace, "wire")
@@ -219,7 +219,7 @@ fn integration(name: &str) -> Step {
     })
 }
 
-/// What clients may rely on, once more with gateways.
+/// The steps that rerun the tests of client-visible behavior on gateways.
 fn with_gateways(workspace: &Workspace) -> [Step; 3] {
     let not_on_gateways = without(NOT_ON_GATEWAYS.map(|(name, _)| name));
     let not_again = [&not_on_gateways[..], &without(ON_ETCD_ONLY)].concat();

@@ -111,7 +111,7 @@ impl Ledger {
         self.messages.iter().filter(|it| it.waiting == self.recipients(it.sender)).count()
     }
 
-    /// Requires at least one delivery.
+    /// A quantile of the delivery latency, in milliseconds. Requires at least one delivery.
     pub(crate) fn latency_ms(&mut self, share: f64) -> f64 {
         f64::from(quantile(&mut self.latencies_us, share)) / 1e3
     }

@@ -192,7 +192,8 @@ fn measure(rows: &[&Row], about: &str, options: &mut Options) -> Result<Vec<Meas
     Ok(results)
 }
 
-/// Also returns the share of the CPUs that other processes used.
+/// Runs the plans, repeating them while other processes disturb the measurement. Also returns the share of the CPUs
+/// that other processes used.
 fn measure_undisturbed(plans: &[Plan], options: &mut Options) -> Result<(Vec<Outcome>, f64)> {
     loop {
         let lock = options.lock.as_ref().map(File::create).transpose()?;

@@ -1,14 +1,14 @@
-//! Whether somebody else uses the machine while something is measured: then it is no measurement.
+//! Detects CPU use by unrelated processes, which invalidates a measurement.
 
 use std::{fs, thread::available_parallelism, time::Instant};
 
 use rustix::process::getpgrp;
 
-/// How much processors have worked until some moment, in ticks of 10 ms.
+/// Cumulative CPU time at one instant, in ticks of 10 ms.
 pub(crate) struct Work {
     at: Instant,
     all: u64,
-    /// For this process and for all that it has started.
+    /// The ticks used by this process group and the children that it has reaped.
     ours: u64,
 }
 
@@ -17,13 +17,13 @@ impl Work {
         let stat = fs::read_to_string("/proc/stat").expect("this is Linux");
         let group = getpgrp().as_raw_pid().to_string();
         let entries = fs::read_dir("/proc").expect("this is Linux").flatten();
-        // Whatever ends meanwhile is counted by who has started it.
+        // The CPU time of a process that exits is added to its parent's, so it is still counted.
         let ours = entries.filter_map(|entry| fs::read_to_string(entry.path().join("stat")).ok());
         let ours = ours.filter_map(|stat| ticks_of(&stat, &group)).sum();
         Self { at: Instant::now(), all: busy(&stat), ours }
     }
 
-    /// Which share of all processors others have had since then.
+    /// The share of all CPUs that unrelated processes have used since this reading.
     pub(crate) fn share_of_others(&self) -> f64 {
         let now = Self::until_now();
         let others = (now.all - self.all).saturating_sub(now.ours - self.ours);
@@ -32,15 +32,15 @@ impl Work {
     }
 }
 
-/// All work of processors: that of users, of the system, and of interrupts.
+/// The total user, system and interrupt ticks in `/proc/stat`.
 fn busy(stat: &str) -> u64 {
     let fields = stat.lines().next().into_iter().flat_map(str::split_whitespace).skip(1);
     let ticks: Vec<u64> = fields.filter_map(|field| field.parse().ok()).collect();
-    // Between them: idle, and waiting for a disk.
+    // Skip the idle and iowait columns.
     ticks.iter().take(3).chain(ticks.iter().skip(5).take(2)).sum()
 }
 
-/// What a process of this group and those that it has waited for have worked.
+/// The CPU ticks of a process and its reaped children, if the process belongs to `group`.
 fn ticks_of(stat: &str, group: &str) -> Option<u64> {
     let fields: Vec<_> = stat.rsplit(") ").next()?.split_whitespace().collect();
     (*fields.get(2)? == group)

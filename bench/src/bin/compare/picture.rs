@@ -1,4 +1,4 @@
-//! Figures as a picture: a bar for everybody, in SVG that is read on light pages and dark ones.
+//! Draws the results as an SVG bar chart that is legible on light and dark backgrounds.
 
 use std::fmt::Write as _;
 
@@ -61,10 +61,10 @@ fn escaped(text: &str) -> String {
 }
 
 const WIDTH: u32 = 760;
-/// Where bars begin, and how long they are at most.
+/// The x coordinate where bars start. The next constant is their maximum length.
 const BEGIN: f64 = 270.0;
 const LONGEST: f64 = 410.0;
-/// Heights of a bar, and of what is above a block of them.
+/// The height of a bar's line. The next constant is the height of a group's heading.
 const BAR: u32 = 19;
 const ROW: u32 = 34;
 

@@ -7,7 +7,7 @@ use rollcall_loadgen::{Heard, Protocol};
 use crate::plan::Operation;
 
 pub(crate) const KEYS: u64 = 10_000;
-/// The same data as a Rollcall registration.
+/// A Redis value with the same data as a Rollcall registration.
 const VALUE: &str = r#"{"ip":"203.0.113.7","port":4711}"#;
 
 pub(crate) struct Redis {
@@ -57,7 +57,7 @@ impl Protocol for Redis {
             let error = Some(String::from_utf8_lossy(&came[..length]).trim().to_owned());
             return Ok(Some((length, Heard::Answer { number: None, error })));
         }
-        // The answer to a `WAIT` is heard once for each write that it stands for.
+        // A `WAIT` response is reported once for each write that it confirms.
         match self.waits.front_mut() {
             Some(_) if came[0] != b':' => Ok(Some((length, Heard::Other))),
             Some(writes @ 2..) => {
@@ -72,7 +72,7 @@ impl Protocol for Redis {
     }
 }
 
-/// How long the first reply is, if it is whole.
+/// The length of the first RESP reply, or `None` if it is incomplete.
 fn reply(came: &[u8]) -> Option<usize> {
     let line = came.iter().position(|byte| *byte == b'\n')? + 1;
     let number = || std::str::from_utf8(&came[1..line]).ok()?.trim().parse::<i64>().ok();

@@ -56,13 +56,13 @@ impl Servers {
         self.processes.iter().map(|(_, child)| child.id()).collect()
     }
 
-    /// The URLs of Rollcall's native protocol.
+    /// The servers' URLs for Rollcall's native protocol.
     pub(crate) fn urls(&self) -> Vec<String> {
         let scheme = if self.tls.is_some() { "wss" } else { "ws" };
         self.ports.iter().map(|port| format!("{scheme}://127.0.0.1:{port}/ws")).collect()
     }
 
-    /// Sends SIGKILL.
+    /// Kills a server with SIGKILL.
     pub(crate) fn kill(&mut self, server: usize) -> Result {
         let process = self.processes.iter_mut().find(|(port, _)| *port == self.ports[server]);
         Ok(process.expect("every port has a process").1.kill()?)
@@ -123,7 +123,7 @@ impl Servers {
         Ok(())
     }
 
-    /// A primary on the first port, and replicas on the others.
+    /// Starts a Redis primary on the first port, and replicas on the others.
     fn redis(&mut self, ports: &[u16]) -> Result {
         for &port in ports {
             let arguments = format!(
@@ -172,7 +172,7 @@ impl Servers {
         Ok(())
     }
 
-    /// One stream for all rooms, as large as Rollcall's default history.
+    /// Creates one JetStream stream for all rooms, as large as Rollcall's default history.
     fn create_stream(&mut self, plan: &Plan, port: u16) -> Result {
         let stream = json!({
             "name": "chat", "subjects": ["chat.*"], "storage": "memory",

@@ -11,9 +11,9 @@ use crate::{
 pub(crate) struct CpuMeter(Vec<(u32, Reading)>);
 
 struct Reading {
-    /// Exact, but covers only live threads.
+    /// CPU time per thread. Exact, but covers only live threads.
     threads_ns: BTreeMap<OsString, usize>,
-    /// Includes threads that have exited, but has an error of up to [`TICK_ERROR`].
+    /// CPU time of the whole process. Includes threads that have exited, but has an error of up to [`TICK_ERROR`].
     process: Duration,
 }
 

@@ -124,7 +124,7 @@ pub(crate) fn decode_stream(
     Ok(())
 }
 
-/// Not zero, which would let a server skip unmasking.
+/// The WebSocket masking byte. A zero mask would let a server skip unmasking.
 const MASK: u8 = 0x20;
 
 #[cfg(test)]

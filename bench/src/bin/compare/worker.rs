@@ -46,7 +46,7 @@ pub(crate) fn run(plans: &[Plan], directory: &Path) -> Result<Vec<Outcome>> {
             }
         }
         for worker in &mut workers {
-            // Fails for workers that have finished.
+            // Release the barrier. The write fails for workers that have finished.
             let _ = writeln!(worker.input);
         }
     }

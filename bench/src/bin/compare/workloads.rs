@@ -107,8 +107,8 @@ impl Run<'_> {
         ]))
     }
 
-    /// `control` are identical servers without users. Readings from before the users arrive would not do, because
-    /// garbage collectors release startup memory much later.
+    /// Measures the cost of idle users against `control`, identical servers without users. Readings from before the
+    /// users arrive would not do, because garbage collectors release startup memory much later.
     fn idle(&mut self, control: &[u32], barrier: Barrier<'_>) -> Result<Sample> {
         let Plan { users, duration, .. } = *self.plan;
         self.synchronize(barrier)?;
@@ -314,7 +314,7 @@ impl Run<'_> {
     }
 }
 
-/// Rooms take turns, and so do the members of each room.
+/// The user that sends in this turn. Rooms take turns, and so do the members of each room.
 const fn sender(plan: &Plan, turn: usize) -> usize {
     turn % plan.rooms() * plan.room_size() + turn / plan.rooms() % plan.room_size()
 }

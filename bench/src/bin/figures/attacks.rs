@@ -1,4 +1,5 @@
-//! What strangers who mean harm cost those who do not.
+//! Measures how attacks by unauthenticated clients affect the latency of legitimate clients and the server's
+//! memory.
 
 use std::time::Duration;
 
@@ -7,8 +8,8 @@ use tokio::time::sleep;
 
 use crate::bench::bench;
 
-/// For each attack: how much longer the slowest in a hundred of the others' requests take, and the most memory of
-/// the server, in megabytes. At first both without one.
+/// Returns the baseline p99 latency (ms) and server memory (MiB), then for each attack the p99 of legitimate
+/// requests relative to the baseline, and the memory.
 pub(crate) async fn measure() -> Vec<f64> {
     let target = Target::start(&[]);
     let servers = [target.server.url()];
@@ -31,7 +32,7 @@ pub(crate) async fn measure() -> Vec<f64> {
     values
 }
 
-/// How many come at once.
+/// The number of concurrent attackers.
 fn attackers(attack: Attack) -> usize {
     match attack {
         Attack::Greed => 1,

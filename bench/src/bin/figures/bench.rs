@@ -1,4 +1,4 @@
-//! The load generator: `rollcall bench`, as users have it.
+//! Runs the `rollcall bench` load generator as a subprocess and parses its report.
 
 use std::process::Stdio;
 
@@ -6,7 +6,7 @@ use rollcall_tests::server::{binary, new_directory, wrapped_command};
 use serde_json::Value;
 use tokio::process::Command;
 
-/// What a run of it found; times in milliseconds.
+/// The throughput and latency of one `rollcall bench` run. Latencies are in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Found {
     pub(crate) per_second: f64,
@@ -14,7 +14,8 @@ pub(crate) struct Found {
     pub(crate) p99: f64,
 }
 
-/// Runs it with these flags; links go to these servers in turn. It ends when this is dropped.
+/// Runs `rollcall bench` with `flags`, spreading connections round robin over `servers`. Dropping the future kills
+/// the process.
 pub(crate) async fn bench(servers: &[String], flags: &str) -> Found {
     let directory = new_directory();
     let mut command = Command::from(wrapped_command(&binary(), directory.path(), &[]));
@@ -31,9 +32,9 @@ pub(crate) async fn bench(servers: &[String], flags: &str) -> Found {
     Found { per_second: number(&found["per_second"]), p50: latency("p50"), p99: latency("p99") }
 }
 
-/// Many clients that want numbers: 64 links with 16 requests under way on each, which is the default.
+/// Flags for requesting sequence numbers at the default load: 64 connections with 16 requests in flight on each.
 pub(crate) const NUMBERS: &str = "--workload sequence";
-/// As many whose users come and go.
+/// Flags for registering and unregistering users at the default load.
 pub(crate) const USERS: &str = "--workload connect";
-/// One client that waits for each number.
+/// Flags for a single client that requests one sequence number at a time.
 pub(crate) const ONE_CLIENT: &str = "--workload sequence --connections 1 --in-flight 1";

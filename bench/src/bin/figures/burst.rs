@@ -46,13 +46,13 @@ pub(crate) const FIGURE: Figure = Figure {
     measure: |_| measure().boxed_local(),
 };
 
-/// How long all of a burst may take to be served.
+/// The time allowed for serving all clients of a burst.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// How long it is waited after a burst: what it did to the servers may show late.
+/// How long to wait after a burst, since its effects on the servers may be delayed.
 const AFTER: Duration = Duration::from_secs(3);
-/// Programs of others for each processor.
+/// Competing busy threads per CPU.
 const OTHERS: usize = 10;
-/// Clients that are there while others want the processors.
+/// The number of clients connected while the busy threads run.
 const THERE: u64 = 300;
 
 async fn measure() -> Vec<f64> {
@@ -98,7 +98,7 @@ async fn happens(
     ([half, all], (changes.epochs + found.lost() > 0).then_some(line))
 }
 
-/// Threads that compute for nothing until this is dropped.
+/// Threads that burn CPU time until this value is dropped.
 struct Others(Arc<AtomicBool>);
 
 impl Others {
@@ -123,13 +123,13 @@ impl Drop for Others {
     }
 }
 
-/// What the servers say that has happened to them.
+/// The highest epoch and the number of peer connections opened, from the servers' metrics.
 struct Counts {
     epoch: u64,
     links: f64,
 }
 
-/// How often a leader was replaced, and a link between servers.
+/// The number of new epochs and new peer connections between two readings.
 struct Changes {
     epochs: u64,
     links: f64,
@@ -160,16 +160,16 @@ impl std::fmt::Display for Changes {
     }
 }
 
-/// What befell clients.
+/// Counters for the outcomes of the clients' connections and requests.
 #[derive(Clone, Debug, Default)]
 struct Found {
-    /// How many are registered now.
+    /// The number of currently registered clients.
     served: u64,
-    /// Links that ended after they were open, by what the server said.
+    /// Established connections that closed, by close code or error.
     ended: BTreeMap<String, u64>,
-    /// Connections that became no link, by what was wrong.
+    /// Failed connection attempts, by error.
     refused: BTreeMap<String, u64>,
-    /// Requests that were to be sent again.
+    /// Requests that got an error response and were retried.
     put_off: u64,
 }
 
@@ -189,7 +189,7 @@ impl std::fmt::Display for Found {
     }
 }
 
-/// Clients that link at the same moment, each to one server, register, and stay.
+/// Clients that connect simultaneously, each to one server, then register and stay connected.
 struct Crowd {
     began: Instant,
     found: Arc<Mutex<Found>>,
@@ -215,7 +215,7 @@ impl Crowd {
         Self { began: Instant::now(), found, over, clients }
     }
 
-    /// Waits until so many are registered; says how long that took.
+    /// Waits until `count` clients are registered, and returns the time since the burst began.
     async fn served(&self, count: u64) -> Duration {
         loop {
             let found = self.found.lock().expect(NO_PANIC).clone();
@@ -239,7 +239,7 @@ impl Crowd {
     }
 }
 
-/// Links to a server and registers, again and again with longer pauses until that lasts.
+/// Connects and registers, and reconnects with exponential backoff after any failure.
 async fn stay(number: u64, server: SocketAddr, found: &Mutex<Found>) {
     let id = random_client_id();
     let mut chance = Chance::new(number);
@@ -270,7 +270,7 @@ async fn link(server: SocketAddr) -> Result<Link, String> {
     upgraded.map(|(link, _)| link).map_err(|error| error.to_string())
 }
 
-/// Registers, and answers pings until the link ends; says how it did.
+/// Registers, then answers pings until the connection closes. Returns the close code or error.
 async fn take_part(link: &mut Link, client: &str, found: &Mutex<Found>) -> String {
     let request = |id: u64, kind: &str, payload: Value| {
         let origin = format!("client/{client}");
@@ -294,7 +294,7 @@ async fn take_part(link: &mut Link, client: &str, found: &Mutex<Found>) -> Strin
                     served = true;
                     found.lock().expect(NO_PANIC).served += 1;
                 } else if reply["type"] == "Error" {
-                    // The server is asked again, as clients do.
+                    // Retry the request, as real clients do.
                     found.lock().expect(NO_PANIC).put_off += 1;
                     sleep(AGAIN).await;
                     due.push(requests[usize::from(reply["id"] == 2)].clone());
@@ -312,8 +312,8 @@ async fn take_part(link: &mut Link, client: &str, found: &Mutex<Found>) -> Strin
     end
 }
 
-/// How long a client waits before it asks again.
+/// The delay before a client retries a request.
 const AGAIN: Duration = Duration::from_millis(300);
-/// How long a client waits until it is linked.
+/// The timeout for opening a connection.
 const ANSWER: Duration = Duration::from_secs(10);
 const NO_PANIC: &str = "nobody panics with it";

@@ -1,5 +1,5 @@
-//! A client that is linked to several servers at once and moves on at once: it measures what servers do,
-//! not what the client library makes of it.
+//! A minimal client that connects to several servers and fails over immediately, so that measurements reflect the
+//! servers and not the client library.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-/// One client id with a link to each of some servers.
+/// One session with a connection to each of several servers.
 #[derive(Debug)]
 pub(crate) struct Client {
-    /// Those that have not ended. The first one takes the next request.
+    /// The open connections. The next request goes to the first.
     links: Vec<Link>,
     last_id: u64,
 }
 
 impl Client {
-    /// Opens links to these servers, all of which have to be ready.
+    /// Connects to these servers, which must all be ready.
     pub(crate) async fn open(places: &[Place]) -> Self {
         let id = random_client_id();
         let mut links = Vec::new();
@@ -33,7 +33,7 @@ impl Client {
         Self { links, last_id: HELLO }
     }
 
-    /// Sends a request to one server after the other until it is answered.
+    /// Sends a request, retrying on each server in turn until it succeeds.
     pub(crate) async fn ask(&mut self, kind: &str, payload: &Value) {
         self.last_id += 1;
         let mut refused = 0;
@@ -47,13 +47,14 @@ impl Client {
             self.links.rotate_left(1);
             refused += 1;
             if refused >= self.links.len() {
-                // All are out of order: asking without a pause would only heat the machine.
+                // Every server has refused the request, so pause instead of spinning.
                 sleep(PAUSE).await;
             }
         }
     }
 
-    /// Waits for the answer as long as the first server is worth it; if it is not, another one is first now.
+    /// Waits for the response to the last request. Returns `None`, with another connection in front, if the current
+    /// server times out, announces its shutdown or disconnects.
     async fn answer(&mut self) -> Option<Value> {
         let patience = if self.links.len() > 1 { PATIENCE } else { rollcall_tests::PATIENCE };
         let patience = Instant::now() + patience;
@@ -79,16 +80,16 @@ impl Client {
     }
 }
 
-/// Asks a server that may not listen yet, or not serve yet, until it answers.
+/// Repeats a request until a starting server responds without an error.
 pub(crate) async fn first_answer(place: Place, kind: &str, payload: &Value) {
     while ask_once(place, kind, payload).await.is_none_or(|reply| reply["type"] == "Error") {
         sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// The number of the first request on each link.
+/// The request id of the `Hello` on each connection.
 const HELLO: u64 = 1;
-/// How long one server may take before the next one is asked too.
+/// How long to wait for one server before also sending the request to the next.
 const PATIENCE: Duration = Duration::from_millis(50);
-/// How long to wait once all servers have refused.
+/// The delay between retries once all servers have refused a request.
 const PAUSE: Duration = Duration::from_millis(2);

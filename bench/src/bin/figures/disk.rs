@@ -1,4 +1,4 @@
-//! What it costs to keep the state on disk.
+//! Measures the cost of storing the state on disk.
 
 use std::{
     fs,
@@ -38,22 +38,22 @@ pub(crate) async fn against_memory(run: usize) -> Vec<f64> {
     values
 }
 
-/// Measures two sets of servers one after the other, the second one first in every other run.
+/// Runs a load against each of two clusters, reversing their order in every other run.
 async fn in_turn(run: usize, servers: &[Vec<String>], load: &str) -> [Found; 2] {
     for servers in servers {
-        // So that all is in place.
+        // Warm up.
         bench(servers, &format!("{load} --seconds 1")).await;
     }
     let mut found = [Found::default(); 2];
     for which in [run % 2, 1 - run % 2] {
-        // Servers finish what they do after load.
+        // Let the servers finish background work from the previous load.
         sleep(Duration::from_millis(500)).await;
         found[which] = bench(&servers[which], &format!("{load} --seconds 3")).await;
     }
     found
 }
 
-/// How long the disk takes to append 4 KiB and sync them (fdatasync), the median in milliseconds.
+/// The median time to append 4 KiB to a file and `fdatasync` it, in milliseconds.
 fn append() -> f64 {
     let file = tempfile::tempfile().expect("the folder is writable");
     file.write_all_at(&[0; BLOCKS * BLOCK], 0).expect("the disk has room");
@@ -69,10 +69,10 @@ fn append() -> f64 {
     ms(took[BLOCKS / 2])
 }
 
-/// What requests feel of a snapshot with a million users, how much room it all takes, and how long a start
-/// takes then.
+/// With a million users, measures the effect of a snapshot on request latency, the peak disk usage and the restart
+/// time.
 pub(crate) async fn million_users() -> Vec<f64> {
-    // Users outlive the links that registered them.
+    // A long grace period keeps users registered after their connections close.
     let mut server = Server::keeping(Keeps::OnDisk, &["--session-grace-ms", "3600000"]);
     let servers = [server.url()];
     bench(&servers, "--workload lookup --users 1000000 --connections 128 --seconds 1").await;
@@ -104,17 +104,17 @@ pub(crate) async fn million_users() -> Vec<f64> {
     values
 }
 
-/// A server's data folder, at which is looked again and again.
+/// Polls a server's data directory for snapshots and disk usage.
 #[derive(Debug)]
 struct Folder {
     path: PathBuf,
-    /// The most room it took, and the longest snapshot, bytes.
+    /// The peak disk usage of the directory, in bytes. The next field is the size of the largest snapshot.
     most: u64,
     longest: u64,
 }
 
 impl Folder {
-    /// Has numbers handed out until the journal is so long that a snapshot is begun.
+    /// Requests sequence numbers until the journal is long enough to trigger a snapshot.
     async fn snapshot_begins(&mut self, servers: &[String]) {
         let last = self.is_quiet().await;
         let begins = async {
@@ -128,7 +128,7 @@ impl Folder {
         }
     }
 
-    /// Waits until no snapshot is being written, and says which is there.
+    /// Waits until no snapshot is being written, and returns the name of the existing one, if any.
     async fn is_quiet(&mut self) -> Vec<String> {
         loop {
             let snapshots = self.snapshots();
@@ -139,11 +139,12 @@ impl Folder {
         }
     }
 
-    /// The names of the snapshots in order: more than one while one is written.
+    /// Returns the sorted names of the snapshot files and updates the peak sizes. There are several files while a
+    /// snapshot is being written.
     fn snapshots(&mut self) -> Vec<String> {
         let (mut snapshots, mut room) = (Vec::new(), 0);
         for entry in fs::read_dir(&self.path).expect("the server has a folder").flatten() {
-            // A file may go at any time.
+            // The server may delete a file at any time.
             let Ok(metadata) = entry.metadata() else { continue };
             room += metadata.blocks() * 512;
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -160,5 +161,5 @@ impl Folder {
 
 const POLL: Duration = Duration::from_millis(5);
 const BLOCK: usize = 4096;
-/// How often it is appended: 4 MiB.
+/// The number of appended blocks, 4 MiB in total.
 const BLOCKS: usize = 1024;

@@ -1,4 +1,5 @@
-//! What others feel while a server is drained of thousands of clients, and while these come back.
+//! Measures the latency of other clients while a server is drained of thousands of clients, and while those
+//! reconnect.
 
 use std::{ops::Range, process::Stdio, time::Duration};
 
@@ -15,7 +16,8 @@ use tokio::{
 
 use crate::others::ask_now_and_then;
 
-/// Has the leader drained, and starts it again.
+/// Drains the leader and restarts it. Returns the number of clients, the p99 before, and the relative p99 during
+/// and after the drain.
 pub(crate) async fn measure() -> Vec<f64> {
     sockets_for(CLIENTS, 1);
     let mut cluster = Cluster::direct(3, Keeps::OnDisk).await;
@@ -30,7 +32,7 @@ pub(crate) async fn measure() -> Vec<f64> {
     ask_now_and_then(&cluster, &others, WARM).await;
     let before = ask_now_and_then(&cluster, &others, CALM).await;
 
-    // As many a second as if all were there.
+    // Scale the duration so that a smaller crowd is drained at the same rate as the full one.
     let over = OVER * size as u32 / CLIENTS as u32;
     let (url, over_ms) = (cluster.url(drained), format!("{}ms", over.as_millis()));
     let command = Running::start(&["drain", "--over", &over_ms, "--server", &url]);
@@ -45,8 +47,8 @@ pub(crate) async fn measure() -> Vec<f64> {
     vec![size as f64, before, during / before, after / before]
 }
 
-/// Starts a process with a part of the crowd, and waits until all of them are there. None may have as many sockets as all
-/// of them need.
+/// Starts a child process with a share of the clients, and waits until they have all joined. A single process may
+/// not open enough sockets for all clients.
 async fn begin(seeds: &[String], part: Range<u64>) -> Child {
     let program = std::env::current_exe().expect("a program knows its own path");
     let mut command = Command::new(program);
@@ -58,7 +60,7 @@ async fn begin(seeds: &[String], part: Range<u64>) -> Child {
     process
 }
 
-/// Is a part of the crowd until its standard input ends: each is in a room of ten, and only listens.
+/// The child process: keeps its clients idle in rooms of ten until standard input closes.
 pub(crate) async fn be_there(who_and_where: &str) {
     sockets_for(PART, SOCKETS_EACH);
     let mut parts = who_and_where.split(',');
@@ -68,7 +70,7 @@ pub(crate) async fn be_there(who_and_where: &str) {
     let come = async |person: u64| {
         let client = loop {
             let client = Client::builder().servers(seeds.clone()).timeout(PATIENCE).connect().await;
-            // A busy machine may keep somebody waiting for too long.
+            // Retry, because connecting may time out on a busy machine.
             if let Ok(client) = client {
                 break client;
             }
@@ -80,12 +82,12 @@ pub(crate) async fn be_there(who_and_where: &str) {
     let there: Vec<(Client, Room)> =
         stream::iter(people).map(come).buffer_unordered(AT_ONCE).collect().await;
     rollcall_tests::say("");
-    // An error ends it as well.
+    // A read error also ends the wait.
     let _ = stdin().read_u8().await;
     drop(there);
 }
 
-/// Waits until a server has a link of each of so many.
+/// Waits until server `id` has at least `size` connections.
 async fn are_linked(cluster: &Cluster, id: u64, size: u64) {
     eventually("all are linked", async || {
         let links = Metrics::of(cluster.server(id)).await.value("rollcall_connections") as u64;
@@ -95,15 +97,15 @@ async fn are_linked(cluster: &Cluster, id: u64, size: u64) {
 }
 
 const CLIENTS: u64 = 20_000;
-/// How many of them share a process.
+/// Clients per child process.
 const PART: u64 = 5_000;
-/// Each client has a link to each server.
+/// Each client connects to all three servers.
 const SOCKETS_EACH: u64 = 3;
-/// Links that a server has room for beside theirs.
+/// Connections left free on each server for other clients.
 const SPARE: u64 = 100;
 const AT_ONCE: usize = 8;
 const PATIENCE: Duration = Duration::from_secs(60);
 const WARM: Duration = Duration::from_secs(5);
 const CALM: Duration = Duration::from_secs(20);
-/// As long as the drain takes, and then as long as clients come back.
+/// The duration of the drain, and of the reconnection phase after it.
 const OVER: Duration = Duration::from_secs(60);

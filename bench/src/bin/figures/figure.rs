@@ -1,7 +1,7 @@
-//! The list of all figures: what each measures, in words and in numbers, and what these should be.
+//! The list of all benchmarks ("figures"), with their descriptions, result rows and target values.
 //!
-//! To measure something new, add it to [`FIGURES`], with a function that does it once and gives a number
-//! for each row. Those of servers that fail are in [`crate::outage`], those of the disk in [`crate::disk`].
+//! To add a benchmark, extend [`FIGURES`] with a function that runs it once and returns a value for each row. The
+//! failover benchmarks are in [`crate::outage`], and the disk benchmarks in [`crate::disk`].
 
 use futures::{FutureExt as _, future::LocalBoxFuture};
 use rustix::process::Signal;
@@ -12,19 +12,20 @@ use crate::{
     revocations, scale, store, webhooks, writes,
 };
 
-/// Something to measure.
+/// One benchmark.
 pub(crate) struct Figure {
-    /// What the command line calls it.
+    /// The benchmark's name on the command line.
     pub(crate) name: &'static str,
-    /// What is done.
+    /// A description of the setup and the load.
     pub(crate) what: &'static str,
-    /// The numbers that come of it.
+    /// The values that the benchmark reports.
     pub(crate) rows: &'static [Row],
-    /// Does it once, and gives a number for each row; panics where it cannot. Runs count from 0 on.
+    /// Runs the benchmark once and returns a value for each row. Takes the zero-based run number, and panics on
+    /// failure.
     pub(crate) measure: fn(usize) -> LocalBoxFuture<'static, Vec<f64>>,
 }
 
-/// A number that a figure gives.
+/// One value that a benchmark reports.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row {
     pub(crate) what: &'static str,
@@ -32,7 +33,7 @@ pub(crate) struct Row {
     pub(crate) aim: Aim,
 }
 
-/// What the median should be, if that was ever said.
+/// The target for a row's median, if it has one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Aim {
     None,
@@ -54,7 +55,7 @@ impl Row {
     }
 }
 
-/// All figures, in the order in which they are measured.
+/// All benchmarks, in the order in which they run.
 pub(crate) const FIGURES: &[Figure] = &[
     Figure {
         name: "leader-killed-relayed",
@@ -430,7 +431,7 @@ const LEADER_KILLED: Outage =
     Outage { signal: Signal::KILL, to: Role::Leader, writers: 1, at: Role::Follower };
 const SHUTDOWN: Outage = Outage { signal: Signal::TERM, ..LEADER_KILLED };
 
-/// What [`outage::measure`] gives: two numbers of those who write, if anybody does, and two of readers.
+/// The rows of [`outage::measure`]: two for writers, if there are any, and two for readers.
 const NEXT_WRITE: Row = row("from the signal to the answer of the next write", "ms");
 const NO_WRITE: Row = row("longest time without an answered write", "ms");
 const NEXT_READ: Row = row("from the signal to the answer of the next read", "ms");

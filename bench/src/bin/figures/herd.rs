@@ -35,16 +35,16 @@ pub(crate) const FIGURE: Figure = Figure {
     measure: |_| measure().boxed_local(),
 };
 
-/// Each client has a link to each of three servers.
+/// Each client connects to all three servers.
 const SOCKETS_EACH: u64 = 3;
 const SURVIVORS: [u64; 2] = [2, 3];
 /// Whom the herd watches.
 const NEWS: &str = "news";
-/// How long the server is gone: a client that hurried would be back at once.
+/// How long the server stays down. It is short enough that clients without jitter would all return at once.
 const DOWN: Duration = Duration::from_millis(300);
-/// What the clients spread their return over, but for the shortest delay: their longest one.
+/// The clients' maximum reconnect delay, over which their reconnects are spread.
 const SPREAD: Duration = Duration::from_secs(5);
-/// Between two looks at how many are back.
+/// The interval for polling the server's connection count.
 const LOOK: Duration = Duration::from_millis(50);
 
 async fn measure() -> Vec<f64> {
@@ -80,14 +80,14 @@ async fn measure() -> Vec<f64> {
     vec![size as f64, half, all, before, down, returning]
 }
 
-/// Waits until each of the herd is told of one change.
+/// Waits until every client has received one event.
 async fn told(herd: &mut [(Client, Watch)]) {
     let each = herd.iter_mut().map(|(_, watch)| watch.next());
     let told = within("news for all", join_all(each)).await;
     assert!(told.iter().all(Option::is_some), "a watch has ended");
 }
 
-/// Waits until server 1 has a link of each of so many; returns how many there were when.
+/// Waits until server 1 has at least `size` connections. Returns the time and connection count of each poll.
 async fn back(cluster: &Cluster, size: u64) -> Vec<(Instant, u64)> {
     let mut looks = Vec::new();
     eventually("all have a link", async || {
@@ -115,7 +115,7 @@ fn judge(arrivals: &[(Instant, u64)], size: u64) -> [f64; 2] {
     for (at, (from, before)) in arrivals.iter().enumerate() {
         for (to, count) in &arrivals[at..] {
             let took = (*to - *from).as_secs_f64() / SPREAD.as_secs_f64();
-            // Links may also end while they are counted.
+            // The count can fall, because connections may also close.
             let came = share(count.saturating_sub(*before));
             assert!(came <= 0.34 + 2.0 * took, "too many at once; when and how many: {each:?}");
         }

@@ -57,7 +57,7 @@ pub(crate) async fn events() -> Vec<f64> {
         events.0
     }))
     .await;
-    // These open last, because they answer pings only while they are read.
+    // Open the WebSockets last, because they answer pings only while they are read.
     let mut sockets = join_all(servers().map(async |server| {
         let mut socket = Socket::open(server).await;
         socket.call("Subscribe", r#"{"room":"a","messages":0}"#, 1, "\"Subscribed\"").await;
@@ -97,7 +97,7 @@ pub(crate) async fn pages() -> Vec<f64> {
     };
     let mut ratios = Vec::new();
     for index in 0..2 {
-        // Both run at once, so that other load on the machine affects them alike.
+        // Measure both clusters at once, so that other load on the machine affects them alike.
         let (large, small) = tokio::join!(cost(&large, index), cost(&small, index));
         ratios.push(large / small);
     }

@@ -1,7 +1,7 @@
-//! `cargo xtask figures`: measures real servers, as their clients see them.
+//! `cargo xtask figures`: benchmarks real servers from their clients' point of view.
 //!
-//! Owns the command line and the course of a measurement. It reports and never judges: that a machine
-//! is slow is no failure. To measure something new, add it to the list in [`figure`].
+//! This module parses the command line and runs the benchmarks listed in [`figure`]. A missed target is reported
+//! but is not a failure, because the machine may be slow.
 
 mod attacks;
 mod bench;
@@ -32,23 +32,23 @@ use tokio::time::timeout;
 
 use figure::{FIGURES, Figure};
 
-/// Measures how long clients are not served when a server fails, and what it costs to keep the state on disk.
+/// Measure failover time, the cost of disk storage and other properties of real servers
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask figures", after_help = NOTES)]
 struct Options {
-    /// Only the figures whose name contains one of these, such as `disk` or `killed`
+    /// Run only the figures whose name contains one of these, such as `disk` or `killed`
     #[arg(value_name = "NAME", value_parser = part_of_a_name)]
     names: Vec<String>,
-    /// How often each is measured
+    /// Measure each figure this many times
     #[arg(long, value_name = "COUNT", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     runs: u16,
-    /// A folder on the disk to be measured, with 1 GB free [default: where cargo puts what it builds]
+    /// Store the servers' data in this directory, which needs 1 GB of space [default: the build directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Be clients of these servers, for a figure
+    /// Run as a child process that holds clients for the drain benchmark
     #[arg(long, hide = true)]
     crowd: Option<String>,
-    /// Say exactly what each figure measures, and measure nothing
+    /// Describe what each figure measures, without measuring
     #[arg(long)]
     list: bool,
 }
@@ -73,7 +73,7 @@ async fn main() -> ExitCode {
         drain::be_there(&crowd).await;
         return ExitCode::SUCCESS;
     }
-    // What was started ends with what is dropped here.
+    // On an interrupt, dropping the `run` future stops the processes that it started.
     tokio::select! {
         code = run(options) => code,
         () = interrupted() => ExitCode::from(130),
@@ -94,14 +94,14 @@ async fn run(options: Options) -> ExitCode {
     let built = program.parent().expect("a program lies in a folder");
     let dir = std::path::absolute(dir.as_deref().unwrap_or(built));
     let dir = dir.expect("there is a working directory");
-    // Whatever servers keep goes there.
+    // Servers create their data directories under the temporary directory.
     tempfile::env::override_temp_dir(&dir).expect("nobody has done so before");
     say(format_args!("{}; data in {}\n", report::machine(), dir.display()));
     let mut failed = false;
     for figure in figures {
         let mut measured = Vec::new();
         for run in 0..runs.into() {
-            // What goes wrong in a run panics, which says what it was.
+            // A failed run panics, and the panic message reports the cause.
             let run =
                 AssertUnwindSafe(timeout(PATIENCE, (figure.measure)(run))).catch_unwind().await;
             if matches!(run, Ok(Err(_))) {

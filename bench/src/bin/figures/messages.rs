@@ -1,4 +1,4 @@
-//! What it costs to keep what is said, and what a loud room costs those who are not in it.
+//! Measures the cost of message retention and fan-out, and the effect of a busy room on unrelated clients.
 
 use std::{
     fs,
@@ -26,22 +26,23 @@ use tokio::{
 
 use crate::{bench::bench, client::first_answer, others::ask_now_and_then, outage::ms};
 
-/// The largest message, about.
+/// Roughly the maximum message size.
 const TEXT_BYTES: usize = 16_000;
-/// So many fill a room, and so many rooms all there is.
+/// The number of messages that fill a room's history. `ROOMS` full rooms reach the total retention limit.
 const OF_A_ROOM: usize = 66;
 const ROOMS: usize = 66;
-/// What one may say at once.
+/// Messages per sender, just within the burst of the rate limit.
 const BURST: usize = 198;
 const SPEAKERS: usize = 50;
-/// How long others ask.
+/// The duration of each latency measurement.
 const TIME: Duration = Duration::from_secs(4);
 const AT_ONCE: u64 = 200;
 const ROOM_SIZES: [u32; 3] = [10, 1000, 9000];
 const SECONDS: f64 = 5.0;
 const SHUTDOWN: Duration = Duration::from_secs(1);
 
-/// Memory, room on disk and start of a server that keeps nothing, and then as much as it may.
+/// Measures the memory, disk usage and restart time of a server with no retained messages, and then with a full
+/// history.
 pub(crate) async fn kept() -> Vec<f64> {
     let mut server = Server::keeping(Keeps::OnDisk, &["--session-grace-ms", "3600000"]);
     let mut values = figures(&mut server).await;
@@ -64,7 +65,8 @@ pub(crate) async fn kept() -> Vec<f64> {
     values
 }
 
-/// Megabytes of memory, megabytes of its folder, and how long it takes to answer after it was killed.
+/// Returns the server's memory (MiB), the size of its data directory (MiB), and the time from a restart after
+/// SIGKILL to the first response (ms).
 async fn figures(server: &mut Server) -> Vec<f64> {
     let memory = server.resident_kib() as f64 / 1024.0;
     let folder = bytes_of(&server.data_dir()) as f64 / f64::from(1 << 20);
@@ -81,8 +83,8 @@ fn bytes_of(folder: &Path) -> u64 {
     files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
 }
 
-/// What others feel of a room in which many say as much as they may, and how often the leader changes. Those who speak
-/// leave the processors to the servers and to the others, as if they had machines of their own.
+/// Measures the latency of unrelated clients, and counts leader changes, while many clients publish to one room at
+/// the rate limit. The senders run at the lowest CPU priority, as if they had their own machines.
 pub(crate) async fn loud_room() -> Vec<f64> {
     let cluster = Cluster::direct(3, Keeps::Memory).await;
     ask_now_and_then(&cluster, &[1, 2, 3], TIME).await;
@@ -90,7 +92,7 @@ pub(crate) async fn loud_room() -> Vec<f64> {
     let epoch = async || cluster.status(1).await.expect("it answers")["epoch"].as_u64();
     let (before, said) = (epoch().await, Arc::new(AtomicU64::new(0)));
     let mut elsewhere = tokio::runtime::Builder::new_multi_thread();
-    // To be nicer needs no permission.
+    // Lowering the priority needs no privileges.
     elsewhere.worker_threads(2).on_thread_start(|| _ = setpriority_process(None, 19));
     let elsewhere = elsewhere.enable_all().build().expect("there are threads");
     for speaker in 0..SPEAKERS {
@@ -100,21 +102,21 @@ pub(crate) async fn loud_room() -> Vec<f64> {
         elsewhere.spawn(speak(client, name, Arc::clone(&said)));
     }
     let first = ask_now_and_then(&cluster, &[1, 2, 3], TIME).await;
-    // From then on they say as much as they may in the mean.
+    // Wait until the senders have used up their bursts and are held to the sustained rate.
     while said.load(Ordering::Relaxed) < AT_ONCE * SPEAKERS as u64 {
         sleep(Duration::from_millis(10)).await;
     }
     let (begun, until_then) = (Instant::now(), said.load(Ordering::Relaxed));
     let later = ask_now_and_then(&cluster, &[1, 2, 3], TIME).await;
     let rate = (said.load(Ordering::Relaxed) - until_then) as f64 / begun.elapsed().as_secs_f64();
-    // They end before the servers do: a call without an answer would end this program.
+    // Stop the senders before the servers, because an unanswered request would end this program.
     let ended = spawn_blocking(move || elsewhere.shutdown_timeout(SHUTDOWN)).await;
     ended.expect("to end a runtime does not fail");
     let changes = epoch().await.zip(before).map_or(f64::NAN, |(now, before)| (now - before) as f64);
     vec![alone, first / alone, rate, later, later / alone, changes]
 }
 
-/// Says the largest messages, each as soon as the one before was said.
+/// Sends messages of the maximum size, each as soon as the previous one is acknowledged.
 async fn speak(mut client: Client, name: String, said: Arc<AtomicU64>) {
     let text = "x".repeat(TEXT_BYTES);
     loop {
@@ -123,7 +125,7 @@ async fn speak(mut client: Client, name: String, said: Arc<AtomicU64>) {
     }
 }
 
-/// What it costs to bring a message to a room of each size, beside a change of who is there.
+/// Measures the CPU time per delivered message for each room size, and compares it with that of a presence event.
 pub(crate) async fn fan_out() -> Vec<f64> {
     let mut found = Vec::new();
     for members in ROOM_SIZES {

@@ -1,4 +1,4 @@
-//! What others feel of a crowd that the same servers have: they ask now and then.
+//! Measures the latency of a few lightly loaded clients while the same servers handle other load.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::outage::ms;
 
-/// Has some clients of these servers look each other up and change their registration, one or the other every few
-/// milliseconds, for so long: under how many milliseconds 99 of 100 answers stay.
+/// Runs clients that alternate between a registration and a lookup every few milliseconds for `time`. Returns their
+/// p99 latency in milliseconds.
 pub(crate) async fn ask_now_and_then(cluster: &Cluster, servers: &[u64], time: Duration) -> f64 {
     let ask = |other: usize| async move {
         let mut client = Client::new(cluster.server(servers[other % servers.len()])).await;

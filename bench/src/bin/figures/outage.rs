@@ -1,4 +1,4 @@
-//! How long clients are not served when something happens to one of three servers in memory.
+//! Measures how long clients go unserved when one of three in-memory servers is killed, paused or shut down.
 
 use std::{cell::OnceCell, time::Duration};
 
@@ -15,41 +15,42 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{Client, first_answer};
 
-/// What happens, and who writes meanwhile. A client of each other server reads.
+/// A failure scenario and the writers that run during it. Each surviving server also has one reading client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outage {
-    /// What one server gets.
+    /// The signal to send to the server in the role `to`.
     pub(crate) signal: Signal,
     pub(crate) to: Role,
     /// The number of writing clients. Each is connected to all servers.
     pub(crate) writers: usize,
-    /// The server at which they write.
+    /// The server that the writers use first.
     pub(crate) at: Role,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
     Leader,
-    /// One follower or the other in turn, so that it is the next leader in half of the runs.
+    /// Alternates between the two followers, so that it is the next leader in half of the runs.
     Follower,
 }
 
-/// When the signal was sent, and when the process was gone or had stopped.
+/// When the signal was sent, and when the process had exited or stopped.
 #[derive(Clone, Copy, Debug)]
 struct Hurt {
     began: Instant,
     done: Instant,
 }
 
-/// When a client's requests were sent and answered, one after another.
+/// The send and response times of one client's consecutive requests.
 #[derive(Debug)]
 struct Course {
     answers: Vec<(Instant, Instant)>,
     hurt: Hurt,
 }
 
-/// From the signal to the answer of the next write, and the longest time without one, if anybody writes;
-/// from the signal to the answer of the next read, and the longest wait for one. In milliseconds.
+/// Runs one outage. Returns, in milliseconds: the time from the signal to the next write's response and the longest
+/// gap between writes (both only if there are writers), then the time to the next read's response and the longest
+/// read latency.
 pub(crate) async fn measure(run: usize, outage: Outage) -> Vec<f64> {
     let mut cluster = Cluster::direct(3, Keeps::Memory).await;
     let leader = cluster.leader().await;
@@ -94,8 +95,8 @@ pub(crate) async fn measure(run: usize, outage: Outage) -> Vec<f64> {
     numbers.into_iter().flatten().collect()
 }
 
-/// The same of a write at three gateways, when the leader of their etcd is killed or stopped, and the longest wait for a
-/// read.
+/// Kills or pauses the etcd leader behind three gateways. Returns the time to the next write's response and the
+/// longest read latency, in milliseconds.
 pub(crate) async fn of_etcd(signal: Signal) -> Vec<f64> {
     let mut etcd = Etcd::start(3).await;
     let cluster = Cluster::of_gateways(&vec![etcd.address("it"); 3], Keeps::Memory).await;
@@ -120,7 +121,7 @@ pub(crate) async fn of_etcd(signal: Signal) -> Vec<f64> {
     vec![ms(written.next()), ms(read.longest_wait())]
 }
 
-/// From before the first of three servers is started to the first acknowledged write, in milliseconds.
+/// The time from launching a new three-server cluster to its first acknowledged write, in milliseconds.
 pub(crate) async fn from_nothing() -> Vec<f64> {
     let begun = Instant::now();
     let cluster = Cluster::begin_direct(3, &Keeps::Memory);
@@ -131,7 +132,7 @@ pub(crate) async fn from_nothing() -> Vec<f64> {
     vec![ms(begun.elapsed())]
 }
 
-/// Lets clients go on undisturbed for a while, then does it, in another phase of a heartbeat in each run.
+/// Sends the signal after a warm-up, at a different phase of the heartbeat interval in each run.
 async fn send(signal: Signal, id: u64, cluster: &mut Cluster, run: usize, hurt: &OnceCell<Hurt>) {
     sleep(CALM + HEARTBEAT.mul_f64((run as f64 * GOLDEN_RATIO).fract())).await;
     let began = Instant::now();
@@ -147,7 +148,7 @@ async fn send(signal: Signal, id: u64, cluster: &mut Cluster, run: usize, hurt: 
     hurt.set(Hurt { began, done: Instant::now() }).expect("it happens once");
 }
 
-/// Lets a client ask one thing after another until it was served again for a while.
+/// Sends requests one at a time until the client has been served for a while after the failure.
 async fn served(hurt: &OnceCell<Hurt>, pause: Duration, mut ask: impl AsyncFnMut()) -> Course {
     let mut answers = Vec::new();
     loop {
@@ -168,20 +169,20 @@ async fn served(hurt: &OnceCell<Hurt>, pause: Duration, mut ask: impl AsyncFnMut
 }
 
 impl Course {
-    /// From the signal to the answer of the first request that was sent when it had worked.
+    /// The time from the signal to the response to the first request sent after the signal took effect.
     fn next(&self) -> Duration {
         let next = self.answers.iter().find(|(sent, _)| *sent >= self.hurt.done);
         next.expect("clients go on until there is one").1 - self.hurt.began
     }
 
-    /// The longest wait of a request that was open at the signal or sent after it.
+    /// The longest latency among requests that were in flight at the signal or sent after it.
     fn longest_wait(&self) -> Duration {
         let late = self.answers.iter().filter(|(_, answered)| *answered > self.hurt.began);
         late.map(|(sent, answered)| *answered - *sent).max().unwrap_or_default()
     }
 
-    /// The longest time between two answers in a row, from the signal until every lease of the server is
-    /// over. What comes later is the machine's.
+    /// The longest gap between consecutive responses, from the signal until the failed server's leases have
+    /// expired. Later gaps are noise from the machine.
     fn longest_gap(&self) -> Duration {
         let over = self.hurt.done + LEASES;
         let ends = self.answers.windows(2).map(|pair| (pair[0].1, pair[1].1));
@@ -194,15 +195,15 @@ pub(crate) fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-/// How long clients are served before something happens: leases are granted by then.
+/// The warm-up before the failure, long enough for leases to be granted.
 const CALM: Duration = Duration::from_millis(400);
-/// How long they are watched after it.
+/// How long clients keep running after the signal.
 const AFTERWARDS: Duration = Duration::from_millis(800);
-/// When no lease of a server that is gone runs any more, for sure.
+/// An upper bound on the time until a failed server's leases have expired.
 const LEASES: Duration = Duration::from_millis(200);
-/// Between a read's answer and the next read: two readers without would take all of a small machine.
+/// The pause between reads. Without it, two readers would saturate a small machine.
 const READ_PAUSE: Duration = Duration::from_millis(1);
-/// That of the servers.
+/// The servers' heartbeat interval.
 const HEARTBEAT: Duration = Duration::from_millis(25);
-/// Its multiples fall evenly into the unit interval.
+/// The fractional parts of multiples of the golden ratio spread evenly over the unit interval.
 const GOLDEN_RATIO: f64 = 0.618_033_988_749_895;

@@ -1,10 +1,10 @@
-//! Figures in words, and the one table that all of them are reported in.
+//! Formats benchmark descriptions and result tables.
 
 use std::{fs, iter::once, thread::available_parallelism};
 
 use crate::figure::{Aim, Figure, Row};
 
-/// What a figure measures.
+/// Describes a benchmark and its rows, for `--list`.
 pub(crate) fn description(figure: &Figure) -> String {
     let rows = figure.rows.iter().map(|row| match aim(row) {
         none if none.is_empty() => format!("\n  - {}", name(row)),
@@ -13,7 +13,7 @@ pub(crate) fn description(figure: &Figure) -> String {
     format!("{}\n  {}{}\n", figure.name, figure.what, rows.collect::<String>())
 }
 
-/// What came of its runs; nothing of those that failed.
+/// Formats the results of a benchmark's runs as a table. Failed runs appear as `-`.
 pub(crate) fn table(figure: &Figure, runs: &[Option<Vec<f64>>]) -> String {
     let width = figure.rows.iter().map(|row| name(row).len()).max().unwrap_or_default();
     let line = |name: &str, [median, min, max, aim]: [&str; 4], runs: &str| {
@@ -40,7 +40,7 @@ pub(crate) fn table(figure: &Figure, runs: &[Option<Vec<f64>>]) -> String {
     once(format!("{}\n", figure.name)).chain(once(head)).chain(rows).collect()
 }
 
-/// How many processors there are, and how busy they were in the last 1, 5 and 15 minutes.
+/// The number of cores and the load averages over 1, 5 and 15 minutes.
 pub(crate) fn machine() -> String {
     let cores = available_parallelism().map_or(0, std::num::NonZero::get);
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -60,7 +60,7 @@ fn aim(row: &Row) -> String {
     }
 }
 
-/// A number with three digits at least.
+/// Formats a value with at least three digits.
 fn shown(value: f64) -> String {
     let decimals = if value >= 100.0 {
         0
@@ -72,7 +72,7 @@ fn shown(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-/// The middle of sorted numbers, or between the two in the middle.
+/// The median of a sorted slice.
 fn median(sorted: &[f64]) -> f64 {
     let middle = sorted.len() / 2;
     if sorted.len() % 2 == 1 {

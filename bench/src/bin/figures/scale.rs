@@ -1,4 +1,5 @@
-//! What users cost, few and many of them, and what gateways do beside the built-in cluster: the figures of docs/deployment/capacity-planning.md.
+//! Measures the cost per user at several scales, and compares gateways with the built-in cluster. The results back
+//! `docs/deployment/capacity-planning.md`.
 
 use std::{process::Stdio, time::Duration};
 
@@ -16,9 +17,10 @@ use crate::{
     visitors::{Do, OF_A_SESSION, ask_servers, cost, register},
 };
 
-/// What users cost a server that keeps them on disk, while there are more and more of them.
+/// Measures the memory per user and the CPU time per registration and lookup on an on-disk server, as the number of
+/// users grows.
 pub(crate) async fn by_users() -> Vec<f64> {
-    // Users outlive the links that registered them.
+    // A long grace period keeps users registered after their connections close.
     let server = Server::on_disk(&["--session-grace-ms", "3600000"]);
     let (pid, empty) = (server.pid(), resident_kib(server.pid()));
     let (mut found, mut there) = (Vec::new(), 0);
@@ -37,10 +39,10 @@ pub(crate) async fn by_users() -> Vec<f64> {
     found
 }
 
-/// What a user adds who has a session of its own, and the log of a directory that only grows.
+/// Measures the memory and journal bytes added by a user with its own session.
 pub(crate) async fn of_one() -> Vec<f64> {
     let server = Server::on_disk(&["--session-grace-ms", "3600000"]);
-    // Then the history of changes is as long as it gets, and all that links leave behind is there.
+    // Fill the event history and warm up the per-connection allocations first, so that neither is counted.
     register(&server, 0..BEFORE, OF_A_SESSION).await;
     register(&server, BEFORE..BEFORE + FEW, 1).await;
     let (before, log) = (resident_kib(server.pid()), journal(&server).await);
@@ -53,8 +55,8 @@ async fn journal(server: &Server) -> f64 {
     Metrics::of(server).await.value("rollcall_storage_journal_bytes")
 }
 
-/// Three gateways to an etcd of three members, beside three servers that keep the directory in memory and three that do
-/// so on disk, as etcd does.
+/// Compares three gateways on a three-member etcd with three in-memory servers, and with three servers that, like
+/// etcd, write to disk.
 pub(crate) async fn of_gateways() -> Vec<f64> {
     let etcd = Etcd::start(3).await;
     let clusters = [
@@ -80,11 +82,11 @@ pub(crate) async fn of_gateways() -> Vec<f64> {
     found
 }
 
-/// One of three gateways, and one of three servers in memory, each with a processor of its own: all else shares the
-/// others.
+/// Compares one of three gateways with one of three in-memory servers. The measured process is pinned to CPU 0, and
+/// everything else to the other CPUs.
 pub(crate) async fn of_one_gateway() -> Vec<f64> {
     let me = std::process::id();
-    // What is started from here on is there, too.
+    // Child processes inherit this CPU affinity.
     runs_on(me, "1-63").await;
     let etcd = Etcd::start(3).await;
     let clusters = [
@@ -95,7 +97,7 @@ pub(crate) async fn of_one_gateway() -> Vec<f64> {
         runs_on(cluster.server(1).pid(), "0").await;
     }
     let mut found = Vec::new();
-    // To many listeners, or what is measured is the way of a change to the log and back.
+    // Fan-out needs many subscribers, or the round trip to the log would dominate the result.
     for load in ["lookup", "fanout --connections 2000"] {
         let (mut rates, mut costs) = (Vec::new(), Vec::new());
         for cluster in &clusters {
@@ -111,7 +113,7 @@ pub(crate) async fn of_one_gateway() -> Vec<f64> {
     found
 }
 
-/// Gives a process these processors.
+/// Pins a process to a list of CPUs.
 async fn runs_on(pid: u32, processors: &str) {
     let mut taskset = Command::new("taskset");
     taskset.args(["--all-tasks", "--cpu-list", "--pid", processors, &pid.to_string()]);
@@ -121,5 +123,5 @@ async fn runs_on(pid: u32, processors: &str) {
 
 const LOOKUPS: u64 = 4;
 const BEFORE: u64 = 100_000;
-/// Few enough for the ports of one address.
+/// Small enough for the ephemeral ports of one source address.
 const FEW: u64 = 10_000;

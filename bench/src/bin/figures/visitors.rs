@@ -1,4 +1,4 @@
-//! Users who come, go and are looked up, as the load generator asks for them.
+//! Load generator workloads that register, unregister and look up users.
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -16,18 +16,18 @@ use rollcall_tests::server::Server;
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
-/// What is asked on each link.
+/// The requests that each connection sends.
 #[derive(Clone, Copy)]
 pub(crate) enum Do {
-    /// Users come and go, a few at a time.
+    /// Alternately register and unregister small batches of users.
     ComeAndGo,
-    /// So many users come and stay.
+    /// Register this many users and leave them registered.
     Come(u64),
-    /// So many users who came before are looked up, one after the other.
+    /// Look up users one at a time, from among this many registered earlier.
     LookUp(u64),
 }
 
-/// Has these servers asked for half a second on 64 links, which are new ones in each round.
+/// Runs a workload for half a second on 64 new connections to these servers.
 pub(crate) async fn ask_servers(servers: &[&Server], what: Do, round: u64) -> Outcome {
     let pids: Vec<_> = servers.iter().map(|server| server.pid()).collect();
     let links = open(servers, 0..LINKS, what, round).await;
@@ -36,16 +36,16 @@ pub(crate) async fn ask_servers(servers: &[&Server], what: Do, round: u64) -> Ou
     outcome
 }
 
-/// Microseconds that processors work at the servers for a request of these.
+/// The servers' CPU time per request over these runs, in microseconds.
 pub(crate) fn cost(outcomes: &[Outcome]) -> f64 {
     let worked = outcomes.iter().map(|it| it.worked_servers.expect("Linux tells it"));
     let done: u64 = outcomes.iter().map(Outcome::done).sum();
     worked.sum::<Duration>().as_secs_f64() * 1e6 / done as f64
 }
 
-/// Registers these users, who stay; `each` of them on a link of their own.
+/// Registers these users, `each` per connection, and leaves them registered.
 pub(crate) async fn register(server: &Server, users: Range<u64>, each: u64) {
-    // So many at once as may come from one address.
+    // Open connections in batches, to stay within the limit for one client address.
     let links: Vec<_> = (users.start / each..users.end / each).collect();
     for links in links.chunks(AT_ONCE) {
         let (first, last) = (links[0], links[links.len() - 1]);
@@ -56,7 +56,7 @@ pub(crate) async fn register(server: &Server, users: Range<u64>, each: u64) {
     }
 }
 
-/// Links to these servers in turn, each welcomed.
+/// Opens connections round robin over these servers, and completes the `Hello` on each.
 async fn open(
     servers: &[&Server],
     links: Range<u64>,
@@ -77,7 +77,8 @@ async fn open(
     join_all(links.map(open)).await
 }
 
-/// The users of a link. In the order of names they are anywhere among all others.
+/// Generates the requests of one connection. Usernames are hashed, so they spread evenly over the directory's key
+/// order.
 struct Visitors {
     round: u64,
     link: u64,
@@ -87,7 +88,7 @@ struct Visitors {
 impl Protocol for Visitors {
     fn request(&mut self, number: u64, to_send: &mut Vec<u8>) -> bool {
         let Self { round, link, what } = *self;
-        // The first request was another one.
+        // Request 1 was the `Hello`.
         let made = number - 2;
         let (turn, place) = (made / IN_FLIGHT as u64, made % IN_FLIGHT as u64);
         let (kind, field, who) = match what {
@@ -131,11 +132,11 @@ impl Protocol for Visitors {
 const LINKS: u64 = 64;
 const IN_FLIGHT: usize = 16;
 const TIME: Duration = Duration::from_millis(500);
-/// The round of those who stay.
+/// The round number that is hashed into the names of users that stay registered.
 const STAYS: u64 = u64::MAX;
-/// Users that a link registers: half of what a session may hold.
+/// Users per connection: half of a session's registration limit.
 pub(crate) const OF_A_SESSION: u64 = 5_000;
-/// Links that are open at the same time.
+/// The number of connections open at a time while registering.
 const AT_ONCE: usize = 500;
-/// A prime: the next user to be looked up is far from the last.
+/// A prime stride, so that consecutive lookups are for distant users.
 const STRIDE: u64 = 7_919;

@@ -1,5 +1,4 @@
-//! What a write costs the servers: among few and many registrations, beside subscriptions to other users, and on more
-//! servers.
+//! Measures the servers' CPU time per write, by directory size, number of unrelated subscriptions and cluster size.
 
 use futures::future::join_all;
 use rollcall_tests::{
@@ -11,9 +10,9 @@ use serde_json::json;
 
 use crate::visitors::{Do, OF_A_SESSION, ask_servers, cost, register};
 
-/// A write to a server where few are, and to one where very many are.
+/// Compares the cost of a write with 5,000 and with 1,000,000 registered users.
 pub(crate) async fn among_many() -> Vec<f64> {
-    // Users outlive the links that registered them.
+    // A long grace period keeps users registered after their connections close.
     let start = || Server::keeping(Keeps::Memory, &["--session-grace-ms", "3600000"]);
     let servers = [start(), start()];
     for (server, users) in servers.iter().zip([5_000, 1_000_000]) {
@@ -23,7 +22,7 @@ pub(crate) async fn among_many() -> Vec<f64> {
     vec![few, many, many / few]
 }
 
-/// A write that nobody listens to, and one that others do not listen to.
+/// Compares the cost of a write with no subscriptions and with 10,000 that do not match it.
 pub(crate) async fn unheard() -> Vec<f64> {
     let servers = [Server::keeping(Keeps::Memory, &[]), Server::keeping(Keeps::Memory, &[])];
     let listen = async |number| {
@@ -40,7 +39,7 @@ pub(crate) async fn unheard() -> Vec<f64> {
     vec![alone, beside, beside / alone]
 }
 
-/// A write to one, three and five servers: what it costs all of them.
+/// Measures the total CPU time per write in clusters of one, three and five servers.
 pub(crate) async fn by_servers() -> Vec<f64> {
     let clusters = join_all([1, 3, 5].map(|size| Cluster::direct(size, Keeps::Memory))).await;
     let all = |at: usize| (1..=[1, 3, 5][at]).map(|id| clusters[at].server(id)).collect::<Vec<_>>();
@@ -48,13 +47,13 @@ pub(crate) async fn by_servers() -> Vec<f64> {
     vec![one, three, five, (five - three) / (three - one)]
 }
 
-/// Microseconds that processors work for a write, for each of these clusters. They are asked in turn.
+/// Returns each cluster's CPU time per write, in microseconds. The clusters take turns under load.
 async fn in_turn<const N: usize>(clusters: [&[&Server]; N]) -> [f64; N] {
     let mut outcomes = clusters.map(|_| Vec::new());
     for round in 0..=ROUNDS {
         for (servers, outcomes) in clusters.iter().zip(&mut outcomes) {
             let outcome = ask_servers(servers, Do::ComeAndGo, round).await;
-            // The first time all is new.
+            // The first round is a warm-up.
             if round > 0 {
                 outcomes.push(outcome);
             }
@@ -63,8 +62,8 @@ async fn in_turn<const N: usize>(clusters: [&[&Server]; N]) -> [f64; N] {
     outcomes.map(|outcomes| cost(&outcomes))
 }
 
-/// How often each cluster is asked.
+/// Measured rounds per cluster.
 const ROUNDS: u64 = 5;
 const LISTENERS: usize = 100;
-/// Of all listeners together.
+/// The total over all subscribers.
 const SUBSCRIPTIONS: usize = 10_000;

@@ -1,4 +1,4 @@
-//! Explores the models by name and says how many states each has.
+//! Runs the model checker on the named models and prints their state counts.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -61,14 +61,14 @@ fn help() -> String {
     help
 }
 
-/// Writes a line for whoever reads; when nobody does any more, all is said.
+/// Prints a line, or exits successfully if stdout is closed.
 fn say(line: impl std::fmt::Display) {
     if writeln!(std::io::stdout().lock(), "{line}").is_err() {
         std::process::exit(0);
     }
 }
 
-/// Whether all is well on random walks.
+/// Runs random walks through a model. Returns whether all were free of violations.
 fn wander(bounds: &Bounds, walks: u64) -> bool {
     let begun = Instant::now();
     let model = Cluster::new(*bounds);
@@ -96,7 +96,7 @@ fn wander(bounds: &Bounds, walks: u64) -> bool {
     sound.into_inner()
 }
 
-/// Whether all is well.
+/// Explores a model exhaustively. Returns whether it is safe and reaches its coverage goals.
 fn explore(bounds: &Bounds) -> bool {
     let begun = Instant::now();
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);

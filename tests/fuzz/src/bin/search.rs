@@ -1,4 +1,4 @@
-//! Searches for bytes that break the target that `TARGET` names, by what of the program they reach.
+//! Coverage-guided fuzzing of the target named by the `TARGET` environment variable.
 #![no_main]
 
 use std::sync::OnceLock;

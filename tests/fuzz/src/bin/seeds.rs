@@ -1,5 +1,5 @@
-//! Writes the seeds of a target into a folder, each as a file: `seeds TARGET FOLDER`. Without arguments it names all
-//! targets.
+//! `seeds TARGET FOLDER` writes a fuzz target's seed inputs to a directory, one file each. Without arguments, it
+//! lists the targets.
 
 use std::io::Write as _;
 

@@ -1,4 +1,4 @@
-//! Runs many seeds, or one with its whole trace.
+//! The simulator's command line: runs many seeds, or one seed with a full trace.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Writes a line for whoever reads; when nobody does any more, all is said.
+/// Prints a line, or exits successfully if stdout is closed.
 fn say(line: impl std::fmt::Display) {
     if writeln!(std::io::stdout().lock(), "{line}").is_err() {
         std::process::exit(0);
@@ -97,12 +97,12 @@ impl Options {
         }
     }
 
-    /// Whether there are so many runs, of all kinds, that all should happen in them.
+    /// Whether the runs are numerous and varied enough that every counted event should occur.
     const fn is_varied(&self) -> bool {
         self.seeds >= 4_000 && self.kind.is_none() && self.members.is_none()
     }
 
-    /// What shows one run again.
+    /// The command that replays one seed.
     fn replay(&self, seed: u64) -> String {
         let members = self.members.map_or(String::new(), |members| format!(" --members {members}"));
         let name = Kind::ALL.iter().find(|(_, kind)| Some(*kind) == self.kind);
@@ -130,7 +130,7 @@ fn fail(options: Options, seed: u64, failure: &Failure) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// What all runs together were.
+/// Totals across all runs.
 #[derive(Default)]
 struct Total {
     steps: AtomicU64,
@@ -184,7 +184,7 @@ fn hunt(options: Options) -> ExitCode {
     ));
     let counts = total.counts.into_inner().expect("no panic held it");
     say(&counts);
-    // Of so many runs of all kinds none must be without something that should happen.
+    // With enough varied runs, an event that never occurred is a coverage failure.
     let missing = if options.is_varied() { counts.missing() } else { Vec::new() };
     if !missing.is_empty() {
         say(format_args!("never happened: {}", missing.join(", ")));
@@ -193,7 +193,7 @@ fn hunt(options: Options) -> ExitCode {
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Runs one seed, or runs it twice. A panic of the core is a failure like any other.
+/// Runs one seed, twice with `--twice`. A panic is reported as a failure.
 fn run(options: Options, seed: u64) -> Result<Report, Failure> {
     let run = || rollcall_simulation::run(options.plan(seed), false).end;
     let run = || std::panic::catch_unwind(run).unwrap_or_else(|_| Err(panicked()));

@@ -1,5 +1,5 @@
-//! Invariant 1: committed logs of any two epochs are prefixes of one another. Part of invariant 11:
-//! no server applies what is not committed in this sense.
+//! Invariant 1: committed logs agree wherever they overlap. Also part of invariant 11: servers apply only entries
+//! of that common log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use rollcall_replica::consensus::ids::Index;
 
 use super::Truth;
 
-/// Compares what `node` has committed since `before` with what is known to be, and adds what is new.
+/// Compares the entries that `node` committed after `before` with the reference log, and appends new ones to it.
 pub(super) fn check(
     truth: &mut Truth,
     node: u32,
@@ -19,12 +19,12 @@ pub(super) fn check(
 ) -> Result<(), String> {
     let consensus = replica.consensus();
     let (commit, epoch) = (consensus.commit(), consensus.stored().established);
-    // What was compared once does not change without a new process; the tail is compared again.
+    // Entries that were already compared can change only across a restart, so recheck just the last few.
     let from = Index(truth.last().0.min(before.0).saturating_sub(RECHECKED)).next();
     let mut index = from;
     while index <= commit {
-        // What is not held any more is in a snapshot: its own, or one of a server that had committed
-        // it before. `applied_state` compares the latter.
+        // A compacted entry is in a snapshot, either this server's or one from a server that committed it earlier.
+        // `applied_state` checks the latter.
         let held = consensus.entry(index);
         match (truth.entry(index), held) {
             (None, _) => match held.or_else(|| log.get(&index)) {
@@ -47,5 +47,5 @@ pub(super) fn check(
     Ok(())
 }
 
-/// How many committed entries at the end are compared at every step.
+/// Number of already committed entries that are compared again at every step.
 const RECHECKED: u64 = 3;

@@ -1,5 +1,5 @@
-//! Invariant 7: each (client, request number) is applied once, however often it is in the log; every
-//! copy, and every answer to it, has the outcome of the first (R23).
+//! Invariant 7: each (client, request id) is applied once, however often it appears in the log. Every duplicate and
+//! every response has the first outcome (R23).
 
 use std::collections::BTreeMap;
 
@@ -13,15 +13,15 @@ use rollcall_shared::limits;
 use super::{Event, Invariant, Truth};
 use crate::sim::{Answer, Ask};
 
-/// What was applied, by the plain reading of R23.
+/// An independent model of the write deduplication in R23.
 #[derive(Default)]
 pub(super) struct AppliedOnce {
     first: BTreeMap<(ClientId, RequestId), Applied>,
-    /// How many requests of each client were applied.
+    /// Number of applied requests per client.
     applied: BTreeMap<ClientId, usize>,
-    /// The last number given out.
+    /// The last sequence number issued.
     last_number: u64,
-    /// The revision after the entry before.
+    /// The revision after the previous entry.
     revision: Revision,
 }
 
@@ -60,7 +60,7 @@ impl Invariant for AppliedOnce {
 }
 
 impl AppliedOnce {
-    /// A copy of a request is in the log; the first one or another.
+    /// Checks a committed write, which may be a duplicate.
     fn committed(
         &mut self,
         index: Index,
@@ -92,7 +92,7 @@ impl AppliedOnce {
         }
     }
 
-    /// Whether numbers were given out that were not before.
+    /// Whether the write was issued sequence numbers that had not been issued before.
     const fn counts(&mut self, written: &Written) -> bool {
         let Written::Applied(Applied::Numbers { first, count }) = written else { return false };
         let new = *first > self.last_number;

@@ -1,9 +1,8 @@
-//! Part of invariant 11: what a server has applied is what the committed log leads to, in memory or
-//! through a snapshot.
+//! Part of invariant 11: a server's state matches the committed log, whether it applied the entries or loaded a
+//! snapshot.
 
 use super::{Event, Invariant, Truth};
 
-/// Compares states.
 #[derive(Default)]
 pub(super) struct AppliedState;
 
@@ -37,7 +36,7 @@ impl Invariant for AppliedState {
                 short(state)
             ));
         }
-        // All of it, now and then: it costs.
+        // A full comparison is expensive, so do it only at every eighth index.
         if applied.0 % 8 == 0 && ours != state {
             return Err(format!("server {node} has another directory after entry {applied}"));
         }

@@ -15,7 +15,7 @@ use super::{Event, Invariant, Truth};
 #[derive(Default)]
 pub(super) struct Calls {
     results: BTreeMap<CallId, Called>,
-    /// The first result for each key, and its time in milliseconds.
+    /// The first result for each idempotency key, and its time in milliseconds.
     keys: BTreeMap<Vec<u8>, (Called, u64)>,
     refused: BTreeSet<CallId>,
 }
@@ -62,7 +62,7 @@ impl Calls {
         }
         let mut earlier = self.results.insert(id, result);
         let Call::Publish { messages, key } = &submitted.call else { return Ok(()) };
-        // Invariant 17 checks this result.
+        // Invariant 17 checks calls that are refused as revoked.
         if result == Called::Revoked && earlier.is_none_or(|it| it == result) {
             return Ok(());
         }

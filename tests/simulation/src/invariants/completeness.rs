@@ -1,5 +1,4 @@
-//! Invariant 2: the log of every established epoch starts with all entries committed in lower
-//! epochs.
+//! Invariant 2: a leader's log contains all entries committed in lower epochs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use rollcall_replica::consensus::ids::{Epoch, Index};
 
 use super::{Event, Invariant, Truth};
 
-/// Epochs whose leader was looked at.
+/// The epochs whose leader has been checked.
 #[derive(Default)]
 pub(super) struct Completeness {
     seen: BTreeSet<Epoch>,
@@ -30,7 +29,7 @@ impl Invariant for Completeness {
         while index <= truth.last() {
             let (ours, theirs) = (consensus.entry(index), truth.entry(index));
             let same = ours.zip(theirs).is_some_and(|(a, b)| Arc::ptr_eq(a, b) || a == b);
-            // Whoever learns late that it won may be behind a later epoch.
+            // A server that learns late of its election may lack entries committed in a later epoch.
             if !same && truth.committed_in(index) < Some(consensus.epoch()) {
                 let epoch = consensus.epoch();
                 return Err(format!(

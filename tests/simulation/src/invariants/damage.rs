@@ -1,8 +1,8 @@
-//! A file that is not what was written is noticed, or does not matter.
+//! Invariant: file corruption is either detected or loses nothing.
 //!
-//! One thing cannot be told: a broken group at the very end, with no mark behind it, may be one that
-//! a crash left unfinished. It is cut off like one, and what it held was durable. That is what the
-//! mark is for; until it is on the disk, damage there is a lost disk that nobody notices.
+//! There is one exception. A corrupt last group of records with no marker after it looks like a torn write, so
+//! recovery truncates it even though it was durable. Until the marker is on disk, corruption there is an undetected
+//! loss of data.
 
 use rollcall_replica::consensus::journal::{Base, Record, Stored};
 use rollcall_storage::OpenError;
@@ -10,7 +10,7 @@ use rollcall_storage::OpenError;
 use super::storage::same;
 use super::{Event, Invariant, Truth};
 
-/// Compares what is found with what was there before.
+/// Compares the recovered state with the state before the corruption.
 #[derive(Default)]
 pub(super) struct Damaged;
 
@@ -36,7 +36,7 @@ impl Invariant for Damaged {
     }
 }
 
-/// `found` and the records that it lacks; `None` if they do not follow from it.
+/// Applies the missing `records` to `found`. Returns `None` if they cannot follow that state.
 fn completed(found: &Stored, records: &[Record]) -> Option<Stored> {
     let mut stored = found.clone();
     for record in records {
@@ -52,7 +52,7 @@ fn completed(found: &Stored, records: &[Record]) -> Option<Stored> {
                 held && adopt.epoch >= stored.established
                     && (adopt.epoch <= stored.promised || !stored.voter)
             }
-            // May be missing anyhow.
+            // Recovery may lose a compaction anyway.
             Record::Compact { .. } | Record::Erase => continue,
         };
         if !follows {

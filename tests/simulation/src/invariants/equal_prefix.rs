@@ -1,4 +1,4 @@
-//! Invariant 5: equal (epoch, index) implies an equal entry, and an equal prefix.
+//! Invariant 5: entries with equal epoch and index are equal, and so are the logs before them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use rollcall_replica::consensus::journal::{Base, Record};
 
 use super::{Event, Invariant, Truth};
 
-/// Every entry that was ever stored, by its stamp, and the epoch of the one before it: equal steps
-/// all the way down are equal prefixes.
+/// Every entry ever stored, by epoch and index, with the epoch of its predecessor. By induction, equal predecessors
+/// imply equal prefixes.
 #[derive(Default)]
 pub(super) struct EqualPrefix {
     entries: BTreeMap<(Epoch, Index), (Arc<Entry>, Option<Epoch>)>,
-    /// The epochs of each server's log, to know the one before.
+    /// The epoch of each entry in each server's log, to look up predecessors.
     epochs: BTreeMap<u32, BTreeMap<Index, Epoch>>,
 }
 

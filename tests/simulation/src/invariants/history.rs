@@ -1,9 +1,9 @@
-//! Invariant 8: what clients are told is linearizable. A write takes effect after everything that
-//! was answered before it was asked, and the answer is the outcome it had there; a read shows the
-//! state of its revision, which has all that was answered before it was asked.
+//! Invariant 8: client responses are linearizable. A write takes effect after every operation that completed before
+//! it started, and its response is its outcome at that log position. A read returns the state at its revision,
+//! which includes every operation that completed before the read started.
 //!
-//! There is one order, that of the log, and every answer names its place in it; so checking each
-//! answer against real time is as strong as searching for an order.
+//! The log defines the only order, and every response identifies its position in it. Checking each response against
+//! real time is therefore as strong as searching for a linearization.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +16,14 @@ use rollcall_shared::id::{ClientId, RequestId, Revision};
 use super::{Event, Invariant, Truth};
 use crate::sim::{Answer, Operation};
 
-/// What was answered, and what had been when each open request was asked.
+/// Tracks how much of the log clients have observed, overall and at the start of each pending request.
 #[derive(Default)]
 pub(super) struct History {
-    /// The last entry whose effect anybody was told.
+    /// The last entry whose effect any client has observed.
     told: Index,
-    /// By client, which has one request at a time: `told` when it was asked.
+    /// The value of `told` when each client started its one pending request.
     floors: BTreeMap<usize, Index>,
-    /// The copies of each write in the log.
+    /// The log indexes of each write, including duplicates.
     copies: BTreeMap<(ClientId, RequestId), Vec<Index>>,
 }
 
@@ -60,7 +60,7 @@ impl Invariant for History {
 }
 
 impl History {
-    /// The entry by which a write had the effect it was answered.
+    /// Checks a write's response and returns the index of the entry that produced it.
     fn written(
         &self,
         truth: &Truth,
@@ -75,7 +75,7 @@ impl History {
         let Some(place) = same.next() else {
             return Err(format!("{operation:?} is answered {written:?}: copies {copies:?}"));
         };
-        // An effect is had once, by the first copy; that nothing was done can be told of any.
+        // Only the first entry of a write takes effect, but a rejection may come from any duplicate.
         let latest = match written {
             Written::Applied(_) => place,
             _ => same.next_back().unwrap_or(place),
@@ -87,7 +87,7 @@ impl History {
     }
 }
 
-/// The first entry after which a read could have been answered so.
+/// Checks a read's response and returns the first index at which that state was visible.
 fn read(
     truth: &Truth,
     operation: &Operation,
@@ -98,7 +98,7 @@ fn read(
     if revision < least {
         return Err(format!("read at {revision} after {least}: {operation:?}"));
     }
-    // Within one entry several changes are made; nobody sees the state between them.
+    // An entry can make several changes, and the states between them must never be visible.
     match truth.online.get(&revision) {
         Some((known, index)) if *known == state => Ok(*index),
         known => Err(format!("read {state:x} at {revision}, which was {known:x?}")),

@@ -1,5 +1,4 @@
-//! Invariant 6: sequence numbers in replies are unique and increase in log order, without a gap, and
-//! in real time.
+//! Invariant 6: sequence numbers are unique, have no gaps, and increase both in log order and in real time.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +9,14 @@ use rollcall_shared::id::{ClientId, RequestId};
 use super::{Event, Invariant, Truth};
 use crate::sim::Answer;
 
-/// The numbers given out.
+/// Tracks the sequence numbers issued.
 #[derive(Default)]
 pub(super) struct Numbers {
-    /// The last one of the log.
+    /// The last sequence number issued in the committed log.
     last: u64,
-    /// Those that clients were told, and by which request.
+    /// The sequence numbers that clients received, each with its request.
     told: BTreeMap<u64, (ClientId, RequestId)>,
-    /// By client, which has one request at a time: the highest number told to anybody before it was
-    /// asked.
+    /// The highest number that any client had received when each client started its one pending request.
     floors: BTreeMap<usize, u64>,
 }
 
@@ -33,7 +31,7 @@ impl Invariant for Numbers {
                 if truth.outcome(*index) == Some(&Outcome::Loaded(true)) {
                     self.last = truth.state(*index).map_or(0, |state| state.next_number() - 1);
                 }
-                // A retry gives the old number again: that it may is the business of invariant 7.
+                // A retry returns its original number, which invariant 7 checks.
                 if let Some(Outcome::Written(written)) = truth.outcome(*index)
                     && let Some((first, count)) = numbers(written)
                     && first > self.last
@@ -67,7 +65,7 @@ impl Invariant for Numbers {
     }
 }
 
-/// The first number that a write took, and how many.
+/// The first sequence number issued to a write, and the count.
 const fn numbers(written: &Written) -> Option<(u64, u64)> {
     match written {
         Written::Applied(Applied::Numbers { first, count }) => Some((*first, *count as u64)),

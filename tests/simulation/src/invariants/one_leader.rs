@@ -1,4 +1,4 @@
-//! Invariant 3: one process start, at most, appends entries in an epoch.
+//! Invariant 3: at most one process leads an epoch.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use rollcall_replica::consensus::ids::Epoch;
 
 use super::{Event, Invariant, Truth};
 
-/// Who led each epoch.
+/// The server and process that led each epoch.
 #[derive(Default)]
 pub(super) struct OneLeader {
     led: BTreeMap<Epoch, (u32, u64)>,

@@ -1,10 +1,10 @@
-//! Invariant 10, second half: a server that is cut off in one direction never raises `prom`
-//! elsewhere: the leader stays, in its epoch (R4). The same holds for a half without the leader.
+//! Invariant 10, second part: a server behind a one-way partition never raises the promised epoch of other servers,
+//! so the leader keeps its epoch (R4). The same holds for the leaderless half of an even split.
 
 use super::{Event, Invariant, Truth};
 use crate::sim::{Cut, Trial};
 
-/// The trial that runs.
+/// The current partition trial, if the leader should survive it.
 #[derive(Default)]
 pub(super) struct OneWay {
     trial: Option<Trial>,

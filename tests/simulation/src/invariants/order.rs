@@ -1,7 +1,7 @@
-//! Writes of one link apply in the order in which they were sent on it.
+//! Invariant 7: writes apply in the order in which they were sent on a connection.
 //!
-//! One for which there was no room is not applied, and not remembered: a copy that comes later, when there
-//! is, counts as if its client had sent it again.
+//! A write that is rejected at a capacity limit leaves no stored result. A duplicate that succeeds later counts as
+//! a client retry.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,11 @@ use rollcall_shared::id::{ClientId, RequestId};
 
 use super::{Event, Invariant, Truth};
 
-/// What was sent, and the last of it that was applied.
+/// Tracks the send order of writes and the last write applied for each connection.
 #[derive(Default)]
 pub(super) struct Order {
     sent: u64,
-    /// On which link each write was sent, and after how many others; nothing of one that was sent more
-    /// than once, or is applied.
+    /// Each write's connection and position in the send order, or `None` once it has been resent or applied.
     places: BTreeMap<(ClientId, RequestId), Option<(LinkId, u64)>>,
     applied: BTreeMap<LinkId, (u64, RequestId)>,
 }

@@ -1,5 +1,5 @@
-//! Invariant 4: the promised and the established epoch never go down; what is established was
-//! promised, and what is pending lies between the two.
+//! Invariant 4: the promised and established epochs never decrease, the established one is at most the promised
+//! one, and pending epochs lie between them.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use rollcall_replica::consensus::journal::Stored;
 
 use super::{Event, Invariant, Truth};
 
-/// The highest of each that a server was seen with, in memory; a crash may take back what was not
-/// durable.
+/// Each server's last in-memory promised and established epochs. A restart resets them, because a crash can lose
+/// values that were not durable.
 #[derive(Default)]
 pub(super) struct Promises {
     seen: BTreeMap<u32, (Epoch, Epoch)>,

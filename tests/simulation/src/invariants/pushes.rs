@@ -1,4 +1,4 @@
-//! Invariant 13: what a server pushes are exactly the committed changes, once each, in order.
+//! Invariant 13: a server publishes exactly the committed changes, once each and in order.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use rollcall_shared::id::Revision;
 
 use super::{Event, Invariant, Truth};
 
-/// The revision each process has pushed up to.
+/// The last revision that each server has published.
 #[derive(Default)]
 pub(super) struct Pushes {
     pushed: BTreeMap<u32, Revision>,

@@ -1,10 +1,9 @@
-//! Invariant 9: while a lease is valid, its holder's read point (R19) covers every acknowledged
-//! write. It covers more: every entry that any server knows to be committed, since none commits
-//! without all who may answer reads (R13).
+//! Invariant 9: a lease holder's read point (R19) covers every acknowledged write. The check is stronger: it must
+//! cover every entry committed on any server, because an entry commits only after all lease holders have received
+//! it (R13).
 
 use super::{Event, Invariant, Truth};
 
-/// Compares read points with what is committed.
 #[derive(Default)]
 pub(super) struct ReadPoints;
 

@@ -1,4 +1,4 @@
-//! R28: a server ends as replaced only if the committed log has admitted another one in its place.
+//! R28: a server exits as replaced only if the committed log has admitted its replacement.
 
 use rollcall_replica::Output;
 use rollcall_replica::consensus::StopReason;
@@ -7,7 +7,6 @@ use rollcall_replica::consensus::ids::Boot;
 
 use super::{Event, Invariant, Truth};
 
-/// Compares with the log.
 #[derive(Default)]
 pub(super) struct Replaced;
 
@@ -31,7 +30,7 @@ impl Invariant for Replaced {
     }
 }
 
-/// All boots of a server that the committed log admits, in order.
+/// The boot ids that the committed log admits for a server, in order.
 fn admitted(truth: &Truth, node: u32) -> Vec<Boot> {
     let of = |(id, boot): &(rollcall_shared::id::NodeId, Boot)| (id.0 == node).then_some(*boot);
     let admitted = |op: &Op| match op {

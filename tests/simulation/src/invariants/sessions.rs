@@ -1,12 +1,11 @@
-//! Invariant 12: no registration ends as expired while its client holds an answered link, and none
-//! outlives its last link by more than `grace + cutoff_wait` after the last leader change.
+//! Invariant 12: a session never expires while its client has an attached connection, and lasts at most
+//! `grace + cutoff_wait` after the last disconnect or leader change. Also, a connected client's session number is
+//! that of its live session (R32, R33).
 //!
-//! The links are the simulator's, which says when one of the two happens. On the way: who was told of
-//! a session has that one, or has lost its link (R32, R33).
+//! The simulator owns the connections, so it detects these violations and reports them as events.
 
 use super::{Event, Invariant, Truth};
 
-/// Here is what must not be.
 #[derive(Default)]
 pub(super) struct Sessions;
 

@@ -1,6 +1,6 @@
-//! Invariant 10, first half: in a split into halves, exactly the half with the leader of the newest
-//! established epoch answers (R25). On the way: whoever is cut off in one direction, all others go
-//! on, with a new leader if it was that one (R21).
+//! Invariant 10, first part: in an even split, only the half with the leader of the newest established epoch serves
+//! clients (R25). Also, when one server is behind a one-way partition, the others stay available and replace it if
+//! it was the leader (R21).
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,11 @@ use rollcall_replica::Output;
 use super::{Event, Invariant, Truth};
 use crate::sim::{Cut, Trial};
 
-/// Who answered in the trial that runs.
+/// The servers that responded during the current partition trial.
 #[derive(Default)]
 pub(super) struct Split {
     trial: Option<Trial>,
-    /// Whether leases from before have ended, and elections are over.
+    /// Whether old leases have expired and elections have finished.
     counts: bool,
     reads: BTreeSet<u32>,
     writes: BTreeSet<u32>,

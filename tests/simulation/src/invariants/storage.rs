@@ -1,5 +1,5 @@
-//! What a server finds when it starts: what the records up to some point mean, with all that were
-//! durable, as the head of `replica`'s `consensus/journal.rs` says.
+//! Invariant: recovery yields the state after a prefix of the records that includes all durable ones, as specified
+//! in `consensus/journal.rs` of the replica crate.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,18 +10,18 @@ use rollcall_replica::consensus::log::Snapshot;
 
 use super::{Event, Invariant, Truth};
 
-/// What a folder was given.
+/// The data that a server submitted to storage.
 #[derive(Clone, Copy, Debug)]
 pub struct Given<'a> {
-    /// What is durable.
+    /// The state after all durable records.
     pub durable: &'a Stored,
-    /// The records given after that: any number of them may be there.
+    /// The records submitted after the durable ones. Any prefix of them may survive a crash.
     pub waiting: Option<&'a VecDeque<Record>>,
-    /// The snapshots of which there may be a file.
+    /// The snapshots that may have been written to a file.
     pub snapshots: &'a BTreeMap<Index, Arc<Snapshot>>,
 }
 
-/// Compares what is found with what was given.
+/// Compares the recovered state with the submitted records.
 #[derive(Default)]
 pub(super) struct Storage;
 
@@ -59,11 +59,11 @@ fn find(given: &Given<'_>, found: &Stored) -> Result<(), String> {
     Err(format!("of what was durable, {what}; with {count} records that were not, {last}"))
 }
 
-/// Whether `found` is `model` but for what may be forgotten: its log may begin earlier or at its
-/// snapshot, which may be an older one.
+/// Checks that `found` equals `model` apart from compaction: it may have an older snapshot, and its log may start
+/// earlier or at that snapshot.
 ///
 /// # Errors
-/// What differs.
+/// Describes the difference.
 pub fn same(model: &Stored, found: &Stored) -> Result<(), String> {
     let short = |it: &Stored| {
         let marks = (it.promised, it.established, it.voter);

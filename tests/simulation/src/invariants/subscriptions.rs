@@ -1,6 +1,5 @@
-//! Invariant 13: the pushes of a subscription, across servers and resumes, are exactly the committed
-//! changes after what its client has seen, once each, in order. What the client makes of them is who
-//! is online at its revision, and that never goes back.
+//! Invariant 13: across servers and resumes, a subscriber receives exactly the committed changes, once each and in
+//! order. Its resulting view matches the directory at its revision, and that revision never decreases.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +8,13 @@ use rollcall_shared::id::{Device, Revision, Username};
 
 use super::{Event, Invariant, Truth, fingerprint};
 
-/// What each subscriber knows.
+/// Tracks each subscriber's view.
 #[derive(Default)]
 pub(super) struct Subscriptions {
     watchers: BTreeMap<usize, Known>,
 }
 
-/// Who is online as a subscriber has been told.
+/// The online users according to the events that a subscriber has received.
 #[derive(Default)]
 struct Known {
     revision: Revision,
@@ -87,7 +86,8 @@ impl Known {
         self.compare(truth)
     }
 
-    /// Within one entry several changes are made; between them there is no state to compare with.
+    /// Compares the view with the reference state. Skips revisions in the middle of an entry, which have no such
+    /// state.
     fn compare(&self, truth: &Truth) -> Result<(), String> {
         let Some((state, _)) = truth.online.get(&self.revision) else { return Ok(()) };
         let ours = self.online.iter();

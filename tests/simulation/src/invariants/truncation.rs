@@ -1,4 +1,4 @@
-//! Invariant 11: nothing at or below the commit index is truncated, by any server, in any record.
+//! Invariant 11: no server truncates an entry at or below its commit index.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use rollcall_replica::consensus::journal::{Base, Record};
 
 use super::{Event, Invariant, Truth};
 
-/// The commit index each process was seen with.
+/// The last commit index observed on each server.
 #[derive(Default)]
 pub(super) struct Truncation {
     commit: BTreeMap<u32, Index>,

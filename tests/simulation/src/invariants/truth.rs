@@ -1,5 +1,5 @@
-//! What really happened: the committed log as all servers together have shown it, and the directory
-//! it leads to. It is the plain reading, on one machine, to which every server is held.
+//! The reference model against which every server is checked: the committed log, merged from all servers, and the
+//! result of applying it to a single directory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,36 +13,35 @@ use rollcall_shared::id::{Device, Revision, Username};
 
 use super::agreement;
 
-/// The committed log and what it leads to (invariant 1 on the way).
+/// The committed log and the states that it produces. Adding entries checks invariant 1.
 pub struct Truth {
-    /// The committed entries, from the first on.
+    /// The committed entries, starting at index 1.
     pub log: Vec<Arc<Entry>>,
-    /// In which epoch's leadership each was first seen committed: its own or a later one.
+    /// The epoch in which each entry was first seen committed: its own or a later one.
     pub committed_in: Vec<Epoch>,
-    /// The directory after each entry: revision, next number, live sessions.
+    /// The directory after each entry.
     pub states: Vec<Directory>,
-    /// How each entry ended, where it was a command.
+    /// The outcome of each entry that is a command.
     pub outcomes: Vec<Option<Outcome>>,
-    /// Every change, in order of revision.
+    /// Every change, in revision order.
     pub changes: Vec<Change>,
     /// The revision before the first change.
     pub first_revision: Revision,
-    /// Who was online at each revision that could be seen, as a fingerprint, and the first entry
-    /// after which it could.
+    /// For each visible revision, a fingerprint of the online users and the first index at which it was visible.
     pub online: BTreeMap<Revision, (u64, Index)>,
-    /// The sessions that an entry ended, to be looked at by the simulator.
+    /// Clients whose sessions expired and that the simulator has yet to check.
     pub ended: Vec<String>,
     begins_with: Directory,
 }
 
 impl Truth {
-    /// Nothing has happened.
+    /// Creates a reference model with an empty log and directory.
     #[must_use]
     pub fn new(bounds: Bounds) -> Self {
         Self::of(Directory::new(Revision(0), bounds))
     }
 
-    /// Nothing has happened to this directory.
+    /// Creates a reference model with an empty log and the given initial directory.
     #[must_use]
     pub fn of(begins_with: Directory) -> Self {
         let (log, committed_in, states, outcomes) = Default::default();
@@ -61,7 +60,7 @@ impl Truth {
         }
     }
 
-    /// A command counts that was in no cluster's log.
+    /// Commits a command that has no cluster log entry, as on gateways.
     pub fn command(&mut self, command: Command) -> Index {
         self.push(&Arc::new(Entry { epoch: Epoch(0), op: Op::Command(command) }), Epoch(0));
         self.last()
@@ -79,42 +78,41 @@ impl Truth {
         self.log.get(place(index)?)
     }
 
-    /// In which epoch the entry at `index` was first seen committed.
+    /// The epoch in which the entry at `index` was first seen committed.
     #[must_use]
     pub fn committed_in(&self, index: Index) -> Option<Epoch> {
         self.committed_in.get(place(index)?).copied()
     }
 
-    /// The directory after `index`.
+    /// The directory after applying the entry at `index`.
     #[must_use]
     pub fn state(&self, index: Index) -> Option<&Directory> {
         self.states.get(place(index)?)
     }
 
-    /// How the command at `index` ended.
+    /// The outcome of the command at `index`.
     #[must_use]
     pub fn outcome(&self, index: Index) -> Option<&Outcome> {
         self.outcomes.get(place(index)?)?.as_ref()
     }
 
-    /// The revision after `index`.
+    /// The revision after applying the entry at `index`.
     #[must_use]
     pub fn revision(&self, index: Index) -> Revision {
         self.state(index).map_or(Revision(0), Directory::revision)
     }
 
-    /// The change at `revision`.
     #[must_use]
     pub fn change(&self, revision: Revision) -> Option<&Change> {
         let offset = revision.0.checked_sub(self.first_revision.0 + 1)?;
         self.changes.get(usize::try_from(offset).ok()?)
     }
 
-    /// A server has committed more than `before` of `log`, all the entries it gave to its disk: what
-    /// is new becomes part of the truth, what is known must be the same.
+    /// Records that a server's commit index has advanced past `before`. New entries extend the reference log, and
+    /// known ones must match it. `log` holds all entries that the server submitted to its disk.
     ///
     /// # Errors
-    /// Invariant 1: two servers committed different entries.
+    /// If two servers committed different entries (invariant 1).
     pub fn committed(
         &mut self,
         node: u32,
@@ -140,7 +138,7 @@ impl Truth {
             Op::Command(command) => outcome = Some(self.apply(index, command, &mut state)),
         }
         if outcome == Some(Outcome::Loaded(true)) {
-            // Nobody is shown what was there before all was loaded.
+            // States from before a restore completes must never be visible.
             self.online.clear();
         }
         self.log.push(Arc::clone(entry));
@@ -165,12 +163,12 @@ impl Truth {
     }
 }
 
-/// Where the entry at `index` is in a list that begins with the first one.
+/// Converts a 1-based log index to a vector offset.
 fn place(index: Index) -> Option<usize> {
     usize::try_from(index.0.checked_sub(1)?).ok()
 }
 
-/// Who is online in `directory`, as one number.
+/// A fingerprint of the users online in `directory`.
 #[must_use]
 pub fn online(directory: &Directory) -> u64 {
     let users = directory.users().matching("", None);
@@ -182,7 +180,7 @@ pub fn online(directory: &Directory) -> u64 {
     }))
 }
 
-/// Registrations in order of name and device, as one number (FNV-1a): equal ones give equal numbers.
+/// The FNV-1a hash of registrations, which must be sorted by username and device.
 pub fn fingerprint<'a>(
     registrations: impl Iterator<Item = (&'a Username, &'a Device, u16, Revision)>,
 ) -> u64 {

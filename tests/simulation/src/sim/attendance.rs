@@ -1,5 +1,4 @@
-//! Whose session should be live and whose should not (invariant 12): the simulator knows the links
-//! of clients, the truth knows the sessions.
+//! Checks invariant 12 by comparing the simulated client connections with the sessions in the committed state.
 
 use rollcall_shared::id::ClientId;
 
@@ -8,7 +7,7 @@ use super::{Outcome, Sim, World};
 use crate::invariants::{Event, observe};
 
 impl<W: World> Sim<W> {
-    /// All is well: whoever was told of a session has it, and no other (R32).
+    /// Once the faults have healed, checks that each connected client holds the number of its live session (R32).
     pub(super) fn check_told(&mut self) -> Outcome {
         let Some(state) = self.truth.state(self.truth.last()) else { return Ok(()) };
         for client in &self.clients {
@@ -26,8 +25,8 @@ impl<W: World> Sim<W> {
 }
 
 impl Sim {
-    /// Looks at the sessions that were ended: none may be that of a client with an answered link,
-    /// unless its server sleeps, or has just woken and not told its clients to move yet.
+    /// Checks that no expired session belongs to a client with an attached connection, unless its server is paused
+    /// or has just resumed and not yet closed its client connections.
     pub(super) fn check_ended(&mut self) -> Outcome {
         for ended in std::mem::take(&mut self.truth.ended) {
             let of = |client: &&Client| client.id.as_str() == ended;
@@ -42,20 +41,20 @@ impl Sim {
         Ok(())
     }
 
-    /// When a leader was settled last, if it was after `least`; else `least`.
+    /// The later of `least` and the last time that a leader settled.
     pub(super) fn last_leader_since(&self, least: u64) -> u64 {
         self.world.settled.map_or(least, |(_, at)| at.max(least))
     }
 
-    /// How long a session may outlive its client's last link and the last change of leaders, in a
-    /// world that is well.
+    /// How long a session may last in a healthy cluster after the last disconnect or leader change, in
+    /// microseconds.
     pub(super) fn outlives(&self) -> u64 {
         let timings = &self.plan.timings;
         let waits = timings.grace + timings.cutoff_wait;
         u64::try_from(waits.as_micros()).unwrap_or(u64::MAX) + SLACK
     }
 
-    /// Looks at the sessions that are live: none may be that of a client without a link for long.
+    /// Checks that no live session belongs to a client that has been disconnected for too long.
     pub(super) fn check_live(&mut self) -> Outcome {
         let last = self.truth.last();
         let Some(state) = self.truth.state(last) else { return Ok(()) };
@@ -73,7 +72,7 @@ impl Sim {
     }
 }
 
-/// How soon a server that was suspended tells its clients to move.
+/// Microseconds within which a server that resumes from a pause must close its stale client connections.
 const WAKES: u64 = 100_000;
-/// For clocks that differ, for the link of a server to be noticed as gone, and for the commit.
+/// Allowance in microseconds for clock drift, detecting a lost peer connection and committing the expiry.
 const SLACK: u64 = 1_200_000;

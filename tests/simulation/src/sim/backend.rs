@@ -9,7 +9,7 @@ use super::{Count, Outcome, Sim, World};
 use crate::invariants::Event;
 
 impl<W: World> Sim<W> {
-    /// Collects results and makes the next call.
+    /// Collects the results of finished calls and starts the next call.
     pub(super) fn backend_step(&mut self) -> Outcome {
         if !self.plan.has_backend() {
             return Ok(());
@@ -31,13 +31,13 @@ impl<W: World> Sim<W> {
                 Call::Revoke { subject, issued_before: 1, until_ms: self.now / 1_000 + 1_000 }
             }
             1..=4 => publish(self.last_call, false),
-            // Recent keys are repeated, also while their first request is in flight.
+            // Reuse recent idempotency keys, even while their first request is in flight.
             _ => publish(self.last_call / 8 + self.random.below(2), true),
         };
         self.start_call(node, call)
     }
 
-    /// Delivers one request, whose response may be lost.
+    /// Delivers one webhook request, whose response may be lost.
     fn send_webhook(&mut self, node: u32) -> Outcome {
         let Some(directory) = self.world.directory(node) else { return Ok(()) };
         let name = "app".to_owned();
@@ -73,12 +73,12 @@ pub(super) fn user(number: u64) -> Subject {
     format!("user-{}", number % USERS).parse().expect("a subject")
 }
 
-/// The `iat` of a request's token. Every fifth one precedes the revocations.
+/// The `iat` of a request's token. Every fifth token is old enough to be revoked.
 pub(super) fn issued_at_s(request: u64) -> u64 {
     u64::from(!request.is_multiple_of(5))
 }
 
-/// A batch whose messages identify their request.
+/// A publish call whose messages contain `request`, so that they can be identified.
 fn publish(request: u64, is_keyed: bool) -> Call {
     let message = |at| Publication {
         username: "room/server".parse().expect("a username"),

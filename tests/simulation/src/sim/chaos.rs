@@ -1,4 +1,4 @@
-//! What goes wrong, and the end of it.
+//! Injects faults into a simulated cluster, and heals them.
 
 use super::storing::Fate;
 use super::{Count, Kind, Next, Outcome, Sim};
@@ -6,7 +6,7 @@ use rollcall_replica::consensus::{MemberChange, RoleKind, Unchanged};
 use rollcall_replica::{Input, Replica};
 use rollcall_shared::id::NodeId;
 
-/// Something that goes wrong.
+/// A kind of fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trouble {
     Crash,
@@ -73,8 +73,8 @@ impl Sim {
                 self.crash(node, Fate::Kept)?;
             }
             Trouble::LoseDisk => {
-                // A disk lost during the first start may leave two histories (R26), which ends what
-                // can be checked.
+                // Losing a disk during bootstrap can create two histories (R26), after which most invariants no
+                // longer apply.
                 if self.plan.kind == Kind::FirstStart || self.all_have_begun() {
                     self.lose_disk(node)?;
                 }
@@ -115,7 +115,7 @@ impl Sim {
         Ok(())
     }
 
-    /// Asks a server for some change of the members.
+    /// Requests a random membership change from a server.
     fn change_members(&mut self, node: u32) -> Outcome {
         let any = u32::try_from(self.random.between(1, self.plan.members.into())).unwrap_or(1);
         let (id, url) = (NodeId(any), format!("ws://{}", self.random.any()));
@@ -136,7 +136,7 @@ impl Sim {
         }
     }
 
-    /// A server is no member any more: mostly it is gone for good, or it comes back as it was, or with an empty disk.
+    /// Stops a server that was removed from the cluster. It stays down, restarts with its disk, or restarts empty.
     pub(super) fn leave_for_good(&mut self, node: u32) -> Outcome {
         if !self.breaking || self.random.one_in(2) {
             self.crash(node, Fate::Kept)?;
@@ -146,7 +146,7 @@ impl Sim {
         } else {
             let lost = self.world.lost_disks;
             self.crash(node, Fate::Lost)?;
-            // Nobody needs that one.
+            // A non-member's disk does not count as lost.
             self.world.lost_disks = lost;
         }
         Ok(())
@@ -165,7 +165,7 @@ impl Sim {
         self.tell(node, Input::Shutdown)
     }
 
-    /// Any server, the leader more often than others.
+    /// Picks a random server, with a bias toward the leader.
     fn victim(&mut self) -> u32 {
         let leads = |replica: &Replica| replica.consensus().role() == RoleKind::Leader;
         let leader = self.world.servers.iter().find(|(_, s)| s.replica.as_ref().is_some_and(leads));
@@ -183,7 +183,7 @@ impl Sim {
             && self.truth.last().0 > 0
     }
 
-    /// Cuts of every shape: a part from the rest, one server one way, any single directions.
+    /// Creates a random partition: two groups, one server cut off in one direction, or arbitrary one-way cuts.
     fn cut(&mut self, node: u32) {
         let members = self.plan.members;
         let mut directions = Vec::new();
@@ -223,7 +223,7 @@ impl Sim {
         }
     }
 
-    /// Nothing breaks any more.
+    /// Stops injecting faults, heals the network and disks, and restarts stopped servers.
     pub(super) fn heal_all(&mut self) {
         self.heal();
         self.breaking = false;

@@ -1,5 +1,5 @@
-//! Clients as they are: one request at a time, sent again to another server when the answer is late,
-//! links dropped without a word, absences longer than the grace.
+//! Simulated clients. Each waits for one request at a time, retries on another server after a timeout, drops
+//! connections silently, and may stay away beyond the grace period.
 
 use std::time::Duration;
 
@@ -7,75 +7,70 @@ use rollcall_replica::LinkId;
 use rollcall_replica::command::{Write, Written};
 use rollcall_shared::id::{ClientId, RequestId, Revision, SessionNumber};
 
-/// A client.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) id: ClientId,
-    /// Its link: to which server, and whether its session was answered there.
+    /// The client's current connection, if any.
     pub(super) link: Option<ClientLink>,
     pub(super) next_request: u64,
     pub(super) open: Option<Operation>,
-    /// The first write that was answered: asked again when it may be forgotten (R23).
+    /// The client's first completed write, repeated later when its result may have been evicted (R23).
     pub(super) earliest: Option<Operation>,
-    /// Absent until then.
+    /// The client stays disconnected until this time.
     pub(super) away_until: u64,
     pub(super) port: u16,
-    /// When its last link ended.
+    /// When the client's last connection closed.
     pub(super) unlinked_at: u64,
 }
 
-/// A client's link.
+/// A client's connection to a server.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClientLink {
     pub(super) node: u32,
     pub(super) link: LinkId,
-    /// Since when its session is answered for on it.
+    /// When the server first confirmed the session on this connection.
     pub(super) answered: Option<u64>,
-    /// Which session it was told to have.
+    /// The session number that the server reported.
     pub(super) session: Option<SessionNumber>,
 }
 
-/// A request that is not answered yet.
+/// A client request that awaits its response.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// Whose: the number of the client.
+    /// The client's index in the simulation.
     pub client: usize,
-    /// Whose, as servers know it.
+    /// The client id that servers see.
     pub id: ClientId,
-    /// Its number.
     pub request: RequestId,
-    /// What is asked.
     pub ask: Ask,
-    /// When it was asked first.
+    /// When the request was first sent.
     pub invoked: u64,
-    /// Whether it was answered before, and is asked once more with its number.
+    /// Whether this repeats a completed request under the same request id.
     pub repeats: bool,
-    /// When it is sent again.
+    /// When the client retries if no response has arrived.
     pub(super) again_at: u64,
 }
 
-/// What a client asks.
+/// A client request.
 #[derive(Clone, Debug)]
 pub enum Ask {
-    /// A write.
     Write(Write),
-    /// Who is online, all of them.
+    /// A lookup of all online users.
     Read,
 }
 
-/// How a request ended.
+/// The response to a client request.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// Of a write: how it ended.
+    /// The result of a write.
     Written(Written),
-    /// What was read.
+    /// The result of a read.
     Read {
-        /// The revision of the answer.
         revision: Revision,
-        /// Who was online: a fingerprint of all registrations.
+        /// A fingerprint of all registrations.
         state: u64,
     },
 }
 
-/// How long a client waits for an answer.
+/// How long a client waits for a response before retrying.
 pub(super) const LATE: Duration = Duration::from_millis(700);

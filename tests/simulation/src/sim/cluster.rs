@@ -1,7 +1,6 @@
-//! The world of the built-in cluster: servers, the links between them, their disks, and what happens to
-//! all that.
+//! The `World` of the built-in cluster: servers, peer connections, disks and their events.
 //!
-//! What goes wrong is drawn in `chaos`; what servers say is done in `outputs`.
+//! `chaos` injects faults, and `outputs` processes the servers' outputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,52 +18,52 @@ use super::{Outcome, Plan, Sim, World};
 use crate::invariants::{self, Invariant};
 use crate::random::Random;
 
-/// What there is but clients.
+/// The simulated servers and the network between them.
 pub(crate) struct Cluster {
     pub(super) servers: BTreeMap<u32, Server>,
     pub(super) network: Network,
     pub(super) slow_until: u64,
     pub(super) lost_disks: u32,
     pub(super) lives: Lives,
-    /// The highest epoch whose leader was settled, and since when.
+    /// The highest epoch whose leader settled, and the time when it did.
     pub(super) settled: Option<(Epoch, u64)>,
-    /// The servers that are asked by themselves.
+    /// The servers on which a partition trial has opened a probe connection.
     pub(super) probed: BTreeSet<u32>,
-    /// The highest epoch that was led.
+    /// The highest epoch that had a leader.
     pub(super) led: Option<Epoch>,
-    /// The epoch whose leader was asked to shut down, until another one begins.
+    /// The epoch whose leader was asked to shut down. Cleared when another epoch gets a leader.
     pub(super) handing_over: Option<Epoch>,
     pub(super) last_process: u64,
 }
 
-/// What happens next.
+/// A scheduled event in a cluster simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Next {
-    /// Messages may have arrived.
+    /// Deliver the peer messages that are due.
     Arrive { from: u32, to: u32 },
-    /// A server's timer may have ended.
+    /// A server's timer may be due.
     Wake { node: u32 },
-    /// A server's fsync is done.
+    /// A server's fsync completes.
     Synced { node: u32, process: u64 },
-    /// A server does a bit of what its disk needs besides.
+    /// A server performs one step of background storage work.
     Keep { node: u32, process: u64 },
     /// A server learns that its disk has failed.
     DiskFailed { node: u32, process: u64 },
-    /// A server's disk has room again.
+    /// A full disk has free space again.
     Room { node: u32 },
-    /// An end of a link comes up.
+    /// A peer connection opens at one end.
     LinkUp { node: u32, peer: u32, link: PeerLink },
-    /// An end of a link learns that it is gone.
+    /// One end of a peer connection learns that it has closed.
     LinkDown { node: u32, peer: u32, link: PeerLink },
-    /// The higher id of a pair looks whether it must dial.
+    /// The server with the higher id dials the other, unless they are connected.
     Dial { a: u32, b: u32 },
     /// A server starts.
     Start { node: u32 },
-    /// A client goes on.
+    /// A client takes its next step.
     Client { client: usize },
-    /// A subscriber goes on.
+    /// A subscriber takes its next step.
     Watcher { watcher: usize },
-    /// Something goes wrong.
+    /// Inject a fault.
     Trouble(Trouble),
 }
 
@@ -117,7 +116,7 @@ impl World for Cluster {
         sim.handle(next)
     }
 
-    /// Heals all, and demands progress.
+    /// Heals all faults and requires progress.
     fn finish(sim: &mut Sim<Self>) -> Outcome {
         sim.lose_informed_minority()?;
         sim.heal_all();
@@ -168,7 +167,7 @@ impl World for Cluster {
         }
     }
 
-    /// Clients know the members alone.
+    /// Returns only members, because clients do not know other servers.
     fn running(&self) -> Vec<u32> {
         let is_member = |id: u32, server: &Server| {
             let config = server.replica.as_ref().map(|replica| replica.consensus().config());
@@ -196,7 +195,7 @@ impl World for Cluster {
 }
 
 impl Sim {
-    /// Runs until all servers and clients are content.
+    /// Runs until the servers converge and all clients are served. Fails if that takes too long.
     pub(super) fn settle(&mut self) -> Outcome {
         let bound = self.now + self.bound();
         loop {
@@ -218,7 +217,7 @@ impl Sim {
     }
 
     fn handle(&mut self, next: Next) -> Outcome {
-        // A suspended process does nothing until it is woken; then all is late.
+        // A paused process handles no events until it resumes, so they all arrive late.
         if let Some(node) = next.node()
             && let Some(until) =
                 self.world.servers.get(&node).and_then(|server| server.paused_until)
@@ -279,14 +278,14 @@ impl Sim {
         self.drain(node)
     }
 
-    /// Gives a server its input and does all it says.
+    /// Passes an input to a server and processes its outputs.
     pub(super) fn tell(&mut self, node: u32, input: Input) -> Outcome {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         let now = server.clock.local(self.now);
         let Some(replica) = &mut server.replica else { return Ok(()) };
         replica.set_date(now.as_micros() / 1000);
         replica.handle(now, input);
-        // Now and then more arrives before the server gets to say something.
+        // Sometimes let more input arrive before the outputs are polled.
         if self.random.one_in(8) {
             self.at(self.now, Next::Wake { node });
             return Ok(());
@@ -296,7 +295,7 @@ impl Sim {
 }
 
 impl Next {
-    /// The server whose process this is for.
+    /// The server whose process handles this event, if any.
     const fn node(self) -> Option<u32> {
         match self {
             Self::Arrive { to: node, .. }

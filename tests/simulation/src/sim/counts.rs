@@ -1,11 +1,11 @@
-//! What happened in a run, counted: so that a person sees whether what should happen does.
+//! Event counters, which show whether runs actually cover the intended scenarios.
 
 use std::fmt;
 
-/// Declares what is counted, and its words.
+/// Declares the counters and their labels.
 macro_rules! counted {
     ($($(#[$doc:meta])* $name:ident: $words:literal,)*) => {
-        /// Something that is counted.
+        /// A kind of event that is counted.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Count {
             $($(#[$doc])* $name,)*
@@ -16,11 +16,11 @@ macro_rules! counted {
 }
 
 counted! {
-    /// A process ended between two of its outputs, whyever.
+    /// A server process exited between two outputs, for any reason.
     Crash: "crashes",
-    /// A process was suspended.
+    /// A server process was paused.
     Pause: "pauses",
-    /// Links were cut, in some shape.
+    /// The network was partitioned.
     Cut: "cuts",
     /// A call returned its result.
     Call: "calls",
@@ -30,9 +30,9 @@ counted! {
     Webhook: "webhooks",
     /// A webhook request started with a gap.
     WebhookGap: "webhook gaps",
-    /// One link broke.
+    /// A peer connection broke.
     Flap: "broken links",
-    /// A message was lost, doubled or swapped with one before it.
+    /// A peer message was lost, duplicated or reordered.
     Damage: "damaged messages",
     /// A disk was lost.
     LostDisk: "lost disks",
@@ -40,109 +40,109 @@ counted! {
     SlowDisks: "slow spells",
     /// A record could not be stored.
     FailedDisk: "failed disks",
-    /// A disk had no more room for a while.
+    /// A disk ran out of space for a while.
     FullDisk: "full disks",
-    /// An operation of a disk failed, and its process ended for it.
+    /// A disk operation failed, which stops the server.
     FailedOperation: "failed operations",
-    /// A process ended while it opened its journal.
+    /// A server exited while opening its journal.
     BrokenOpening: "openings broken off",
-    /// A segment of a journal was full, and the next one begun.
+    /// A journal segment filled up and the next one was started.
     Roll: "segments rolled",
-    /// A snapshot was written to a disk.
+    /// A snapshot was written to disk.
     SnapshotWritten: "snapshots written",
-    /// A gateway wrote a snapshot to the store.
+    /// A gateway wrote a snapshot to the log store.
     StoreSnapshot: "store snapshots",
     /// All gateways were replaced with empty ones.
     GatewaysReplaced: "replacements of all gateways",
-    /// The end of a journal was not whole, and was cut off.
+    /// Recovery truncated a torn write at the end of a journal.
     TornTail: "torn tails cut",
-    /// A file was damaged while its server was down, and that was noticed.
+    /// Recovery detected a corrupted file.
     DamageFound: "damage found",
-    /// It was not, and changed nothing.
+    /// A file was corrupted without affecting the recovered state.
     DamageHarmless: "harmless damage",
-    /// It was cut off like a torn tail, since nothing said that this was ever whole.
+    /// Recovery truncated corrupted records as a torn write, because no marker proved them complete.
     TailLost: "tails lost",
-    /// The storage said something twice, late, or of a record it was never given.
+    /// Storage sent a duplicate, stale or invalid durability notification.
     WrongSync: "wrong answers of disks",
-    /// A process began to lead an epoch.
+    /// A server became the leader of a new epoch.
     Election: "elections",
-    /// A server that lost its disk was admitted.
+    /// A server that lost its disk was readmitted.
     Admission: "admissions",
     /// A server took a snapshot of its own state.
     Compaction: "snapshots taken",
-    /// A server took over a snapshot of another one.
+    /// A server installed a snapshot that it received.
     Install: "snapshots installed",
-    /// A server had more to apply than it does at once.
+    /// A server had more committed entries than it applies in one step.
     Behind: "rounds with more to apply",
-    /// A copy of a snapshot went on where an earlier one had been broken off.
+    /// An interrupted snapshot transfer was resumed.
     GoneOn: "copies gone on with",
     /// A server was asked to shut down.
     Shutdown: "shutdowns",
-    /// A leader was asked to, and another server led the next epoch.
+    /// A leader was asked to shut down, and another server led the next epoch.
     HandOver: "hand-overs",
-    /// A session was opened, for the first time or again.
+    /// A session was opened or reopened.
     Opening: "sessions opened",
     /// A session expired.
     Expiry: "expiries",
-    /// The cluster went over to other settings.
+    /// The cluster's replicated settings changed.
     Reset: "changes of settings",
-    /// A server went by other members from then on.
+    /// A server switched to a new member list.
     Members: "changes of members",
     /// Members were lost permanently while another one had missed a membership change.
     MissedChange: "minorities lost after a missed change",
-    /// A server came back with a newer version.
+    /// A server restarted with a newer version.
     Upgrade: "upgrades",
-    /// A write was answered.
+    /// A client received the result of an applied write.
     Write: "writes",
-    /// A write was answered, and had been applied before the answer was asked for.
+    /// A client repeated a write and received its applied result.
     Repeat: "repeats",
-    /// A write was answered that it was not applied.
+    /// A client was told that its write was not applied.
     NotApplied: "writes not applied",
-    /// A read was answered.
+    /// A client received the result of a read.
     Read: "reads",
-    /// Of them, by what the server had shown, without asking it.
+    /// A read was served from published state, without requesting a read point.
     ReadAtOnce: "of them at once",
-    /// A subscriber was told what somebody said.
+    /// A subscriber received a message.
     Message: "messages heard",
-    /// Some of what had been said was not kept any more.
+    /// A resuming subscriber had missed messages that were already evicted.
     Forgotten: "messages forgotten",
-    /// A subscription began, and had seen nothing before.
+    /// A subscription started without `since`.
     Subscription: "subscriptions",
-    /// A subscription went on after what it had seen.
+    /// A subscription resumed after its last revision.
     Recovered: "resumed",
-    /// A subscription began anew, since what it had seen was too old.
+    /// A subscription restarted with a snapshot because its last revision was too old.
     NotRecovered: "not resumed",
-    /// A subscription was overtaken by what is kept.
+    /// A subscription fell behind the retained history while catching up.
     Overtaken: "overtaken",
-    /// A subscriber was told of a change.
+    /// A subscriber received a change.
     Push: "pushes",
-    /// A split in halves was tried when all was well.
+    /// A trial split a healthy cluster into halves.
     Halves: "halves tried",
-    /// A server that does not lead was cut off one way when all was well.
+    /// A trial cut off a follower of a healthy cluster in one direction.
     OneWay: "one-way cuts tried",
-    /// The leader was.
+    /// A trial cut off the leader of a healthy cluster in one direction.
     LeaderOneWay: "one-way cuts of the leader",
-    /// A cut was to be tried, and not all servers were in one epoch.
+    /// A partition trial was skipped, for example because the servers did not agree on a leader.
     NoTrial: "trials given up",
-    /// Clients stayed away when all was well.
+    /// A trial disconnected clients from healthy servers to check session expiry.
     Absence: "absences tried",
-    /// A gateway lost its place in the log, as it gave no sign of life.
+    /// A gateway's lease expired for lack of heartbeats.
     PlaceLost: "places lost",
-    /// A gateway joined anew.
+    /// A gateway rejoined the log.
     JoinedAnew: "joined anew",
-    /// The log took a batch once more.
+    /// The log store appended a duplicate batch.
     BatchAgain: "batches again",
-    /// The log forgot entries.
+    /// The log store trimmed entries.
     Trim: "forgotten by the log",
-    /// The log answered nobody for a while.
+    /// The log store was unavailable for a while.
     LogAway: "absences of the log",
-    /// A gateway told its clients to move.
+    /// An isolated gateway closed its client connections.
     CutOff: "clients told to move",
-    /// A cluster began a second life.
+    /// A second cluster incarnation was bootstrapped.
     Rebirth: "second lives",
 }
 
-/// How often each happened.
+/// How often each kind of event occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counts([u64; WORDS.len()]);
 
@@ -153,30 +153,30 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// It happened once more.
+    /// Increments a counter.
     pub const fn add(&mut self, count: Count) {
         self.0[count as usize] += 1;
     }
 
-    /// It happened so many times more.
+    /// Adds `times` to a counter.
     pub const fn add_all(&mut self, count: Count, times: u64) {
         self.0[count as usize] += times;
     }
 
-    /// How often it happened.
+    /// The value of a counter.
     #[must_use]
     pub const fn of(&self, count: Count) -> u64 {
         self.0[count as usize]
     }
 
-    /// What never happened.
+    /// The labels of the events that never occurred.
     #[must_use]
     pub fn missing(&self) -> Vec<&'static str> {
         let never = WORDS.iter().zip(self.0).filter(|(_, count)| *count == 0);
         never.map(|(words, _)| *words).collect()
     }
 
-    /// Adds those of another run.
+    /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Self) {
         for (ours, theirs) in self.0.iter_mut().zip(other.0) {
             *ours += theirs;

@@ -1,4 +1,4 @@
-//! What clients do in a run, and what they make of what servers say.
+//! The simulated clients' behavior: sending requests and handling server outputs.
 
 use rollcall_replica::command::{Principal, Write, Written};
 use rollcall_replica::consensus::ids::ReadId;
@@ -40,7 +40,7 @@ impl<W: World> Sim<W> {
             return Ok(());
         }
         if !self.breaking {
-            // One more request after all is well; then the client is content.
+            // After the faults heal, each client sends one last request.
             if known.next_request > CONTENT {
                 return Ok(());
             }
@@ -52,7 +52,7 @@ impl<W: World> Sim<W> {
         self.ask(client)
     }
 
-    /// Drops the link without a word; now and then for longer than the grace.
+    /// Drops the client's connection silently, sometimes for longer than the grace period.
     fn drop_link(&mut self, client: usize) -> Outcome {
         let long = self.random.one_in(3);
         let away = self.random.between(1_000, if long { 6_000_000 } else { 300_000 });
@@ -79,21 +79,22 @@ impl<W: World> Sim<W> {
         let Some(known) = self.clients.get_mut(client) else { return Ok(()) };
         let request = RequestId(known.next_request);
         known.next_request += 1;
-        // The device is the client's own, so that nobody else can hold it.
+        // Use the client id as the device, so that clients never conflict.
         let device = known.id.as_str().parse().expect("client ids are devices");
         let username = name.parse().expect("names are valid");
         let ask = match kind {
             0..=2 => Ask::Write(Write::Sequence { count: 1 }),
             3..=5 => {
                 known.port = known.port.wrapping_add(1).max(1);
-                // Some have none, which waits where a server of the old version is left.
+                // Omit the address sometimes, but only if no server runs the old version, which would block the
+                // write.
                 let has_address = known.port % 8 > 0 || !all_are_new;
                 let ip = has_address.then_some([10, 0, 0, 1].into());
                 let presence = Presence { ip, port: Some(known.port), ..Presence::default() };
                 Ask::Write(Write::Connect { username, device, presence, issued_at_s: None })
             }
             6 => Ask::Write(Write::Disconnect { username, device }),
-            // In the words of the old version nothing can be said.
+            // The old format does not support messages.
             7..=8 if all_are_new => {
                 let data = Data::trusted(&known.next_request.to_string());
                 // The previous request may be a read, which never gets a result.
@@ -117,7 +118,7 @@ impl<W: World> Sim<W> {
         self.send_request(operation)
     }
 
-    /// The answer is late: asks another server, with the same number.
+    /// Retries a timed-out request on a new connection, with the same request id.
     fn ask_again(&mut self, client: usize, operation: Operation) -> Outcome {
         let now = self.now;
         if let Some(known) = self.clients.get_mut(client)
@@ -144,7 +145,7 @@ impl<W: World> Sim<W> {
             }
             Ask::Read => {
                 self.last_read += 1;
-                // Which client reads is in the number, so that the answer finds it.
+                // Encode the client's index in the read id, to route the response.
                 let read = ReadId(self.last_read * READERS + client as u64);
                 if let Some(known) = self.clients.get_mut(client)
                     && let Some(open) = &mut known.open
@@ -160,7 +161,7 @@ impl<W: World> Sim<W> {
         }
     }
 
-    /// Sends a write on a link.
+    /// Sends a write on a connection.
     fn write(
         &mut self,
         client: usize,
@@ -177,8 +178,7 @@ impl<W: World> Sim<W> {
         W::tell(self, node, ClientInput::Write { link, request, write, issued_at_s })
     }
 
-    /// Now and then a client sends further writes behind the one that it waits for, and leaves them to
-    /// themselves.
+    /// Sometimes pipelines more writes behind the pending one, without waiting for their results.
     fn write_more(&mut self, client: usize) -> Outcome {
         if !self.random.one_in(FOLLOWED) {
             return Ok(());
@@ -193,7 +193,7 @@ impl<W: World> Sim<W> {
         Ok(())
     }
 
-    /// The client's link; a new one to any server that runs, if it has none.
+    /// Returns the client's connection, opening one to a random running server if needed.
     fn link_of(&mut self, client: usize) -> Result<Option<ClientLink>, super::Failure> {
         if let Some(link) = self.clients.get(client).and_then(|known| known.link) {
             return Ok(Some(link));
@@ -214,7 +214,8 @@ impl<W: World> Sim<W> {
         Ok(self.clients.get(client).and_then(|known| known.link))
     }
 
-    /// Clients have tokens in the runs whose back end revokes some.
+    /// A client's principal: a token's subject in runs with a back end that revokes tokens, and otherwise its
+    /// client id.
     pub(super) fn principal(&self, client: usize, id: &ClientId) -> Principal {
         if self.plan.has_backend() {
             Principal::Subject(backend::user(client as u64))
@@ -223,12 +224,12 @@ impl<W: World> Sim<W> {
         }
     }
 
-    /// Any server that runs.
+    /// Picks a random running server.
     pub(super) fn any_running(&mut self) -> Option<u32> {
         self.random.pick(&self.world.running()).copied()
     }
 
-    /// The process is gone, and all links to it.
+    /// Disconnects the clients of a server whose process has exited.
     pub(super) fn drop_clients_of(&mut self, node: u32) {
         for client in &mut self.clients {
             if client.link.is_some_and(|link| link.node == node) {
@@ -238,7 +239,7 @@ impl<W: World> Sim<W> {
         }
     }
 
-    /// A server says something; it may be for a client.
+    /// Handles a server's output for its clients.
     pub(super) fn heard(&mut self, node: u32, output: &ClientOutput) -> Outcome {
         match output {
             ClientOutput::Opened { link, session, .. } => {
@@ -307,7 +308,7 @@ impl<W: World> Sim<W> {
                 client.unlinked_at = self.now;
             }
         }
-        // The server hears that the socket has ended, later.
+        // The server notices the closed socket later.
         W::tell_later(self, node, ClientInput::Unlinked { link });
         Ok(())
     }
@@ -340,8 +341,8 @@ impl<W: World> Sim<W> {
         self.ask_once_more(operation, answer)
     }
 
-    /// A session that ended meanwhile is a reason to ask again (R23). A client may also have missed
-    /// the answer, now or long ago.
+    /// Retries a write whose session ended in the meantime (R23). Also repeats this or a much older write at
+    /// random, as if its response had been lost.
     fn ask_once_more(&mut self, operation: &Operation, answer: &Answer) -> Outcome {
         let Some(known) = self.clients.get_mut(operation.client) else { return Ok(()) };
         let again = match answer {
@@ -361,17 +362,17 @@ impl<W: World> Sim<W> {
     }
 }
 
-/// One write in so many is followed by others at once.
+/// One in this many writes is followed by pipelined writes.
 const FOLLOWED: u64 = 4;
-/// One write in so many is asked again although it was answered.
+/// One in this many completed writes is repeated.
 const REPEATS: u64 = 12;
-/// And its client's first write, once in so many.
+/// After one in this many completed writes, the client repeats its very first write.
 const REPEATS_EARLIEST: u64 = 25;
-/// The names that clients register.
+/// The usernames that clients register.
 const NAMES: [&str; 6] = ["ann", "bob", "cat", "dan", "eve", "fay"];
-/// More clients and subscribers than any run has.
+/// An upper bound on the clients and subscribers in a run, used to encode their index in read ids.
 pub(super) const READERS: u64 = 64;
-/// Above every number of a request that is asked while things break.
+/// Added to a client's request id once the faults have healed, to mark its last request.
 const CONTENT: u64 = 1 << 40;
-/// The numbers of `Hello`s: theirs are not looked at.
+/// The base for the request ids of `Hello`, which are not checked.
 const HELLO: u64 = 1 << 50;

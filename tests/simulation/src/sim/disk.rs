@@ -1,8 +1,5 @@
-//! A server's disk: files that the storage of production writes, in a folder in memory that forgets
-//! in a crash, and beside them a plain model of what must be found there.
-//!
-//! Owns what was given, what is durable and what may be. What is done beside the journal is
-//! `keeper`'s, what a start and a crash mean to a run is `storing`'s.
+//! A simulated disk. The production storage code writes to an in-memory directory that loses unsynced data in a
+//! crash, and a simple model tracks what recovery must find.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,48 +20,48 @@ use super::plan::Plan;
 use crate::invariants::{Given, same};
 use crate::random::Random;
 
-/// The files, and what they must mean.
+/// A server's files, and a model of their expected contents.
 pub(super) struct Disk {
-    /// What is durable while a process runs; what a start would find while none does.
+    /// The durable state while the server runs, or the state that recovery would find while it is down.
     pub(super) durable: Stored,
-    /// The records given that are not durable, the first ones of which are being synced.
+    /// Submitted records that are not durable yet. The first of them may be in an fsync.
     waiting: VecDeque<Record>,
-    /// How many records were given and are durable, of this process.
+    /// Number of records that this process submitted. `done` counts the durable ones.
     given: u64,
     done: u64,
     /// How many records the fsync in flight covers, and whether it has anything to write.
     syncing: Option<(usize, bool)>,
     pub(super) folder: Memory,
     pub(super) settings: Settings,
-    /// Chance of its own, so that what a disk does leaves that of the rest alone.
+    /// A separate generator, so that disk activity does not change other random choices.
     pub(super) random: Random,
     pub(super) journal: Option<Journal<Memory>>,
     pub(super) keeper: Keeper,
-    /// An operation has failed: nothing more is done.
+    /// Whether an operation has failed, after which the disk does nothing more.
     pub(super) broken: bool,
-    /// Operations fail, now or soon; or there is no room.
+    /// Whether an I/O failure has been injected. `full` is set while space is limited.
     fails: bool,
     full: bool,
-    /// A process was killed, but not its machine: what it wrote and did not sync is seen, and gone if
-    /// the power fails before the next one has opened the folder. So much was durable, so much not.
+    /// The durable state and unsynced records of a process that was killed without a power loss. Its unsynced
+    /// writes are visible, but are lost if the power fails before the next process opens the directory.
     doubt: Option<(Stored, VecDeque<Record>)>,
     pub(super) killed: bool,
-    /// The last process ended after something had failed, or might have.
+    /// Whether the last process exited after an operation had failed or may have failed.
     gave_up: bool,
-    /// The records of the last group, and whether there is a mark behind it.
+    /// The records of the last group commit. `marked` is set if a marker follows them in the journal.
     last_group: Vec<Record>,
     marked: bool,
-    /// The snapshots given, whose files may be found.
+    /// The submitted snapshots whose files recovery may find.
     snapshots: BTreeMap<Index, Arc<Snapshot>>,
 }
 
-/// What an fsync has made durable.
+/// The result of an fsync.
 pub(super) struct Synced {
-    /// As the storage says.
+    /// The last durable record according to the storage code.
     pub(super) through: Lsn,
-    /// As the model says.
+    /// The last durable record according to the model.
     pub(super) expected: Lsn,
-    /// Whether another fsync has begun.
+    /// Whether another fsync has started.
     pub(super) again: bool,
 }
 
@@ -95,7 +92,7 @@ impl Disk {
         }
     }
 
-    /// Puts there what a cluster is to begin with.
+    /// Restores a backup of `directory` to the disk.
     pub(super) fn restore(&mut self, directory: Directory) {
         let (revision, next_number) = (directory.revision(), directory.next_number());
         let (cluster, index, taken_at) = (ClusterId(0), directory.applied(), 0);
@@ -103,7 +100,7 @@ impl Disk {
         backup::restore(&self.folder, 0, &head, directory).expect("this disk works so far");
     }
 
-    /// A record comes; whether an fsync has begun.
+    /// Submits a record. Returns whether that started an fsync.
     pub(super) fn write(&mut self, record: Record) -> Result<bool, Failed> {
         self.given += 1;
         self.remember(&record);
@@ -126,7 +123,7 @@ impl Disk {
         self.snapshots.insert(snapshot.index, Arc::clone(snapshot));
     }
 
-    /// Begins an fsync of all that waits, if none is in flight.
+    /// Starts an fsync of all pending records, unless one is in flight.
     fn begin(&mut self) -> Result<bool, Failed> {
         let Some(journal) = self.journal.as_mut().filter(|_| !self.broken) else {
             return Ok(false);
@@ -137,17 +134,17 @@ impl Disk {
         let before = self.folder.operations();
         let wrote = journal.gathered() > 0;
         self.syncing = Some((self.waiting.len(), wrote));
-        // The next group takes the place of a mark.
+        // The new group replaces the marker.
         self.marked &= !wrote;
         journal.write()?;
-        // A group is one write; a new segment takes more.
+        // A group takes one write operation, so more mean that a new segment was started.
         if self.folder.operations() > before + 1 {
             self.keeper.rolled += 1;
         }
         Ok(true)
     }
 
-    /// The time of the fsync is over. `None` where the disk has failed before.
+    /// Completes the fsync in flight. Returns `None` if the disk has already failed.
     pub(super) fn synced(&mut self) -> Result<Option<Synced>, Failed> {
         let Some(journal) = self.journal.as_mut().filter(|_| !self.broken) else {
             return Ok(None);
@@ -182,7 +179,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Opens the journal: what it says is stored, and what was cut off.
+    /// Opens the journal. Returns the recovered state and the truncated tail, if any.
     pub(super) fn open(&mut self) -> Result<(Stored, Option<Cut>), OpenError> {
         let (folder, node) = (self.folder.clone(), self.durable.node);
         let seed = self.random.any();
@@ -191,7 +188,7 @@ impl Disk {
         Ok((stored, cut))
     }
 
-    /// The folder was opened, and this was found: all of it is durable now.
+    /// Resets the model to the recovered state, all of which is durable after opening.
     pub(super) fn opened(&mut self, stored: &Stored) {
         self.durable = stored.clone();
         self.waiting.clear();
@@ -203,7 +200,8 @@ impl Disk {
         self.snapshots.retain(|index, _| *index >= base);
     }
 
-    /// The process is gone, and with it what fails. Its machine may lose its power, or go on.
+    /// Ends the process and clears injected failures. The machine loses power if `power` is set, and otherwise at
+    /// random.
     pub(super) fn crash(&mut self, power: bool) {
         (self.journal, self.keeper) = Default::default();
         self.gave_up = self.broken || self.fails;
@@ -215,11 +213,11 @@ impl Disk {
         }
     }
 
-    /// Of what was not synced all, nothing or anything is there.
+    /// Keeps all, none or a random part of the unsynced data.
     fn lose_power(&mut self) {
         let Self { folder, random, .. } = self;
         let draw = random.below(4);
-        // A mark is not synced.
+        // The marker is never synced, so it may be lost.
         self.marked &= draw == 0;
         match draw {
             0 => folder.crash(|| true),
@@ -232,26 +230,27 @@ impl Disk {
         }
     }
 
-    /// What a start would find.
+    /// Runs recovery to see what a restart would find.
     pub(super) fn look(&self) -> Result<Recovered, OpenError> {
-        // To open a file makes it durable. What a sync could not write is seen in it until then.
+        // Opening a file syncs it, so use a copy. After a failed sync, the unwritten data stays visible only until
+        // the file is opened.
         let copy = (self.killed && !self.gave_up).then(|| self.folder.copy());
         recover(copy.as_ref().unwrap_or(&self.folder), self.durable.node)
     }
 
-    /// What must be found after a crash, and what may.
+    /// The data that recovery must find after a crash, and the data that it may find.
     pub(super) fn must_have(&self) -> Given<'_> {
         let given = self.doubt.as_ref().map(|(durable, waiting)| (durable, waiting));
         let (durable, waiting) = given.unwrap_or((&self.durable, &self.waiting));
         Given { durable, waiting: Some(waiting), snapshots: &self.snapshots }
     }
 
-    /// What must be found by a start, since it was found after the crash.
+    /// The data that a restart must find, because recovery found it right after the crash.
     pub(super) const fn must_still_have(&self) -> Given<'_> {
         Given { durable: &self.durable, waiting: None, snapshots: &self.snapshots }
     }
 
-    /// After a crash there is this.
+    /// Updates the model to the state recovered after a crash.
     pub(super) fn is_left_with(&mut self, found: Stored) {
         let flying = match self.syncing.take() {
             Some((count, true)) if same(&self.durable, &found).is_err() => count,
@@ -270,13 +269,12 @@ impl Disk {
         }
     }
 
-    /// The records that may be gone where the end of the journal is broken: nothing behind them says
-    /// that they were ever whole.
+    /// The records that corruption at the end of the journal can lose undetected, because no marker follows them.
     pub(super) fn unproven(&self) -> &[Record] {
         if self.marked { &[] } else { &self.last_group }
     }
 
-    /// All is gone.
+    /// Erases the disk.
     pub(super) fn lose(&mut self) {
         let (durable, folder) = (Stored::empty(self.durable.node), Memory::default());
         (self.durable, self.folder) = (durable, folder);
@@ -288,44 +286,44 @@ impl Disk {
         self.full = false;
     }
 
-    /// From one of the next operations on, all fail until the process has ended.
+    /// Makes all operations fail until the process exits, starting at a random one of the next `operations`.
     pub(super) fn fail_within(&mut self, operations: u64) {
         let at = self.folder.operations() + self.random.between(1, operations);
         self.folder.fail_at(Some(at));
         self.fails = true;
     }
 
-    /// Nothing fails any more.
+    /// Cancels an injected I/O failure.
     pub(super) fn stop_failing(&mut self) {
         self.folder.fail_at(None);
         self.fails = false;
     }
 
-    /// There is room for a little more, and for nothing beyond.
+    /// Limits the free space to less than 8 KiB.
     pub(super) fn fill(&mut self) {
         let room = self.folder.bytes() + self.random.below(8 << 10);
         self.folder.set_room(Some(room));
         self.full = true;
     }
 
-    /// There is room again.
+    /// Removes the space limit.
     pub(super) fn make_room(&mut self) {
         self.folder.set_room(None);
         self.full = false;
     }
 
-    /// Whether an operation may fail without a fault of the storage.
+    /// Whether an injected fault can explain a failed operation.
     pub(super) const fn may_fail(&self) -> bool {
         self.fails || self.full
     }
 
-    /// All files.
+    /// The names and contents of all files.
     pub(super) fn contents(&self) -> Vec<(String, Vec<u8>)> {
         let names = self.folder.names().unwrap_or_default();
         names.into_iter().map(|name| (name.clone(), self.folder.content(&name))).collect()
     }
 
-    /// Flips a bit of a file or cuts off its end; which one.
+    /// Flips a bit in a random file or truncates it. Returns the file's name.
     pub(super) fn damage(&mut self) -> Option<String> {
         let names = self.folder.names().ok()?;
         let name = self.random.pick(&names)?.clone();
@@ -334,7 +332,7 @@ impl Disk {
         if content.is_empty() || self.random.one_in(4) {
             content.truncate(at);
         } else {
-            // Most of a file is room to come: something is where nothing is seldom.
+            // Most of a file is preallocated zeros, so prefer the used part.
             let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
             let at = if self.random.one_in(4) { at } else { at % used.max(1) };
             content[at] ^= 1 << self.random.below(8);

@@ -1,7 +1,7 @@
-//! The world of gateways: their processes, and the log that they share.
+//! The `World` of gateways: their processes and their shared log store.
 //!
-//! What the log does is in `log`, how a gateway speaks with it in `mail`, what goes wrong in `troubles`. Everything that
-//! the log takes is read in the plainest way in `reading`, to which all gateways are held in `duties`.
+//! The submodules simulate the store, the requests to it and the faults. They also compare each gateway with a
+//! reference implementation and check the guarantees to clients.
 
 mod duties;
 mod log;
@@ -32,7 +32,7 @@ use reading::Reading;
 use rest::SecondLinks;
 use troubles::Trouble;
 
-/// What there is but clients.
+/// The simulated gateways and their log store.
 pub(crate) struct Gateways {
     settings: LogSettings,
     machines: BTreeMap<u32, Machine>,
@@ -44,36 +44,36 @@ pub(crate) struct Gateways {
     last_process: u64,
 }
 
-/// What happens next.
+/// A scheduled event in a gateway simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Next {
-    /// A client goes on.
+    /// A client takes its next step.
     Client { client: usize },
-    /// A client makes or ends its second link.
+    /// A client opens or closes its second connection.
     Second { client: usize },
-    /// A subscriber goes on.
+    /// A subscriber takes its next step.
     Watcher { watcher: usize },
     /// A gateway starts.
     Start { node: u32 },
-    /// A gateway's timer may have ended.
+    /// A gateway's timer may be due.
     Wake { node: u32 },
-    /// A gateway is told what comes next in the log.
+    /// A gateway receives the next log entries.
     Hear { node: u32, process: u64 },
-    /// A gateway has written down its state.
+    /// A gateway finishes writing a snapshot to its disk.
     Kept { node: u32, process: u64 },
-    /// A task of the coordinator finishes.
+    /// A coordinator's snapshot or trim task finishes.
     Maintained { node: u32, process: u64 },
-    /// A gateway asks another one for its state.
+    /// A gateway loads a snapshot from the log store or another gateway.
     Load { node: u32, process: u64 },
-    /// What a gateway wants of the log arrives there.
+    /// A gateway's request reaches the log store.
     Land { letter: u64, attempt: u32 },
-    /// The log's answer arrives.
+    /// The log store's response reaches a gateway.
     Answer { node: u32, letter: u64, value: u64 },
-    /// No answer came.
+    /// A gateway retries a request, unless its response has arrived.
     Repeat { node: u32, letter: u64 },
-    /// The log looks whether a gateway gives signs of life.
+    /// The log store renews or expires a gateway's lease.
     Lease { process: u64, joined: Position },
-    /// Something goes wrong.
+    /// Inject a fault.
     Trouble(Trouble),
 }
 
@@ -157,7 +157,7 @@ impl World for Gateways {
 
     fn tell(sim: &mut Sim<Self>, node: u32, input: ClientInput) -> Outcome {
         sim.take_in(node, input);
-        // Now and then more arrives before the gateway gets to say something.
+        // Sometimes let more input arrive before the outputs are polled.
         if sim.random.one_in(8) {
             sim.at(sim.now, Next::Wake { node });
             return Ok(());
@@ -207,7 +207,7 @@ impl World for Gateways {
 }
 
 impl Next {
-    /// The gateway whose process this is for.
+    /// The gateway whose process handles this event, if any.
     const fn node(self) -> Option<u32> {
         match self {
             Self::Wake { node }

@@ -1,5 +1,5 @@
-//! What is done beside the journal, a small step at a time and at any time: snapshots, segments to
-//! come, and the removal of what is needed no more.
+//! Simulates the snapshot thread in small, randomly timed steps: it writes snapshots, prepares journal segments and
+//! deletes obsolete files.
 
 use std::io::ErrorKind;
 
@@ -8,23 +8,22 @@ use rollcall_storage::{Failed, Folder as _, Journal, SnapshotJob, SnapshotWriter
 
 use super::disk::Disk;
 
-/// What is to be done.
+/// Pending background storage work.
 #[derive(Default)]
 pub(super) struct Keeper {
-    /// Whether a step is planned.
+    /// Whether a step is scheduled.
     pub(super) planned: bool,
     job: Option<SnapshotJob>,
     writing: Option<SnapshotWriter<Memory>>,
     spare: bool,
     obsolete: Vec<String>,
-    /// How many segments were begun because one was full, and how many snapshots were written, since
-    /// it was asked last.
+    /// Segment rollovers since the counter was last read. `written` counts snapshots in the same way.
     pub(super) rolled: u64,
     pub(super) written: u64,
 }
 
 impl Disk {
-    /// Takes over what the journal wants to be done; whether a step is to be planned.
+    /// Collects background work from the journal. Returns whether a step must be scheduled.
     pub(super) fn plan_step(&mut self) -> bool {
         let Some(journal) = self.journal.as_mut().filter(|_| !self.broken) else { return false };
         let keeper = &mut self.keeper;
@@ -42,7 +41,7 @@ impl Disk {
         work && !std::mem::replace(&mut keeper.planned, true)
     }
 
-    /// Does a step.
+    /// Performs one step of background work.
     pub(super) fn step(&mut self) -> Result<(), Failed> {
         self.keeper.planned = false;
         let Some(journal) = self.journal.as_mut().filter(|_| !self.broken) else { return Ok(()) };
@@ -50,7 +49,7 @@ impl Disk {
         keeper.obsolete.append(&mut journal.take_obsolete());
         if self.random.one_in(2) {
             for name in keeper.obsolete.drain(..) {
-                // What cannot be removed now is removed by the next start.
+                // The next start removes any file that cannot be removed here.
                 let _ = self.folder.remove(&name);
             }
         }
@@ -62,7 +61,7 @@ impl Disk {
                 }
                 Some(None) => keeper.writing = Some(writer),
                 None => {
-                    // The same.
+                    // If this cleanup fails, the next start removes the partial snapshot.
                     let _ = writer.give_up();
                     journal.snapshot_given_up();
                 }
@@ -84,7 +83,7 @@ impl Disk {
     }
 }
 
-/// A disk without room is no reason to end: what is done here can be done later.
+/// Maps a full disk to `None`. It is not fatal, because background work can be retried.
 fn room_permitting<T>(done: Result<T, Failed>) -> Result<Option<T>, Failed> {
     match done {
         Ok(done) => Ok(Some(done)),

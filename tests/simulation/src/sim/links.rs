@@ -1,4 +1,4 @@
-//! What links between servers carry, and how they come and go.
+//! Simulated peer connections: dialing, message delivery and closing.
 
 use rollcall_replica::consensus::ids::PeerLink;
 use rollcall_replica::{Format, Input, wire};
@@ -35,11 +35,11 @@ impl Sim {
         self.at(at, Next::Dial { a: a.min(b), b: a.max(b) });
     }
 
-    /// The higher id dials where it has no link.
+    /// Opens a connection from the higher id `b` to `a`, unless one exists.
     pub(super) fn dial(&mut self, a: u32, b: u32) {
         let running = |id: u32| self.world.servers.get(&id).is_some_and(|s| s.replica.is_some());
         let linked = self.world.servers.get(&b).is_some_and(|server| server.links.contains_key(&a));
-        // One at a time: of two links each end could take another one for the newer.
+        // Dial one at a time. With two connections, the ends could disagree on which is newer.
         if linked || self.world.network.is_coming_up(a, b, self.now) {
             return;
         }
@@ -54,11 +54,11 @@ impl Sim {
         self.world.network.comes_up(a, b, second);
         self.at(first, Next::LinkUp { node: a, peer: b, link });
         self.at(second, Next::LinkUp { node: b, peer: a, link });
-        // Should the dialler's end never come up, somebody must try again.
+        // Retry in case the dialer's end never comes up.
         self.at(second + 1, Next::Dial { a, b });
     }
 
-    /// What both of these understand.
+    /// The newest format that both servers support.
     pub(super) fn common_format(&self, a: u32, b: u32) -> Format {
         let known =
             |id: u32| self.world.servers.get(&id).map_or(Format::NEWEST, |server| server.format);
@@ -68,7 +68,7 @@ impl Sim {
     pub(super) fn send(&mut self, from: u32, to: u32, mut wire: OnWire) {
         let format = self.common_format(from, to);
         if format < Format::NEWEST {
-            // Only what its bytes say arrives.
+            // Encode and decode the frame, so that only what the old format can express arrives.
             let bytes = wire::encode(format, &wire.frame);
             let Some(frame) = bytes.ok().and_then(|bytes| wire::decode(format, &bytes).ok()) else {
                 let link = wire.link;
@@ -83,7 +83,7 @@ impl Sim {
         if self.breaking && self.random.one_in(self.plan.damage) {
             self.counts.add(Count::Damage);
             match self.random.below(3) {
-                // Lost, doubled, or out of order: no link does that; the core must notice.
+                // Lose, duplicate or reorder the frame. TCP never does this, and the replica must detect it.
                 0 => return,
                 1 => {
                     self.world.network.send(from, to, wire.clone());
@@ -100,7 +100,7 @@ impl Sim {
         self.at(at, Next::Arrive { from, to });
     }
 
-    /// One end closes a link; the other hears of it, unless a cut is between them.
+    /// Closes one end of a connection. The peer learns of it unless they are partitioned.
     pub(super) fn close(&mut self, node: u32, peer: u32, link: PeerLink) {
         if let Some(server) = self.world.servers.get_mut(&node)
             && server.links.get(&peer) == Some(&link)

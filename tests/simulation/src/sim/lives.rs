@@ -1,6 +1,6 @@
-//! The lives of the cluster (R26): a run is about the first one. A second one may begin where nothing
-//! is left of the first, or where that one has served nobody; then at most one of them ever serves.
-//! Some runs begin with what is left of a life before.
+//! Tracks cluster incarnations (R26). A run checks the first one. A second may be bootstrapped only if nothing
+//! remains of the first or the first never served a client, and at most one of them may serve. Some runs start from
+//! a backup of an earlier incarnation.
 
 use std::net::SocketAddr;
 
@@ -17,20 +17,20 @@ use super::{Count, Outcome, Sim};
 use crate::invariants;
 use crate::random::Random;
 
-/// What is known of the lives.
+/// The cluster incarnations observed in a run.
 #[derive(Debug, Default)]
 pub(super) struct Lives {
-    /// The one that began first.
+    /// The first incarnation to be bootstrapped.
     first: Option<ClusterId>,
-    /// The one that took a client's request last.
+    /// The incarnation that last accepted a client request.
     pub(super) served: Option<ClusterId>,
-    /// Whether there is more than one. What the invariants say is about one history, so from there
-    /// on only this file looks.
+    /// Whether there is more than one incarnation. Most invariants assume a single history, so only the storage
+    /// invariants and this module's checks continue.
     pub(super) several: bool,
 }
 
 impl Sim {
-    /// Looks at a record for what it says of the cluster's lives.
+    /// Checks a journal record for a new incarnation or for client requests.
     pub(super) fn look_at_lives(&mut self, node: u32, record: &Record) -> Outcome {
         if let Some(init) = init_of(record) {
             match self.world.lives.first {
@@ -49,7 +49,7 @@ impl Sim {
         let left = self.those_with(first);
         self.note(|| format!("{node} begins a life; {left:?} have the first"));
         if left.is_empty() && self.truth.last() == Index(0) && !self.world.lives.several {
-            // Of that one nothing was ever stored, or nobody knew it.
+            // The first incarnation left no trace, so treat this one as the first.
             self.world.lives.first = Some(cluster);
             self.invariants = invariants::all();
             return Ok(());
@@ -60,8 +60,8 @@ impl Sim {
         self.world.lives.several = true;
         self.invariants = invariants::of_disks();
         self.is_over = left.is_empty();
-        // What is still on its way to the disk of a server may say that it is empty: that one will
-        // never be part of a life it does not know, so the other one serves nobody.
+        // Check only durable state. A server whose first records are not durable yet may still claim to be empty,
+        // but it never joins an unknown incarnation, so the new one cannot serve.
         let durable = |server: &Server| server.disk.durable.log.cluster();
         let served = self.world.lives.served;
         if served.is_some() && self.world.servers.values().any(|server| durable(server) == served) {
@@ -71,7 +71,7 @@ impl Sim {
         Ok(())
     }
 
-    /// A life serves clients, or hands on that it did.
+    /// Records that an incarnation has served clients, and checks that no other one that served still exists.
     fn serves(&mut self, node: u32, record: &Record) -> Outcome {
         let replica = self.world.servers.get(&node).and_then(|server| server.replica.as_ref());
         let Some(cluster) = replica.and_then(|replica| replica.consensus().cluster()) else {
@@ -86,7 +86,7 @@ impl Sim {
         Err(self.failure("one history", what))
     }
 
-    /// The servers that have something of a life, stored or on its way to the disk.
+    /// The servers that hold data of an incarnation, durable or not.
     fn those_with(&self, life: ClusterId) -> Vec<u32> {
         let knows = |replica: &Replica| replica.consensus().cluster() == Some(life);
         let has = |server: &Server| {
@@ -97,8 +97,8 @@ impl Sim {
     }
 }
 
-/// What a cluster of another life held: nobody to a few hundred who are online, and some numbers
-/// taken. Its clients never come back.
+/// A random state for a backup of an earlier incarnation: up to a few hundred online users, who never reconnect,
+/// and some issued sequence numbers.
 pub(super) fn earlier(random: &mut Random) -> Directory {
     let mut state = Directory::new(Revision(random.below(1 << 40)), Bounds::default());
     let mut index = Index(0);
@@ -134,7 +134,7 @@ fn init_of(record: &Record) -> Option<&Init> {
     }
 }
 
-/// Whether a record has requests of clients.
+/// Whether a record contains client requests.
 fn serves(record: &Record) -> bool {
     let (entries, base) = match record {
         Record::Append { entries, .. } => (entries, None),

@@ -1,31 +1,31 @@
-//! Links between servers: dialled by the higher id, first in, first out, until they break.
+//! The simulated network between servers, with FIFO delivery on each connection.
 //!
-//! A cut holds messages back, as a network does under TCP; they arrive when it heals, if the link is
-//! still the same at the end that gets them.
+//! A partition delays messages, as under TCP. They arrive when it heals, if the receiver still has the same
+//! connection.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rollcall_replica::consensus::ids::PeerLink;
 use rollcall_replica::consensus::message::Frame;
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(super) struct OnWire {
     pub(super) link: PeerLink,
     pub(super) frame: Frame,
-    /// When it arrives, if nothing holds it back.
+    /// The arrival time, unless a partition delays the message.
     pub(super) at: u64,
 }
 
-/// All wires.
+/// The messages in flight between servers, and the current partitions.
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// By sender and receiver.
+    /// Message queues by sender and receiver.
     wires: BTreeMap<(u32, u32), VecDeque<OnWire>>,
-    /// Directions in which nothing arrives.
+    /// The sender and receiver pairs that are partitioned.
     cut: BTreeSet<(u32, u32)>,
     last_link: u64,
-    /// Before that time nothing arrives on a new link: its end is not up yet.
+    /// When the receiving end of each new connection opens. No message arrives earlier.
     up_from: BTreeMap<(u32, u32), u64>,
 }
 
@@ -35,21 +35,21 @@ impl Network {
         PeerLink(self.last_link)
     }
 
-    /// A link whose ends come up at different times.
+    /// Sets the time at which the receiving end of a new connection opens.
     pub(super) fn comes_up(&mut self, from: u32, to: u32, at: u64) {
         self.up_from.insert((from, to), at);
     }
 
-    /// Whether an end of a link of these two is still to come up.
+    /// Whether the receiving end of a connection has yet to open.
     pub(super) fn is_coming_up(&self, from: u32, to: u32, now: u64) -> bool {
         self.up_from.get(&(from, to)).is_some_and(|at| *at > now)
     }
 
-    /// Puts a message on the wire; when it arrives.
+    /// Queues a message and returns its arrival time.
     pub(super) fn send(&mut self, from: u32, to: u32, mut wire: OnWire) -> u64 {
         let up = self.up_from.get(&(from, to)).copied().unwrap_or(0);
         let queue = self.wires.entry((from, to)).or_default();
-        // First in, first out: it does not overtake.
+        // Preserve FIFO order.
         let before = queue.back().map_or(0, |last| last.at);
         wire.at = wire.at.max(before).max(up);
         let at = wire.at;
@@ -57,7 +57,7 @@ impl Network {
         at
     }
 
-    /// The next message that has arrived.
+    /// Takes the next message that is due, unless the direction is partitioned.
     pub(super) fn arrive(&mut self, from: u32, to: u32, now: u64) -> Option<OnWire> {
         if self.cut.contains(&(from, to)) {
             return None;
@@ -67,7 +67,7 @@ impl Network {
         queue.pop_front()
     }
 
-    /// Swaps the last two messages of a wire: what no link does.
+    /// Swaps the last two queued messages, to violate FIFO order on purpose.
     pub(super) fn swap_last(&mut self, from: u32, to: u32) {
         if let Some(queue) = self.wires.get_mut(&(from, to))
             && queue.len() > 1
@@ -85,12 +85,12 @@ impl Network {
         self.cut.contains(&(a, b)) || self.cut.contains(&(b, a))
     }
 
-    /// Ends all cuts; which directions carry again.
+    /// Heals all partitions and returns the directions that were cut.
     pub(super) fn heal(&mut self) -> Vec<(u32, u32)> {
         std::mem::take(&mut self.cut).into_iter().collect()
     }
 
-    /// What was on its way from or to a process that is gone is lost.
+    /// Drops the messages in flight from or to a server whose process has exited.
     pub(super) fn drop_of(&mut self, node: u32) {
         self.wires.retain(|(from, to), _| *from != node && *to != node);
     }

@@ -1,5 +1,4 @@
-//! What servers say: taken from a replica until there is nothing more, shown to the invariants, and
-//! done.
+//! Polls a replica's outputs until none is left, reports them to the invariants and executes them.
 
 use rollcall_replica::Output;
 use rollcall_replica::command::Opened;
@@ -16,7 +15,7 @@ use crate::invariants::{Event, observe};
 
 impl Sim {
     pub(super) fn drain(&mut self, node: u32) -> Outcome {
-        // What it says from here on may rest on more than what it has shown.
+        // New outputs may depend on state newer than the published one, so stop serving reads from it.
         if let Some(server) = self.world.servers.get_mut(&node) {
             server.readable = None;
         }
@@ -79,7 +78,7 @@ impl Sim {
         Ok(())
     }
 
-    /// Takes note of a server that has begun to lead, or to serve as the leader.
+    /// Records when a server becomes leader and when it settles.
     fn note_leader(&mut self, node: u32) {
         let server = self.world.servers.get(&node);
         let Some(replica) = server.and_then(|server| server.replica.as_ref()) else { return };
@@ -100,7 +99,7 @@ impl Sim {
         }
     }
 
-    /// More than `before` is known to be committed now.
+    /// Reports the entries committed after `before` to the invariants.
     pub(super) fn look_at_committed(&mut self, before: Index) -> Outcome {
         let mut index = before.next();
         while index <= self.truth.last() {
@@ -114,12 +113,12 @@ impl Sim {
         self.check_ended()
     }
 
-    /// Whoever may answer reads by itself now must have all of it.
+    /// Checks that every server that may answer reads locally has all committed entries.
     pub(super) fn look_at_read_points(&mut self) -> Outcome {
         for (&node, server) in &self.world.servers {
             let now = server.clock.local(self.now);
             let point = server.replica.as_ref().and_then(|it| it.consensus().read_point(now));
-            // Whoever reads what the server has shown needs no more than the time.
+            // Reads from published state check only its deadline.
             let shown = server.readable.filter(|(until, _)| now < *until).map(|shown| shown.1);
             for point in point.into_iter().chain(shown) {
                 observe(&mut self.invariants, &self.truth, &Event::ReadPoint { node, point })

@@ -1,5 +1,4 @@
-//! What may go wrong in a run, and how often: drawn from the seed, some of everything or much of one
-//! kind.
+//! Derives a run's parameters and fault rates from its seed, as a general mix or focused on one area.
 
 use std::time::Duration;
 
@@ -10,36 +9,35 @@ use rollcall_storage::Settings;
 
 use crate::random::Random;
 
-/// What a run is about.
+/// The focus of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Some of everything.
+    /// A mix of all faults.
     General,
-    /// Clients that come and go, short grace, changing leaders (R29–R35).
+    /// Frequent client disconnects, a short grace period and leader changes (R29–R35).
     Sessions,
-    /// Crashes and lost disks before the cluster serves anyone (R26).
+    /// Crashes and lost disks during bootstrap (R26).
     FirstStart,
-    /// Snapshots of few entries, and servers that are behind for long.
+    /// Frequent snapshots, and servers that lag for a long time.
     Snapshots,
-    /// Shutdowns (R24).
+    /// Frequent shutdowns, which transfer leadership (R24).
     HandOver,
-    /// Disks that are lost again and again once the cluster runs (R27, R28).
+    /// Repeated disk loss in a running cluster (R27, R28).
     LostDisks,
-    /// Links that break all the time and disks slower than elections are tried again (R8).
+    /// Flapping connections, and disks slower than the election retry interval (R8).
     Liveness,
-    /// A leader that keeps a few servers and loses the rest; quick changes of leader (R15–R19).
+    /// Partitions that leave a leader with only a few servers, and rapid leader changes (R15–R19).
     Leases,
-    /// A cluster that begins with what a backup held, and whose servers crash, sleep and lose their
-    /// links meanwhile (R26).
+    /// A cluster that bootstraps from a backup while servers crash, pause and lose connections (R26).
     Restored,
-    /// Gateways on a log that is kept elsewhere (docs/internals/gateways.md).
+    /// Gateways on an external log store (docs/internals/gateways.md).
     Gateways,
-    /// Servers that join, leave and move (R40–R43).
+    /// Servers that join, leave and change their address (R40–R43).
     Members,
 }
 
 impl Kind {
-    /// All kinds, and what a person calls them.
+    /// All kinds with their command-line names.
     pub const ALL: [(&str, Self); 11] = [
         ("general", Self::General),
         ("sessions", Self::Sessions),
@@ -55,120 +53,118 @@ impl Kind {
     ];
 }
 
-/// The conditions of one run.
+/// The parameters of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// From which all else follows.
+    /// The seed from which the whole run derives.
     pub seed: u64,
-    /// What it is about.
     pub kind: Kind,
-    /// How many servers.
+    /// Number of servers.
     pub members: u32,
-    /// With how many of them the cluster begins, those with the lowest ids; the others may join.
+    /// Number of initial members, which have the lowest ids. The other servers may join later.
     pub begins_with: u32,
-    /// How many clients.
+    /// Number of clients.
     pub clients: u32,
-    /// How many subscribers.
+    /// Number of subscribers.
     pub watchers: u32,
-    /// How many changes a server keeps for subscribers that resume.
+    /// Number of changes that a server retains for resuming subscribers.
     pub history: usize,
-    /// How long things break, in microseconds of simulated time.
+    /// How long faults are injected, in microseconds of simulated time.
     pub break_for: u64,
-    /// The longest time of a message on its way.
+    /// Maximum network delay, in microseconds.
     pub delay: u64,
-    /// The longest time of an fsync.
+    /// Maximum duration of an fsync, in microseconds.
     pub fsync: u64,
-    /// Whether a crash loses the disk.
+    /// Whether every crash loses the disk.
     pub in_memory: bool,
-    /// How large the files of the storage get: so small that segments are often full and snapshots
-    /// often due.
+    /// Storage thresholds, kept small so that segments roll over and snapshots are written often.
     pub storage: Settings,
-    /// Of the disks that are to be lost, one in so many is damaged instead.
+    /// One in this many disk losses is a file corruption instead.
     pub rot: u64,
-    /// How often each kind of trouble comes: once in so many milliseconds, or never (0).
     pub troubles: Troubles,
-    /// One message in so many is lost, doubled or swapped with the next on its link, or none (0).
+    /// One in this many peer messages is lost, duplicated or reordered. 0 means never.
     pub damage: u64,
-    /// One output in so many is the last of its process, or none (0).
+    /// A server crashes at one in this many outputs. 0 means never.
     pub crash_within: u64,
-    /// A client drops its link instead of asking once in so many times.
+    /// At one in this many steps, a client drops its connection instead of sending a request.
     pub drops: u64,
-    /// After how many entries a snapshot is taken.
+    /// Number of entries between snapshots.
     pub snapshot_every: u64,
-    /// How much of what is said is kept.
+    /// Limits on message retention.
     pub messages: MessageBounds,
-    /// How many bytes a piece of one has, where one server copies it from another.
+    /// The chunk size of snapshot transfers, in bytes.
     pub piece_bytes: usize,
-    /// How many committed entries a server applies before it looks at what else has happened.
+    /// Number of committed entries that a server applies before handling other input.
     pub apply_at_once: u64,
-    /// How long the protocol waits.
+    /// The protocol's timeouts.
     pub timings: Timings,
-    /// Whether servers are started with other settings now and then.
+    /// Whether servers sometimes restart with different settings.
     pub resets: bool,
-    /// Whether some servers run the version before at first, and a later one from some start on (R38).
+    /// Whether some servers start on an old version and are upgraded at a later restart (R38).
     pub upgrades: bool,
-    /// How far clocks differ in rate, in parts per million, either way.
+    /// Maximum clock drift in either direction, in parts per million.
     pub drift: u64,
-    /// What is tried when all is well again: drawn in the run.
+    /// A random number that selects the trial to run after the faults have healed.
     pub trial: u64,
-    /// How gateways and their log are, where there are any.
+    /// Parameters for runs with gateways.
     pub log: LogSettings,
 }
 
-/// How gateways and their log are. Times are microseconds, those of troubles milliseconds, as in [`Troubles`].
+/// Parameters of gateways and their log store. Times are in microseconds, except fault intervals, which are in
+/// milliseconds as in [`Troubles`].
 #[derive(Clone, Copy, Debug)]
 pub struct LogSettings {
-    /// How long a request waits for the log.
+    /// How long a client request waits for the log store.
     pub patience: Duration,
-    /// How long nothing is heard of the log before clients are told to move.
+    /// How long a gateway may be isolated from the log store before it closes its client connections.
     pub cutoff: Duration,
-    /// How long a gateway keeps its place without a sign of life.
+    /// How long a gateway's lease lasts without a heartbeat.
     pub lease: u64,
-    /// The largest step between two positions.
+    /// The largest gap between consecutive log positions.
     pub stride: u64,
-    /// After how long without an answer something is said again.
+    /// How long a gateway waits for the store's response before retrying.
     pub repeat: u64,
-    /// One message to the log in so many is very late.
+    /// One in this many store requests and responses is severely delayed.
     pub late: u64,
-    /// One answer of the log in so many is lost.
+    /// One in this many store responses is lost.
     pub lost: u64,
-    /// A gateway is told nothing for a while.
+    /// Mean time between periods in which a gateway receives no entries.
     pub lag: u64,
-    /// The log answers nobody for a while.
+    /// Mean time between log store outages.
     pub away: u64,
-    /// The log forgets what it can.
+    /// Mean time between trims by an operator.
     pub forget: u64,
 }
 
-/// Mean times between troubles, in milliseconds; 0 is never.
+/// Mean time between faults of each kind, in milliseconds. 0 disables a fault.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Troubles {
     /// A server crashes and restarts later.
     pub crash: u64,
-    /// A server is suspended for a while.
+    /// A server is paused for a while.
     pub pause: u64,
-    /// Servers are cut from one another, in any shape.
+    /// The network is partitioned at random.
     pub cut: u64,
-    /// All cuts heal.
+    /// All partitions heal.
     pub heal: u64,
-    /// A link breaks and is dialled again.
+    /// A peer connection breaks and is dialed again.
     pub flap: u64,
     /// A server loses its disk in a crash.
     pub lose_disk: u64,
-    /// A server is asked to shut down; it is started again later.
+    /// A server shuts down gracefully and restarts later.
     pub shutdown: u64,
     /// All disks are slow for a while.
     pub slow_disks: u64,
-    /// A record cannot be stored: the process must end; its disk keeps what was durable.
+    /// A disk write fails and the server must exit. Durable data survives.
     pub failed_disk: u64,
-    /// A disk has no more room for a while.
+    /// A disk runs out of space for a while.
     pub full_disk: u64,
-    /// The members are changed.
+    /// A membership change is requested.
     pub change: u64,
 }
 
 impl Plan {
-    /// The plan of `seed`, of any kind, for `members` servers or any number from 1 to 7.
+    /// Derives a plan of a random kind from `seed`. Without `members`, it has 1 to 7 servers.
     #[must_use]
     pub fn new(seed: u64, members: Option<u32>) -> Self {
         let kind = match Random::new(!seed).below(15) {
@@ -187,7 +183,7 @@ impl Plan {
         Self::directed(kind, seed, members)
     }
 
-    /// The plan of `seed` of one kind.
+    /// Derives a plan of the given kind from `seed`.
     #[must_use]
     pub fn directed(kind: Kind, seed: u64, members: Option<u32>) -> Self {
         let mut random = Random::new(seed);
@@ -209,14 +205,14 @@ impl Plan {
         if kind != Kind::Members {
             plan.begins_with = plan.members;
         }
-        // Chance of its own: what is said of disks leaves the rest of the plan as it is.
+        // Use a separate generator, so that disk parameters do not change the rest of the plan.
         plan.of_disks(&mut Random::new(seed.rotate_left(32)));
         let steps = [1, 2, 7, 40, ReplicaConfig::APPLY_AT_ONCE];
         let mut random = Random::new(seed.rotate_left(48));
         plan.apply_at_once = *random.pick(&steps).unwrap_or(&1);
         plan.of_copies(&mut Random::new(seed.rotate_left(16)));
         plan.resets = Random::new(seed.rotate_left(8)).one_in(4);
-        // Servers of the version before can neither join nor have their members changed.
+        // The old version does not support membership changes.
         plan.upgrades =
             plan.members > 1 && kind != Kind::Members && Random::new(seed.rotate_left(4)).one_in(4);
         plan
@@ -242,7 +238,7 @@ impl Plan {
         let millis = Duration::from_millis;
         let quick = random.one_in(2);
         let timings = Timings {
-            // Sessions must be able to end within a run; the relations of the defaults stay.
+            // Short enough for sessions to expire within a run, while keeping the constraints between the timings.
             grace: millis(if quick { 600 } else { 2_500 }),
             cutoff: millis(900),
             cutoff_wait: millis(1_900),
@@ -277,7 +273,7 @@ impl Plan {
             timings,
             resets: false,
             upgrades: false,
-            // The design allows 1 % either way.
+            // The protocol tolerates 1% drift in either direction.
             drift: if random.one_in(2) { 9_900 } else { 0 },
             trial: random.any(),
             log: LogSettings::new(&mut Random::new(seed.rotate_left(24))),
@@ -295,7 +291,7 @@ impl Plan {
     }
 
     fn of_disks(&mut self, random: &mut Random) {
-        // About as often small as large.
+        // Pick sizes on a logarithmic scale.
         let mut size = |doublings| (2_u64 << 10 << random.below(doublings)) + random.below(512);
         let (segment_bytes, snapshot_after) = (size(4), size(5));
         let rewrite_bytes = if random.one_in(2) { random.below(8 << 10) } else { 0 };
@@ -306,23 +302,24 @@ impl Plan {
         }
     }
 
-    /// Whether a back end makes calls. The other runs keep a light load, which suits their own faults.
+    /// Whether the run includes an application back end. Other runs keep a light load, which suits their faults.
     pub(super) const fn has_backend(&self) -> bool {
         matches!(self.kind, Kind::General | Kind::Gateways | Kind::Members)
             && self.seed.is_multiple_of(3)
     }
 
-    /// Mostly so small pieces that a snapshot of a few clients has many, down to one item each.
+    /// Picks the snapshot chunk size, usually so small that even a small snapshot has many chunks, down to one item
+    /// each.
     fn of_copies(&mut self, random: &mut Random) {
         let sizes = [0, 700, 1_024, 4_096, Config::PIECE_BYTES];
         self.piece_bytes = *random.pick(&sizes).unwrap_or(&0);
         if self.kind == Kind::Snapshots && random.one_in(2) {
-            // So slow that copies take as long as links and leaders last.
+            // Make snapshot transfers slow enough to be interrupted by disconnects and leader changes.
             self.delay = *random.pick(&[5_000, 20_000]).unwrap_or(&5_000);
             self.troubles.flap = random.between(50, 400);
         }
         if self.kind == Kind::Restored || self.has_backend() && self.delay > 200 {
-            // The state is so large that one item a piece would take many seconds.
+            // The state is so large that one item per chunk would take many seconds.
             self.piece_bytes = Config::PIECE_BYTES;
         }
     }
@@ -442,7 +439,7 @@ impl Plan {
         self.in_memory = false;
         self.troubles.change = random.between(50, 500);
         self.troubles.lose_disk = often(random, 3_000, 4);
-        // Those are about clusters whose servers all stay.
+        // Select no trial, because trials assume a fixed membership.
         self.trial = 9;
     }
 
@@ -472,7 +469,7 @@ impl LogSettings {
     }
 }
 
-/// Once in `odds` times, a mean time of about `mean`; else never.
+/// With probability `1 / odds`, a fault interval near `mean`. Otherwise 0, which disables the fault.
 const fn often(random: &mut Random, mean: u64, odds: u64) -> u64 {
     if random.one_in(odds) { random.between(mean / 3, mean * 3) } else { 0 }
 }

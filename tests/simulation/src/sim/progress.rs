@@ -1,4 +1,4 @@
-//! Invariant 14: when nothing breaks any more, all is well again within a bound.
+//! Invariant 14: once faults stop, the cluster recovers within a bounded time.
 
 use rollcall_replica::Replica;
 use rollcall_replica::command::Command;
@@ -13,16 +13,17 @@ use super::storing::Fate;
 use super::{Count, Outcome, Sim};
 
 impl Sim {
-    /// How long it may take until all is well again when nothing breaks any more, in microseconds. Links
-    /// that were cut are found silent after 0.4 s, or 1.2 s by a server that was late or wrong itself, then
-    /// somebody is elected; a client has asked a server that was lost, and waits 0.7 s before it asks another one. Where messages and disks are slow, it
-    /// is their time that counts, of some dozen one after the other. No seed of many took longer.
+    /// The time allowed for recovery after faults stop, in microseconds.
+    ///
+    /// A silent connection is detected after 0.4 s, or 1.2 s after false alarms, and an election follows. A client
+    /// waits 0.7 s before retrying on another server. Slow networks and disks add a few dozen sequential delays.
+    /// The bound is empirical: no tested seed took longer.
     pub(super) const fn bound(&self) -> u64 {
         3_000_000 + 40 * self.plan.delay + 25 * self.plan.fsync
     }
 
-    /// Whether all servers have applied the same, a leader is there, and every client was answered
-    /// since all is well.
+    /// Whether all servers have applied the same entries, a leader has settled, no request is pending and all
+    /// subscribers are up to date.
     pub(super) fn is_settled(&self) -> bool {
         let mut applied =
             self.world.servers.values().map(|s| s.replica.as_ref().map(Replica::applied));
@@ -36,11 +37,11 @@ impl Sim {
             && self.all_watchers_are_told()
     }
 
-    /// Whether the rules promise progress: enough disks are intact.
+    /// Whether enough disks are intact for the protocol to guarantee progress.
     pub(super) fn must_progress(&self) -> bool {
-        // The end of section 6 of docs/internals/replication.md: who lost its disk counts again once it has
-        // stored that it is a voter. Where more are lost, halves and empty servers that INIT names
-        // may still do, which is not demanded here.
+        // A server that lost its disk counts again once it has persisted that it is a voter (section 6 of
+        // docs/internals/replication.md). With more losses, a tie or empty servers listed in INIT may still allow
+        // progress, but that is not required here.
         let disks = || self.world.servers.iter().map(|(id, server)| (*id, &server.disk.durable));
         let named = |disk: &Stored| match &disk.log.entry(disk.log.last())?.op {
             Op::Command(Command::Members(next)) => Some(next.clone()),
@@ -50,7 +51,7 @@ impl Sim {
         let Some(members) = lists.max_by_key(Members::number) else {
             return self.world.lost_disks == 0;
         };
-        // Of members that were changed, those count that have the entry which names them (R41).
+        // After a membership change, only servers that have the entry with the new list can vote (R41).
         let has_vote = |(id, disk): &(u32, &Stored)| {
             disk.voter && disk.established >= members.first_epoch() && members.contains(NodeId(*id))
         };

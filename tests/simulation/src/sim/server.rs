@@ -1,4 +1,4 @@
-//! A server of a run: its process, its clock, its disk, and the ends of its links.
+//! A simulated server: its process, clock, disk and peer connections.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,40 +21,38 @@ use super::{Count, Next, Outcome, Sim};
 use crate::invariants::Event;
 use crate::random::Random;
 
-/// A server.
 pub(super) struct Server {
-    /// Its process, while it runs.
+    /// The running replica, or `None` while the server is down.
     pub(super) replica: Option<Replica>,
-    /// Whether it is not there from the beginning.
+    /// Whether the server joins an existing cluster instead of being an initial member.
     pub(super) joins: bool,
-    /// Which start of its process.
+    /// Identifies the current process start.
     pub(super) process: u64,
-    /// How often it went on with the copy of a snapshot, as it said last.
+    /// The number of resumed snapshot transfers that the replica last reported.
     pub(super) gone_on: u64,
     pub(super) disk: Disk,
-    /// The newest format that its version knows.
+    /// The newest format that the server's version supports.
     pub(super) format: Format,
     pub(super) clock: Clock,
-    /// The links whose end is up here.
+    /// The peer connections that are open at this end.
     pub(super) links: BTreeMap<u32, PeerLink>,
     pub(super) paused_until: Option<u64>,
-    /// When it was suspended last.
+    /// When the process last resumed from a pause.
     pub(super) woken_at: u64,
     pub(super) wake_at: Option<u64>,
-    /// All entries that its process gave to the disk or found there, compacted ones too.
+    /// All entries that this process stored or recovered, including compacted ones.
     pub(super) log: BTreeMap<Index, Arc<Entry>>,
-    /// The commit index that was compared last.
+    /// The commit index at the last comparison with the reference log.
     pub(super) commit: Index,
-    /// Until when reads are answered from what was applied when this was said, by its own clock, and
-    /// how far that is.
+    /// The local time until which the published state may serve reads, and that state's applied index.
     pub(super) readable: Option<(Instant, Index)>,
 }
 
-/// A clock that is off, and runs a little fast or slow.
+/// A server's clock, with a random offset and drift.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     offset: u64,
-    /// Local microseconds in a million of the world's.
+    /// Local microseconds per simulated second.
     rate: u64,
 }
 
@@ -77,14 +75,14 @@ impl Clock {
         Instant::from_micros(self.offset + u64::try_from(elapsed).unwrap_or(u64::MAX))
     }
 
-    /// The first time of the world at which this clock shows `local`, or a little later.
+    /// The earliest simulated time at which this clock has reached `local`, rounded up.
     pub(super) fn global(&self, local: Instant) -> u64 {
         let elapsed = u128::from(local.as_micros().saturating_sub(self.offset)) * 1_000_000;
         u64::try_from(elapsed.div_ceil(u128::from(self.rate))).unwrap_or(u64::MAX)
     }
 }
 
-/// By how much a clock is corrected at most, in parts per million: chrony's default.
+/// The maximum slew rate of chrony by default, in parts per million.
 const SLEW: u64 = 83_333;
 
 impl Server {
@@ -112,7 +110,7 @@ impl Server {
         }
     }
 
-    /// Keeps what a record does to the log.
+    /// Applies a journal record to the simulator's copy of this server's log.
     pub(super) fn keep(&mut self, record: &Record) {
         let (first, entries) = match record {
             Record::Append { first, entries } => (*first, entries),
@@ -159,11 +157,11 @@ impl Sim {
         let process = self.world.last_process;
         let (mut timings, mut bounds) = (self.plan.timings, Bounds::default());
         if self.plan.resets {
-            // So few registrations that writes are refused.
+            // Use limits low enough for writes to be refused.
             bounds.registrations = *self.random.pick(&[3, 6, 1_000]).unwrap_or(&3);
             timings.grace /= *self.random.pick(&[1, 1, 3]).unwrap_or(&1);
         }
-        // Who is to join is told of all; for others the log counts sooner or later.
+        // A joining server is configured with all servers. The others learn of changes from the log.
         let told = if server.joins { self.plan.members } else { self.plan.begins_with };
         let servers = (1..=told).map(|id| (NodeId(id), format!("ws://{id}")));
         let consensus = ConsensusConfig {
@@ -213,8 +211,8 @@ impl Sim {
         self.drain(node)
     }
 
-    /// Ends a process between two of its outputs; its links end, and with them those of its
-    /// clients.
+    /// Kills a server process between two outputs, closes its peer and client connections, and schedules its
+    /// restart.
     pub(super) fn crash(&mut self, node: u32, fate: Fate) -> Outcome {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         if server.replica.take().is_none() {
@@ -235,7 +233,7 @@ impl Sim {
         }
         self.drop_clients_of(node);
         self.drop_watchers_of(node);
-        // A quick one is back before others have noticed.
+        // Sometimes restart before the peers notice the crash.
         let most = if self.random.one_in(3) { 30_000 } else { 1_500_000 };
         let back = if self.breaking { self.random.between(1_000, most) } else { 1_000 };
         self.at(self.now + back, Next::Start { node });

@@ -1,5 +1,4 @@
-//! What a run makes of its servers' disks: when records are given to them and made durable, what a
-//! start finds, and what becomes of them in a crash.
+//! Connects the simulated disks to a run: fsync timing, disk faults, crashes and recovery.
 
 use rollcall_replica::Input;
 use rollcall_replica::consensus::ids::Lsn;
@@ -10,19 +9,19 @@ use super::server::Server;
 use super::{Count, Failure, Next, Outcome, Sim};
 use crate::invariants::{Event, observe, same};
 
-/// What becomes of a disk when its process ends.
+/// What happens to a disk when its server's process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// What was durable stays.
+    /// Durable data survives.
     Kept,
-    /// Nothing stays.
+    /// All data is lost.
     Lost,
-    /// What was durable stays, but for some bits of one file.
+    /// Durable data survives, but one file is corrupted.
     Damaged,
 }
 
 impl Sim {
-    /// Gives a record to a disk.
+    /// Submits a record to a server's disk.
     pub(super) fn store(&mut self, node: u32, record: Record) {
         let Some(server) = self.world.servers.get_mut(&node) else { return };
         match server.disk.write(record) {
@@ -64,7 +63,7 @@ impl Sim {
         self.plan_keeping(node);
         self.tell(node, Input::Stored { through })?;
         if self.breaking && self.random.one_in(30) {
-            // Twice, late, or of a record that it was never given: it must change nothing.
+            // A duplicate, stale or invalid durability notification must have no effect.
             self.counts.add(Count::WrongSync);
             let wrong = *self.random.pick(&[through.0, through.0 / 2, 0, u64::MAX]).unwrap_or(&0);
             self.tell(node, Input::Stored { through: Lsn(wrong) })?;
@@ -72,13 +71,13 @@ impl Sim {
         Ok(())
     }
 
-    /// Does a bit of what is to be done beside the journal.
+    /// Performs one step of a server's background storage work.
     pub(super) fn keep(&mut self, node: u32, process: u64) -> Outcome {
         let Some(server) = self.running(node, process) else { return Ok(()) };
         let done = server.disk.step();
         let crashes = server.disk.random.one_in(CRASH_WITHIN);
         match done {
-            // What is not durable yet is at risk now: by chance alone few crashes come here.
+            // Crash here on purpose, while the step's writes are unsynced. Random crashes rarely hit this window.
             Ok(()) if crashes && self.breaking && self.plan.troubles.crash > 0 => {
                 self.note(|| format!("{node} crashes behind its journal"));
                 return self.crash(node, Fate::Kept);
@@ -109,7 +108,7 @@ impl Sim {
         (server.process == process && server.replica.is_some()).then_some(server)
     }
 
-    /// A disk does not do what it is told: nothing more is asked of it, and its process hears of it.
+    /// Marks a disk as broken and schedules the failure notification for its server.
     fn operation_failed(&mut self, node: u32, failed: &Failed) {
         self.note(|| format!("the disk of {node} fails: {failed}"));
         self.counts.add(Count::FailedOperation);
@@ -127,7 +126,7 @@ impl Sim {
         self.tell(node, Input::StorageFailed)
     }
 
-    /// A disk fails: in the middle of something, or it is too slow to be waited for.
+    /// Injects a disk failure: either a stall, or an error in one of the next operations.
     pub(super) fn fail_disk(&mut self, node: u32) -> Outcome {
         self.counts.add(Count::FailedDisk);
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
@@ -149,7 +148,7 @@ impl Sim {
         self.at(until, Next::Room { node });
     }
 
-    /// A disk is lost, or damaged: if that is noticed, it is lost too.
+    /// Crashes a server and erases or corrupts its disk. Detected corruption counts as a lost disk.
     pub(super) fn lose_disk(&mut self, node: u32) -> Outcome {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         if server.disk.random.one_in(self.plan.rot) {
@@ -160,7 +159,7 @@ impl Sim {
         self.crash(node, Fate::Lost)
     }
 
-    /// The process of a server is gone: what is left on its disk.
+    /// Applies a crash to a server's disk and checks what survives.
     pub(super) fn stop_disk(&mut self, node: u32, fate: Fate) -> Outcome {
         if let Some(server) = self.world.servers.get_mut(&node) {
             server.disk.crash(fate == Fate::Damaged);
@@ -173,7 +172,8 @@ impl Sim {
         };
         if lost && let Some(server) = self.world.servers.get_mut(&node) {
             server.disk.lose();
-            // Whoever starts it with an empty disk names all others: by itself it might begin a cluster.
+            // A server restarted with an empty disk is configured with all others, or it might bootstrap a new
+            // cluster.
             server.joins = true;
             self.world.lost_disks += 1;
             self.counts.add(Count::LostDisk);
@@ -182,7 +182,7 @@ impl Sim {
         Ok(())
     }
 
-    /// Reads what a crash left, so that all know while the server is down.
+    /// Runs recovery right after a crash, so that the model is current while the server is down.
     fn look_at_disk(&mut self, node: u32) -> Outcome {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         let found = server.disk.look();
@@ -200,14 +200,13 @@ impl Sim {
         Ok(())
     }
 
-    /// Damages a file of a server that is down; whether its disk is lost by that.
+    /// Corrupts a file of a stopped server. Returns whether the disk must be treated as lost.
     ///
-    /// Where damage is noticed, the server must not start with what is left, and is a server that lost
-    /// its disk. Where it is not, all that was durable is there, or all but the last group, and then
-    /// only if no mark was behind that: it looks like one that a crash left unfinished, and nobody can
-    /// tell the two apart. A server would go on with less than it has promised, which is more than the
-    /// protocol stands (R26 is about disks that are known to be lost); so this is what the marks
-    /// narrow down to moments, and here it is a lost disk as well.
+    /// If recovery detects the corruption, the server must not start, and its disk counts as lost. Otherwise all
+    /// durable data must survive, except a last group with no marker after it, which is indistinguishable from a
+    /// torn write. The server would then run without data that it acknowledged, which the protocol does not
+    /// tolerate (R26 covers only known losses). Markers keep that window short, and the simulator treats this case
+    /// as a lost disk too.
     fn damage_disk(&mut self, node: u32) -> Result<bool, Failure> {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(false) };
         let disk = &mut server.disk;
@@ -242,13 +241,13 @@ impl Sim {
         Ok(lost)
     }
 
-    /// Opens the disk of a server that is about to start; `None` if that did not work, and is to be
-    /// tried again.
+    /// Opens a starting server's disk. Returns `None` if an injected failure interrupted it and the start will be
+    /// retried.
     pub(super) fn open_disk(&mut self, node: u32) -> Result<Option<Stored>, Failure> {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(None) };
         let disk = &mut server.disk;
         if self.breaking && disk.random.one_in(12) {
-            // The power fails while it opens, or the disk does.
+            // Simulate a power or disk failure during recovery.
             disk.fail_within(14);
         }
         let opened = disk.open();
@@ -281,7 +280,7 @@ impl Sim {
     }
 }
 
-/// One step in so many beside the journal is the last one of its process, where there are crashes.
+/// In runs with crashes, one in this many background storage steps is followed by a crash.
 const CRASH_WITHIN: u64 = 30;
-/// The property of `invariants::damage`, where the start looks at it.
+/// The name of the invariant in `invariants::damage`, for violations found while opening a journal.
 const DAMAGE: &str = "storage: damage is noticed";

@@ -1,5 +1,4 @@
-//! A number for a run: it depends on all that servers said and clients were answered, so that equal
-//! runs, and hardly any others, have equal ones.
+//! A hash of all server outputs and client responses in a run, used to check that equal seeds give identical runs.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -7,7 +6,7 @@ use std::hash::{Hash, Hasher};
 use rollcall_replica::Output;
 use rollcall_replica::consensus::journal::{Base, Record};
 
-/// The number so far.
+/// The running hash.
 #[derive(Clone, Debug)]
 pub(super) struct Trace(u64);
 
@@ -40,14 +39,14 @@ impl Trace {
         }
     }
 
-    /// Takes in what a person would read of `what`.
+    /// Hashes the `Debug` output of `what`.
     pub(super) fn debug(&mut self, what: &dyn fmt::Debug) {
         let written = fmt::Write::write_fmt(self, format_args!("{what:?}"));
         written.expect("a number takes in any text");
     }
 }
 
-/// Word by word, since it is fed at every step: FNV-1a on words, turned so that the upper bits count.
+/// An FNV-1a variant that hashes whole words, for speed. It rotates so that the upper bits affect the result.
 impl Hasher for Trace {
     fn finish(&self) -> u64 {
         self.0

@@ -1,6 +1,5 @@
-//! What is tried out when all is well again and links and disks are quick: a split in halves, a cut
-//! of one server in one direction, clients that stay away. Whatever happened before, all of it must
-//! go as the rules say.
+//! Trials that run after the faults have healed, on a fast network and fast disks: an even split, a one-way
+//! partition of one server, or absent clients. The cluster must follow the rules regardless of the earlier faults.
 
 use std::collections::BTreeSet;
 
@@ -15,30 +14,30 @@ use super::storing::Fate;
 use super::{Count, Outcome, Sim};
 use crate::invariants::Event;
 
-/// A trial of cuts.
+/// A partition trial.
 #[derive(Clone, Debug)]
 pub struct Trial {
-    /// The epoch it began in.
+    /// The epoch in which the trial started.
     pub epoch: Epoch,
-    /// The servers that must answer, towards the end at the latest.
+    /// The servers that must be serving clients by the end of the trial.
     pub working: BTreeSet<u32>,
-    /// What happens to the others.
+    /// How the other servers are cut off.
     pub cut: Cut,
 }
 
-/// A cut that is tried.
+/// The shape of a trial's partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Half of the servers from the other half, which has the leader.
+    /// An even split. The half with the leader must stay available.
     Half,
-    /// A server that does not lead, in one direction; from all others or from the leader.
+    /// A follower is cut off in one direction, from all servers or only from the leader.
     Follower(u32),
-    /// The leader, in one direction.
+    /// The leader is cut off in one direction.
     Leader(u32),
 }
 
 impl Sim {
-    /// Tries out something, by the plan.
+    /// Runs the trial that the plan selects, if any.
     pub(super) fn try_out(&mut self) -> Outcome {
         self.plan.delay = self.plan.delay.min(QUICK);
         self.plan.fsync = self.plan.fsync.min(QUICK);
@@ -50,7 +49,7 @@ impl Sim {
         }
     }
 
-    /// All servers agree on the leader, nothing else was promised, and it is not about to change.
+    /// The leader and its epoch, if all servers follow it, none has promised a later epoch, and it holds its lease.
     fn leader_of_all(&self) -> Option<(u32, Epoch)> {
         let mut replicas = self.world.servers.values().map(|server| server.replica.as_ref());
         let first = replicas.next()??;
@@ -72,10 +71,10 @@ impl Sim {
     }
 
     fn try_cut(&mut self) -> Outcome {
-        // Long enough for what was on its way, and for elections that were about to begin.
+        // Let messages in flight and imminent elections finish.
         let now = self.now;
         self.run_until(now + 1_000_000)?;
-        // One that has served nobody yet may need all servers to (R26).
+        // A cluster that has not served a client yet may need all its servers (R26).
         let may = self.plan.members > 1 && self.world.lives.served.is_some();
         let leader = self.leader_of_all().filter(|_| may);
         let Some((leader, epoch)) = leader else {
@@ -95,7 +94,7 @@ impl Sim {
         self.settle()
     }
 
-    /// Draws a cut and makes it.
+    /// Picks a random partition and applies it.
     fn draw_cut(&mut self, leader: u32, epoch: Epoch) -> Option<Trial> {
         let all: BTreeSet<u32> = (1..=self.plan.members).collect();
         let mut working = all.clone();
@@ -111,7 +110,7 @@ impl Sim {
             working.remove(&node);
             if node == leader { Cut::Leader(node) } else { Cut::Follower(node) }
         };
-        // Of two servers the one that does not lead never works alone.
+        // With two servers, the follower can never work alone.
         if matches!(cut, Cut::Leader(_)) && self.plan.members == 2 {
             return None;
         }
@@ -122,7 +121,7 @@ impl Sim {
         });
         let inwards = halves || self.random.one_in(2);
         let outwards = halves || !inwards;
-        // Who hears all but the leader has others to propose to (R4).
+        // A follower that is cut off only from the leader can still send PROPOSE to the others (R4).
         let partial = matches!(cut, Cut::Follower(_)) && self.random.one_in(2);
         for cut_off in all.difference(&working) {
             for other in working.iter().filter(|other| !partial || **other == leader) {
@@ -137,7 +136,8 @@ impl Sim {
         Some(Trial { epoch, working, cut })
     }
 
-    /// Reads and writes on every server now and then, as a client of its own there.
+    /// Sends a read and a write to every server every 100 ms for `time` microseconds, from one probe client per
+    /// server.
     fn probe_for(&mut self, time: u64) -> Outcome {
         let end = self.now + time;
         while self.now < end {
@@ -186,8 +186,8 @@ impl Sim {
         Ok(())
     }
 
-    /// Clients go and stay away; now and then a server goes too. Their sessions end in time, and
-    /// those of the others do not.
+    /// Disconnects some clients permanently and sometimes crashes a server. Only the absent clients' sessions must
+    /// expire, and in time.
     fn try_absence(&mut self) -> Outcome {
         self.counts.add(Count::Absence);
         let leader = self.leader_of_all().map(|(leader, _)| leader);
@@ -219,7 +219,7 @@ impl Sim {
         self.settle()
     }
 
-    /// A client goes for good, or is lost with the server that goes.
+    /// Disconnects a client permanently, unless the coming crash of its server will do so.
     fn stay_away(&mut self, client: usize, goes: Option<u32>) -> Outcome {
         let Some(known) = self.clients.get_mut(client) else { return Ok(()) };
         if known.link.is_some_and(|link| Some(link.node) == goes) {
@@ -230,9 +230,9 @@ impl Sim {
     }
 }
 
-/// The longest time of a message, and of an fsync, where all is well.
+/// Maximum network delay and fsync duration during trials, in microseconds.
 const QUICK: u64 = 2_000;
-/// The number of the reads of probes: that of no client and of no subscriber.
+/// The reader index in the read ids of probes, which no client or subscriber uses.
 const PROBES: u64 = READERS / 2 - 1;
-/// Above the numbers of all links of clients.
+/// The base for the connection ids of probes, above those of all clients.
 const PROBE_LINKS: u64 = 1 << 40;

@@ -1,8 +1,7 @@
-//! Subscribers: each holds a subscription on one server, moves to another one with what it has seen,
-//! and is told of every change once (R36, R37).
+//! Simulated subscribers. Each subscribes on one server, resumes on another with its last revision, and must
+//! receive every change once (R36, R37).
 //!
-//! What a server decides here is decided in production by the shards of `rollcall-server`; this
-//! mirrors them, with few changes kept, so that gaps happen.
+//! The server side mirrors the shards of `rollcall-server`, with a short history so that gaps occur.
 
 use std::sync::Arc;
 
@@ -20,42 +19,48 @@ use crate::invariants::{Event, observe};
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
     place: Place,
-    /// The last revision it has processed, unless it begins anew.
+    /// The last revision processed, or `None` to start with a snapshot.
     since: Option<Revision>,
 }
 
-/// Where a subscriber is.
+/// The state of a subscriber's subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Place {
-    /// On its way.
+    /// Not connected to any server.
     #[default]
     Nowhere,
-    /// Has asked a server, which waits for the read point.
-    Asking { node: u32, read: ReadId, until: u64 },
-    /// Is subscribed.
-    Subscribed { node: u32, feed: Feed },
+    /// The subscribe request is waiting for a read point.
+    Asking {
+        node: u32,
+        read: ReadId,
+        until: u64,
+    },
+    Subscribed {
+        node: u32,
+        feed: Feed,
+    },
 }
 
-/// How a server feeds a subscription.
+/// How a server delivers changes to a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Feed {
-    /// From the kept changes after this one.
+    /// Replays the retained changes after this revision.
     CatchingUp(Revision),
-    /// With every change as it comes.
+    /// Delivers each change as it is applied.
     Live,
 }
 
-/// What a server keeps for subscribers.
+/// A server's state for serving subscriptions.
 #[derive(Debug)]
 pub(super) struct Front {
-    /// The last changes.
+    /// The most recent changes.
     history: History,
-    /// Subscriptions whose read point has come.
+    /// Subscriptions whose read point has been reached.
     ready: Vec<ReadId>,
 }
 
 impl<W: World> Sim<W> {
-    /// A server starts, and shows the state of this revision.
+    /// Initializes the subscription state of a server that starts at `revision`.
     pub(super) fn open_front(&mut self, node: u32, revision: Revision) -> Outcome {
         let history = History::new(revision, self.plan.history, usize::MAX);
         self.fronts.insert(node, Front { history, ready: Vec::new() });
@@ -89,7 +94,7 @@ impl<W: World> Sim<W> {
         }
     }
 
-    /// Asks any server that runs. It takes a read point first, whatever the subscriber has seen.
+    /// Subscribes on a random running server, which always obtains a read point first.
     fn subscribe(&mut self, watcher: usize) -> Outcome {
         let Some(node) = self.any_running() else { return Ok(()) };
         self.last_read += 1;
@@ -101,19 +106,20 @@ impl<W: World> Sim<W> {
         W::tell(self, node, ClientInput::Read { read })
     }
 
-    /// The read point has come; the subscription begins when all else that was due is out.
+    /// Marks a subscription's read point as reached. It starts once the server's outputs are drained.
     pub(super) fn watcher_may_begin(&mut self, node: u32, read: ReadId) {
         if let Some(front) = self.fronts.get_mut(&node) {
             front.ready.push(read);
         }
     }
 
-    /// Whose read it is, if a subscriber's.
+    /// Whether a read id belongs to a subscriber.
     pub(super) fn is_of_watcher(read: ReadId) -> bool {
         read.0 % READERS >= WATCHERS
     }
 
-    /// All outputs of a server are out: the state is where its history ends.
+    /// Starts the ready subscriptions. The server's outputs must be drained, so that its history ends at its
+    /// current revision.
     pub(super) fn begin_subscriptions(&mut self, node: u32) -> Outcome {
         while let Some(read) = self.fronts.get_mut(&node).and_then(|front| front.ready.pop()) {
             let watcher = usize::try_from(read.0 % READERS - WATCHERS).unwrap_or(0);
@@ -154,7 +160,7 @@ impl<W: World> Sim<W> {
         Ok(())
     }
 
-    /// Pushes a few of the kept changes; one that is overtaken by what is kept loses its link.
+    /// Delivers a few retained changes. Disconnects a subscriber that has fallen behind the retained history.
     fn catch_up(&mut self, watcher: usize, node: u32, mut after: Revision) -> Outcome {
         for _ in 0..self.random.between(1, 5) {
             let Some(Front { history, .. }) = self.fronts.get(&node) else { return Ok(()) };
@@ -207,7 +213,7 @@ impl<W: World> Sim<W> {
         self.observe(&Event::Pushed { watcher, change })
     }
 
-    /// A server's state changed: it keeps the change and pushes it to all who are up to date.
+    /// Adds a change to a server's history and delivers it to the live subscribers.
     pub(super) fn changed(&mut self, node: u32, change: &Change) -> Outcome {
         self.observe(&Event::Changes { node, change })?;
         let Some(front) = self.fronts.get_mut(&node) else { return Ok(()) };
@@ -221,7 +227,8 @@ impl<W: World> Sim<W> {
         Ok(())
     }
 
-    /// A server's state is another one: over a gap, nobody can be told how it came about.
+    /// Handles a snapshot install. If it skips revisions, resets the server's history and disconnects its
+    /// subscribers.
     pub(super) fn installed(&mut self, node: u32, revision: Revision) -> Outcome {
         if let Some(front) = self.fronts.get_mut(&node)
             && front.history.newest() != revision
@@ -232,7 +239,7 @@ impl<W: World> Sim<W> {
         self.observe(&Event::Shows { node, revision })
     }
 
-    /// A server closes the links of its subscribers, or is gone.
+    /// Disconnects all subscribers of a server.
     pub(super) fn drop_watchers_of(&mut self, node: u32) {
         for watcher in &mut self.watchers {
             match watcher.place {
@@ -244,16 +251,16 @@ impl<W: World> Sim<W> {
         }
     }
 
-    /// Whether every subscriber has been told of everything.
+    /// Whether every subscriber has received all committed changes.
     pub(super) fn all_watchers_are_told(&self) -> bool {
         let newest = self.truth.revision(self.truth.last());
         self.watchers.iter().all(|watcher| watcher.since == Some(newest))
     }
 }
 
-/// A subscriber moves once in so many steps.
+/// A subscriber reconnects at one in this many steps.
 const MOVES: u64 = 12;
-/// One that moves forgets what it has seen once in so many times.
+/// One in this many reconnecting subscribers discards its last revision.
 const FORGETS: u64 = 5;
-/// The numbers of their reads: above those of clients.
+/// The first reader index of subscribers in read ids, above those of clients.
 const WATCHERS: u64 = READERS / 2;

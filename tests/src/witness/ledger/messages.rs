@@ -1,7 +1,6 @@
-//! What was said: which message may be heard, and how much of it whoever begins or comes back is told.
+//! The ledger's rules for messages: their content, and which ones a new or resuming subscriber must receive.
 //!
-//! That each has one revision, and comes once and in one order with all else, is checked where that
-//! is checked of registrations.
+//! Revisions, order and uniqueness are checked by the code shared with registrations.
 
 use std::collections::BTreeSet;
 
@@ -10,17 +9,17 @@ use serde_json::{Value, json};
 use super::{Act, Feed, Ledger, Step, Verdict, Write, check, name_in, number};
 
 impl Ledger {
-    /// The next message of a name.
+    /// Starts the next message from a username.
     pub fn say(&mut self, name: &str) -> Write {
         self.next_write(Act::Says, name)
     }
 
-    /// How many messages were acknowledged.
+    /// Number of acknowledged messages.
     pub fn messages(&self) -> usize {
         self.speakers.values().map(|series| series.acknowledged.len()).sum()
     }
 
-    /// Takes in a message as anybody hears it; returns its revision.
+    /// Checks a received message and returns its revision.
     pub(super) fn hear(&mut self, message: &Value) -> Result<u64, String> {
         let revision = number(message, "revision")?;
         let value = message["data"][0].as_u64().unwrap_or(0);
@@ -35,8 +34,8 @@ impl Ledger {
         Ok(revision)
     }
 
-    /// Takes in the messages of a `Subscribed` that lists who is there: the newest [`KEPT`] for a
-    /// subscriber that begins, and for one that comes back all after what it has seen.
+    /// Checks the messages in a `Subscribed` reply with a snapshot: the newest [`KEPT`] for a new subscriber, and
+    /// all missed ones for a resuming subscriber.
     pub(super) fn replay(&mut self, feed: &mut Feed, payload: &Value) -> Verdict {
         let revision = number(payload, "revision")?;
         let (begins, lost) = (feed.since == 0, payload["messages_lost"] == true);
@@ -51,7 +50,7 @@ impl Ledger {
             last = next;
         }
         check(!begins || heard.len() <= KEPT, || format!("{} messages to begin", heard.len()))?;
-        // Only old ones may be missing: those before as many as every server surely keeps.
+        // Messages may be missing only if they are older than the `KEPT` newest, which every server retains.
         let may_lack = (begins || lost) && heard.len() >= KEPT;
         let first = heard.first().filter(|_| may_lack);
         let lacking = feed.since + 1..first.copied().unwrap_or(feed.since + 1);
@@ -69,11 +68,12 @@ impl Ledger {
     }
 }
 
-/// What stands for a value. The lengths differ, and [`KEPT`] of them fit into one answer: who watches takes no parts.
+/// Encodes a value as message data of varying length. [`KEPT`] of them fit in one reply, because the subscriber
+/// does not handle multi-part replies.
 pub(super) fn data_of(value: u64) -> Value {
     json!([value, "x".repeat(value as usize % 200)])
 }
 
-/// So many messages a subscriber may ask for, and so many of this size every server keeps: together
-/// they are well below the 1 MiB of a room.
+/// The most messages that a subscriber may request. Every server retains this many test messages, because they stay
+/// well below a room's 1 MiB.
 pub const KEPT: usize = 1000;

@@ -1,4 +1,4 @@
-//! Each rule of the ledger is kept by what is right, and finds what is wrong.
+//! Tests that each ledger rule accepts correct histories and rejects incorrect ones.
 
 use super::{messages::KEPT, *};
 
@@ -6,7 +6,7 @@ fn numbers(first: u64, count: u64) -> Value {
     json!({ "first": first, "count": count })
 }
 
-/// A directory where `ann` got this value at this revision, seen at another one.
+/// A response at `revision` in which `ann` has `value`, written at revision `written`.
 fn picture(value: u64, written: u64, revision: u64) -> Value {
     let (ip, port) = address_of(value);
     let address = json!({ "device": "default", "ip": ip, "port": port, "revision": written });
@@ -24,7 +24,7 @@ fn push(kind: &str, value: u64, revision: u64) -> Value {
     json!({ "type": kind, "payload": payload })
 }
 
-/// A ledger in which these values of `ann` were written at these revisions.
+/// A ledger in which `ann` wrote the values 1, 2, … at the given revisions.
 fn written(revisions: &[u64]) -> Ledger {
     let mut ledger = Ledger::default();
     for revision in revisions {
@@ -59,7 +59,7 @@ fn a_number_is_handed_out_once_and_after_those_before() {
     let mut ledger = Ledger::default();
     let (first, second) = (ledger.ask_number(), ledger.ask_number());
     ledger.take_numbers(first, &numbers(5, 2)).expect("they are new");
-    // It was asked for before the others were answered.
+    // The second request started before the first was answered, so it may get lower numbers.
     ledger.take_numbers(second, &numbers(3, 2)).expect("they are new");
     finds(ledger.take_numbers(second, &numbers(4, 1)), "twice");
     let late = ledger.ask_number();
@@ -71,7 +71,7 @@ fn a_lookup_shows_what_was_acknowledged_before_it_or_newer() {
     let mut ledger = written(&[10, 20]);
     let early = ledger.lookup();
     let write = ledger.write("ann");
-    // It may show a write that is on its way, and then nobody may be shown less.
+    // A lookup may see a write in flight, after which no later lookup may miss it.
     ledger.answer(&early, &picture(2, 20, 20)).expect("it is current");
     ledger.answer(&early, &picture(3, 30, 30)).expect("it is newer");
     ledger.answer(&early, &picture(2, 20, 25)).expect("both were sent at once");
@@ -166,11 +166,11 @@ fn who_resumes_goes_on_where_it_was_or_sees_no_older_picture() {
     finds(ledger.subscribed(&mut feed, &lookup, &elsewhere), "recovered from 20");
     finds(ledger.subscribed(&mut feed, &lookup, &picture(2, 20, 20)), "a picture at 20");
     ledger.subscribed(&mut feed, &lookup, &picture(3, 30, 30)).expect("it is current");
-    // What the picture showed need not be pushed.
+    // Changes covered by the snapshot need not be pushed.
     ledger.compare(&feed).expect("it was told everything");
 }
 
-/// What `ann` said, as anybody is told.
+/// A message from `ann` as a subscriber receives it.
 fn message(value: u64, revision: u64) -> Value {
     let data = messages::data_of(value);
     json!({
@@ -182,13 +182,13 @@ fn push_message(value: u64, revision: u64) -> Value {
     json!({ "type": "Message", "payload": message(value, revision) })
 }
 
-/// What a subscriber is told to begin with, of a directory where nobody is.
+/// A new subscriber's `Subscribed` payload, with no users online.
 fn told(messages: impl IntoIterator<Item = Value>, revision: u64) -> Value {
     let messages: Vec<_> = messages.into_iter().collect();
     json!({ "users": [], "messages": messages, "revision": revision })
 }
 
-/// The same for a subscriber that has missed more than can be made up for by pushes.
+/// The `Subscribed` payload for a subscriber that missed too much to resume.
 fn told_again(messages: impl IntoIterator<Item = Value>, revision: u64, lost: bool) -> Value {
     let mut payload = told(messages, revision);
     payload["recovered"] = json!(false);
@@ -198,7 +198,7 @@ fn told_again(messages: impl IntoIterator<Item = Value>, revision: u64, lost: bo
     payload
 }
 
-/// A ledger in which `ann` said as many things as there are revisions.
+/// A ledger in which `ann` sent one message at each of `revisions`.
 fn said(revisions: impl IntoIterator<Item = u64>) -> Ledger {
     let mut ledger = Ledger::default();
     for revision in revisions {
@@ -208,7 +208,7 @@ fn said(revisions: impl IntoIterator<Item = u64>) -> Ledger {
     ledger
 }
 
-/// Whether a subscriber may be told this that has seen everything up to `since`.
+/// Checks a `Subscribed` payload for a subscriber that has seen everything up to `since`.
 fn subscribes(ledger: &mut Ledger, since: u64, payload: &Value) -> Verdict {
     let lookup = ledger.lookup();
     let mut feed = if since == 0 { Feed::default() } else { feed_from(since) };
@@ -287,7 +287,7 @@ fn who_comes_back_is_told_all_that_is_kept() {
         let late = told_again([third.clone()], 30, lost);
         finds(subscribes(&mut ledger, 10, &late), "Some((20,");
     }
-    // Pushed, as `recovered` promises, and not told at once.
+    // With `recovered`, missed messages must be pushed instead of listed in the reply.
     let mut twice = told([third], 20);
     twice["recovered"] = json!(true);
     finds(subscribes(&mut ledger, 20, &twice), "recovered from 20");

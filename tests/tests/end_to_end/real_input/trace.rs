@@ -1,21 +1,21 @@
-//! What each of many clients does and when, as a pure function of a seed; and who must be online when
-//! all of it is done.
+//! Generates each client's timed actions as a pure function of a seed, and the users that must be online at the
+//! end.
 //!
-//! Carries nothing out. It is made so that the end does not hang on how fast anything runs: a device
-//! belongs to one client id, and who comes back under its old id registers at once.
+//! The final state does not depend on timing: each device belongs to one client id, and a client that returns with
+//! its old id registers immediately.
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use rollcall_tests::chance::Chance;
 use serde_json::{Value, json};
 
-/// The parts of all clients.
+/// The steps of all clients.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Trace {
     pub(crate) clients: Vec<Vec<Step>>,
 }
 
-/// One thing that one client does, this long after the start.
+/// One client action and its time after the start.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Step {
     pub(crate) at: Duration,
@@ -24,17 +24,17 @@ pub(crate) struct Step {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
-    /// Connects under this client id, new or known, and registers.
+    /// Connects with this new or previous client id, and registers.
     Connect(String, Registration),
-    /// Registers again: another address, other details, or just what stands.
+    /// Registers again, with a new address and metadata.
     Move(Registration),
-    /// Ends its registration, stays connected.
+    /// Unregisters but stays connected.
     Leave,
-    /// Registers after it left.
+    /// Registers again after a `Leave`.
     Join(Registration),
-    /// Looks up these names, and its own.
+    /// Looks up these names and the client's own.
     LookUp(Vec<String>),
-    /// Is gone without a goodbye.
+    /// Disconnects without unregistering.
     Drop,
 }
 
@@ -48,10 +48,10 @@ pub(crate) struct Registration {
 }
 
 impl Trace {
-    /// What so many clients do for that long.
+    /// Generates the steps of `clients` clients over the duration `length`.
     pub(crate) fn new(seed: u64, clients: usize, length: Duration) -> Self {
         let part = |index| {
-            // A sequence of chance of its own, whatever the others do.
+            // Each client has its own random sequence, independent of the others.
             let mut chance =
                 Chance::new(seed ^ (index as u64 + 1).wrapping_mul(0xA076_1D64_78BD_642F));
             Part::new(index, &mut chance).play(length)
@@ -59,7 +59,7 @@ impl Trace {
         Self { clients: (0..clients).map(part).collect() }
     }
 
-    /// Who is registered at the end, once nobody's grace runs any more.
+    /// The registrations that remain once all grace periods have passed.
     pub(crate) fn left_over(&self) -> BTreeMap<(String, String), Registration> {
         let mut people = BTreeMap::new();
         for steps in &self.clients {
@@ -82,22 +82,22 @@ impl Trace {
         people
     }
 
-    /// How often something is done.
+    /// Counts the actions that match `wanted`.
     pub(crate) fn count(&self, wanted: impl Fn(&Action) -> bool) -> usize {
         self.clients.iter().flatten().filter(|step| wanted(&step.action)).count()
     }
 }
 
-/// All names that anyone in a trace may have.
+/// All usernames that a trace can contain.
 pub(crate) fn usernames() -> Vec<String> {
     (0..NAMES).map(username).collect()
 }
 
-/// One client while its part is made up.
+/// The generator of one client's steps.
 struct Part<'a> {
     chance: &'a mut Chance,
     index: usize,
-    /// How often it took a new identity.
+    /// How many times the client has switched to a new client id.
     generation: usize,
     here: Registration,
     mood: Mood,
@@ -122,7 +122,7 @@ impl<'a> Part<'a> {
         while at < length {
             let action = self.next();
             self.steps.push(Step { at, action });
-            // Mostly soon; now and then longer than any grace.
+            // Most pauses are short, and a few exceed the grace period.
             let pause = if self.chance.below(12) == 0 { 4000 } else { 1200 };
             at += Duration::from_millis(20 + self.chance.below(pause));
         }
@@ -153,7 +153,7 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// Under the old identity, whose session may still be alive, or as somebody new.
+    /// Reconnects with the old client id, whose session may still be alive, or with a new one.
     fn come_back(&mut self, kind: u64) -> Action {
         if kind < 3 {
             self.generation += 1;
@@ -178,7 +178,7 @@ impl<'a> Part<'a> {
     }
 }
 
-/// A name that others may have too, a device that nobody else has, and an address.
+/// A random registration whose username may be shared but whose device is unique.
 fn registration(index: usize, generation: usize, chance: &mut Chance) -> Registration {
     let bits = chance.draw();
     let ip = if bits & 1 == 0 {
@@ -200,7 +200,7 @@ fn registration(index: usize, generation: usize, chance: &mut Chance) -> Registr
     }
 }
 
-/// Plain names, and such as careless software stumbles over.
+/// A username that is either plain or has characters that often expose escaping bugs.
 fn username(number: u64) -> String {
     match number % 6 {
         0 => format!("zoë-{number}"),
@@ -212,5 +212,5 @@ fn username(number: u64) -> String {
     }
 }
 
-/// Different names: fewer than clients, so that many have several devices.
+/// The number of distinct usernames. It is below the number of clients, so many users have several devices.
 const NAMES: u64 = 150;

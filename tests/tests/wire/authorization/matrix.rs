@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 
 use super::{SECRET, STRICT, backend, log_in, member, revoke, send, sign, token};
 
-/// Each request with the roles that may make it. A token has the roles that [`check`] is given:
+/// Each request with the roles that permit it. [`check`] receives the roles of each token:
 ///
 /// - `s`: the subject ann; `m`: a member of `team` by `rooms`; `p`: anyone, where `scores/*` is public
 /// - `r`, `l`, `w`, `n`: the permissive default of `register`, `look_up`, `watch` and `numbers`
 /// - `R`, `W`: `register` and `watch` for all names; `P`: `publish` for `team`; `U`: `publish_users` for bob
 /// - `e`: `rooms` without `team`; `V`: `revoke`; `A`: `admin`; `O`: the operator key
 ///
-/// `{since}` is a revision. An allowed request succeeds, unless it names something missing.
+/// `{since}` is a revision. A permitted request succeeds, unless it names something missing.
 const REQUESTS: &[(&str, &str)] = &[
     ("mr", r#"ConnectUser {"username": "team/ann"}"#),
     ("r", r#"ConnectUser {"username": "team/nested/ann"}"#),
@@ -149,7 +149,8 @@ fn static_tokens() -> String {
     )
 }
 
-/// A token without roles is refused altogether. An empty token is not sent.
+/// Sends every request with each token and checks the status. A token whose roles are `None` must fail
+/// authentication. An empty token is not sent.
 async fn check(server: &Server, tokens: &[(Option<&str>, String)]) {
     let mut bob = log_in(server, &backend()).await;
     let since = bob.register("team/bob", 1).await.to_string();

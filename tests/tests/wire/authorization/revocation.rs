@@ -116,7 +116,7 @@ async fn a_server_that_missed_the_revocation_accepts_nothing() {
     assert!(!app.is_online("team/ann").await);
 }
 
-/// A token that may do everything.
+/// A token with all permissions.
 fn root(subject: &str) -> String {
     let all = json!(["*"]);
     token(
@@ -125,7 +125,7 @@ fn root(subject: &str) -> String {
     )
 }
 
-/// Publishes the only message of `team`, and returns every HTTP write with its body.
+/// Publishes one message to the room `team`, and returns each kind of HTTP write request with its body.
 async fn http_writes(server: &Server) -> [(String, &'static str); 5] {
     let (_, first) =
         http(server, &backend(), r#"POST /v1/messages {"room":"team","data":0}"#).await;
@@ -178,7 +178,8 @@ async fn a_revoked_token_does_nothing_while_the_cluster_restarts() {
     socket.submit("Hello", json!({ "token": eve })).await;
     let last = socket.submit("Publish", json!({ "room": "team", "data": 3 })).await;
     let restart = async {
-        // Without a quorum this takes as long as a failed read point, and the other requests wait longer.
+        // Without a quorum, `/readyz` returns once a read point has failed, while the other requests are still
+        // waiting.
         get(cluster.server(1), "/readyz").await;
         cluster.restart_all(&[2, 3]).await;
     };

@@ -1,4 +1,4 @@
-//! What members and anonymous listeners receive, and what a renewal changes.
+//! What room members and anonymous subscribers receive, and how a token renewal changes it.
 
 use rollcall_tests::{
     http::get,
@@ -100,7 +100,7 @@ async fn an_anonymous_client_listens_without_a_session() {
     app.register("scores/1/referee", 1).await;
     let commit = async || http(&server, "", "GET /v1/status").await.1["commit"].as_u64().unwrap();
     let before = commit().await;
-    // Without a token, a client id is no proof of anything.
+    // Without a token, reusing another client's id grants nothing.
     let mut fan = Client::with_id(&server, app.id()).await;
     assert_eq!(fan.call("Hello", json!({})).await["session"], 0);
     fan.refused("DisconnectUser", json!({ "username": "scores/1/referee" }), "forbidden").await;

@@ -1,4 +1,4 @@
-//! Close codes, the grace period and reloads.
+//! Pusher close codes, the grace period and configuration reloads.
 
 use rollcall_tests::{
     http::{Metrics, request},

@@ -16,7 +16,7 @@ use crate::publishing::column;
 const ROOM: &str = "$pusher/1/presence-a";
 const ANN: &str = "$pusher/1/presence-a/ann";
 
-/// Tries every request that can name a channel.
+/// Asserts that every request that can name a Pusher channel is forbidden.
 async fn expect_forbidden(server: &Server, client: &mut Client, headers: &str) {
     for (kind, payload) in [
         ("ConnectUser", json!({ "username": ANN })),

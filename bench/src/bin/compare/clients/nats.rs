@@ -14,7 +14,7 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct Nats {
-    /// An incomplete operation: the protocol ignores WebSocket message boundaries.
+    /// An incomplete NATS operation. The protocol ignores WebSocket message boundaries.
     partial: Vec<u8>,
     /// While reconnecting: the publishes to send afterwards.
     buffered: Option<String>,
@@ -176,7 +176,7 @@ impl Nats {
         }
     }
 
-    /// A heartbeat, or a flow control request if it has a reply subject.
+    /// Handles a consumer heartbeat, or a flow control request if the message has a reply subject.
     fn handle_status(&mut self, context: &mut Context, reply: Option<&str>, headers: &[u8]) {
         self.note_activity(context);
         let stalled = after(headers, "Nats-Consumer-Stalled: ");

@@ -1,7 +1,7 @@
 //! A Rollcall user. The production client session opens the sockets, picks the primary and handles heartbeats.
 //!
-//! In the idle and failover workloads the session handles everything else too. In the others, room traffic bypasses it,
-//! because the generator does not parse the JSON of any other system either.
+//! In the idle and failover workloads the session handles everything else too. In the others, room traffic bypasses
+//! it, because the generator does not parse the JSON of other products either.
 
 use std::time::Duration;
 
@@ -127,7 +127,7 @@ impl Rollcall {
                     context.deliver(data.as_str().as_bytes());
                 }
             }
-            // A failed message shows up in the ledger instead.
+            // Only the results of a join are checked here. A failed message counts as lost in the ledger.
             Output::Event(Event::Done { call, result })
                 if [self.registering, self.subscribing].contains(&Some(call)) =>
             {
@@ -147,7 +147,7 @@ impl Rollcall {
     }
 }
 
-/// Room traffic on the connection that was primary at the join.
+/// Handles room traffic without the client session, on the connection that was primary at the join.
 #[derive(Default)]
 struct Bypass {
     connection: u64,
@@ -256,7 +256,7 @@ fn instant(time: Duration) -> Instant {
 
 /// The session derives its request ids from this time.
 const UNIX_MS: u64 = 1_800_000_000_000;
-/// Above all of the session's request ids.
+/// Bypass request ids start here, above all of the session's request ids.
 const BYPASS_IDS: usize = 2_000_000_000_000_000;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! What gateways owe to clients: an answer to every request in time, the truth when they say that nothing was done, and
-//! sessions that end when they should and not before.
+//! Checks the gateways' guarantees to clients: every request gets a timely response, a write reported as not
+//! applied is never applied, and sessions do not expire early.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,19 @@ use super::log::Place;
 use super::{Gateways, Outcome, Sim};
 use crate::invariants::Event;
 
-/// What is known of that.
+/// Tracks client connections and requests for these checks.
 #[derive(Default)]
 pub(super) struct Duties {
     links: BTreeMap<LinkId, Link>,
-    /// Requests that are not answered, by process, and until when they must be.
+    /// Requests that await a response, by process, with the time at which each started waiting.
     owed: BTreeMap<(u64, Owed), u64>,
-    /// How often a process was given each write, and how often it said that this one was not done.
+    /// How often a process received each write, and how often it reported the write as not applied.
     copies: BTreeMap<(u64, ClientId, RequestId), (u32, u32)>,
-    /// The process that had each write done.
+    /// The process whose batch applied each write.
     done_by: BTreeMap<(ClientId, RequestId), u64>,
-    /// Whose place began there.
+    /// The process that joined at each log position.
     joined: BTreeMap<Position, u64>,
-    /// When a client last had a link by which its session lived.
+    /// When each client last had a connection that kept its session alive.
     held_until: BTreeMap<ClientId, u64>,
 }
 
@@ -38,7 +38,7 @@ struct Link {
     client: ClientId,
     node: u32,
     process: u64,
-    /// Since when its session is answered for.
+    /// When the gateway first confirmed the session on this connection.
     answered: Option<u64>,
 }
 
@@ -47,7 +47,7 @@ impl Duties {
         self.joined.insert(at, process);
     }
 
-    /// A gateway is asked something.
+    /// Records a client input to a gateway.
     pub(super) fn asked(
         &mut self,
         (node, process): (u32, u64),
@@ -86,7 +86,7 @@ impl Duties {
         self.owed.insert((process, owed), now);
     }
 
-    /// A process that slept begins to answer now.
+    /// Restarts the response deadlines of a process that resumed from a pause.
     pub(super) fn woken(&mut self, process: u64, now: u64) {
         let of = self.owed.iter_mut().filter(|((of, _), _)| *of == process);
         of.for_each(|(_, since)| *since = now);
@@ -99,7 +99,7 @@ impl Duties {
 }
 
 impl Sim<Gateways> {
-    /// A gateway says something to a client.
+    /// Records and checks a gateway's output to a client.
     pub(super) fn look_at_answer(&mut self, node: u32, output: &ClientOutput) -> Outcome {
         let Some(process) = self.world.machines.get(&node).map(|machine| machine.process) else {
             return Ok(());
@@ -130,7 +130,7 @@ impl Sim<Gateways> {
                 return Ok(());
             }
             ClientOutput::SessionEnded { link } | ClientOutput::Ended { link } => {
-                // It is closed, and has no answered session any more.
+                // The connection is closed and no longer holds a session.
                 if let Some(link) = duties.links.get_mut(link) {
                     link.answered = None;
                 }
@@ -147,11 +147,11 @@ impl Sim<Gateways> {
         Ok(())
     }
 
-    /// Every request is answered in time while its gateway runs.
+    /// Checks that a running gateway has no overdue responses.
     pub(super) fn check_answers(&mut self, node: u32) -> Outcome {
         let Some(machine) = self.world.machines.get(&node) else { return Ok(()) };
         let (process, patience) = (machine.process, self.world.settings.patience);
-        // A write waits for its session first, and then for the log.
+        // A write can wait one timeout for its session and another for the log.
         let patience = 2 * u64::try_from(patience.as_micros()).unwrap_or(u64::MAX) + SLACK;
         let late = |((of, _), since): &(&(u64, Owed), &u64)| {
             *of == process && **since + patience < self.now
@@ -161,7 +161,7 @@ impl Sim<Gateways> {
         what.map_or(Ok(()), |what| Err(self.failure("every request is answered", what)))
     }
 
-    /// A write was applied, in the batch of this gateway.
+    /// Records that a batch of `gateway` applied a write.
     pub(super) fn was_applied(
         &mut self,
         gateway: Position,
@@ -174,7 +174,7 @@ impl Sim<Gateways> {
         if by == process { self.check_not_done(process, &client, request) } else { Ok(()) }
     }
 
-    /// Who said of all copies of a write that they were not done had none of them done.
+    /// Checks that a process did not apply a write after refusing every attempt of it.
     fn check_not_done(&self, process: u64, client: &ClientId, request: RequestId) -> Outcome {
         let duties = &self.world.duties;
         let key = (client.clone(), request);
@@ -190,8 +190,8 @@ impl Sim<Gateways> {
         Err(self.failure("what was not done was not done", what))
     }
 
-    /// Looks at the sessions that were ended: none may be that of a client that has a link by which it lives, or had one
-    /// less than its grace ago.
+    /// Checks that no expired session belongs to a client that is connected, or was connected less than the grace
+    /// period ago.
     pub(super) fn check_ended(&mut self) -> Outcome {
         for ended in std::mem::take(&mut self.truth.ended) {
             let duties = &self.world.duties;
@@ -209,7 +209,7 @@ impl Sim<Gateways> {
             let duties = &self.world.duties;
             let grace = u64::try_from(self.plan.timings.grace.as_micros()).unwrap_or(u64::MAX);
             let held = duties.held_until.iter().find(|(client, _)| client.as_str() == ended);
-            // Clocks differ a little in rate.
+            // Allow for clock drift.
             if let Some((_, until)) = held
                 && until + grace * 98 / 100 > self.now
             {
@@ -221,5 +221,5 @@ impl Sim<Gateways> {
     }
 }
 
-/// For ticks, and for clocks that differ.
+/// Allowance in microseconds for timer granularity and clock drift.
 const SLACK: u64 = 350_000;

@@ -1,4 +1,4 @@
-//! The log, as an etcd keeps it: one order, places that end with their lease, and what is forgotten.
+//! A simulated log store, modeled on etcd: ordered entries, gateway leases and trimming.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -12,34 +12,34 @@ use rollcall_shared::id::NodeId;
 use super::reading::first_state;
 use super::{Count, Gateways, Next, Outcome, Sim};
 
-/// What it has.
+/// The log store's contents.
 pub(super) struct Log {
-    /// All that was ever in it.
+    /// Every entry ever appended, including trimmed ones.
     pub(super) entries: BTreeMap<Position, Entry>,
-    /// Who follows it from an earlier position does not get all.
+    /// The log is trimmed through this position, so a reader that starts earlier hits a gap.
     pub(super) forgotten: Position,
     pub(super) newest_batch: Position,
     /// The newest snapshot in the store.
     pub(super) snapshot: State,
-    /// By process.
+    /// The gateways' leases, by process.
     pub(super) places: BTreeMap<u64, Place>,
-    /// Nobody is answered until then.
+    /// The store is unavailable until this time.
     pub(super) away_until: u64,
 }
 
-/// A gateway's place.
+/// A gateway's lease on its node id.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub(super) machine: u32,
     pub(super) node: NodeId,
     pub(super) joined: Position,
-    /// When that was.
+    /// When the gateway joined.
     pub(super) since: u64,
-    /// The last sign of life.
+    /// When the lease was last renewed.
     seen: u64,
 }
 
-/// Where it begins.
+/// The position of an empty log.
 pub(super) const BEGINNING: Position = Position(1);
 
 impl Default for Log {
@@ -60,14 +60,14 @@ impl Log {
         self.entries.last_key_value().map_or(BEGINNING, |(at, _)| *at)
     }
 
-    /// What comes after a position.
+    /// The entries after `position`.
     pub(super) fn after(&self, position: Position) -> impl Iterator<Item = (&Position, &Entry)> {
         self.entries.range((Bound::Excluded(position), Bound::Unbounded))
     }
 }
 
 impl Sim<Gateways> {
-    /// The log takes an entry.
+    /// Appends an entry and schedules its delivery to the gateways.
     pub(super) fn take_entry(&mut self, entry: Entry) -> Result<Position, super::super::Failure> {
         let stride = self.random.between(1, self.world.settings.stride);
         let at = Position(self.world.log.last().0 + stride);
@@ -82,7 +82,7 @@ impl Sim<Gateways> {
         Ok(at)
     }
 
-    /// A gateway gives back the place that it may have, and takes one.
+    /// Acquires a node id and lease for a process, releasing any previous one.
     pub(super) fn take_place(
         &mut self,
         machine: u32,
@@ -102,7 +102,7 @@ impl Sim<Gateways> {
         Ok(joined)
     }
 
-    /// A process has no place any more. The number that it had.
+    /// Releases a process's lease and returns the node id that it had.
     pub(super) fn give_back(
         &mut self,
         process: u64,
@@ -123,7 +123,7 @@ impl Sim<Gateways> {
         let lives = machines.get(&place.machine).is_some_and(|machine| {
             machine.process == process && machine.gateway.is_some() && machine.reaches_log(now)
         });
-        // Whoever begins to lead an etcd gives all of them as long again.
+        // A new etcd leader restarts all leases, so none expires during an outage.
         if lives || now < log.away_until {
             place.seen = now;
         } else if place.seen + lease <= now {
@@ -134,7 +134,7 @@ impl Sim<Gateways> {
         Ok(())
     }
 
-    /// The log forgets all that comes before a position.
+    /// Trims the log through a position, which a snapshot must cover.
     pub(super) fn forget(&mut self, through: Position) -> Outcome {
         let kept = self.world.machines.values().map(|machine| machine.kept_position()).max();
         if kept.max(Some(self.world.log.snapshot.position)) < Some(through) {

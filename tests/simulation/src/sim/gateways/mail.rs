@@ -1,7 +1,7 @@
-//! What gateways and the log say to each other: late, twice, never.
+//! Requests from gateways to the log store, which can be delayed, duplicated or lost.
 //!
-//! A gateway repeats what was not answered, so the log may take it more than once, also long after the answer to another
-//! copy and when its sender is gone.
+//! A gateway retries until it gets a response. The store may therefore execute a request more than once, even long
+//! after another attempt succeeded or the sender exited.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use rollcall_replica::gateway::entry::Entry;
 
 use super::{Count, Gateways, Next, Outcome, Sim};
 
-/// All that was ever sent.
+/// Every request ever sent to the log store.
 #[derive(Default)]
 pub(super) struct Mail {
     letters: BTreeMap<u64, Letter>,
@@ -22,14 +22,14 @@ struct Letter {
     machine: u32,
     process: u64,
     what: Wish,
-    /// How often it was sent.
+    /// Number of attempts sent.
     attempts: u32,
-    /// How often the log took it.
+    /// Number of times that the store appended this batch.
     taken: u32,
     is_answered: bool,
 }
 
-/// What a gateway wants of the log.
+/// The kind of request to the log store.
 #[derive(Clone, Debug)]
 pub(super) enum Wish {
     Join,
@@ -47,7 +47,7 @@ impl Sim<Gateways> {
         self.send_again(letter);
     }
 
-    /// Sends what is not answered, if its sender is still there.
+    /// Sends another attempt, unless the request has completed or its sender has exited.
     pub(super) fn send_again(&mut self, letter: u64) {
         let (now, settings) = (self.now, self.world.settings);
         let Some(known) = self.world.mail.letters.get_mut(&letter) else { return };
@@ -65,7 +65,7 @@ impl Sim<Gateways> {
 
     pub(super) fn land(&mut self, letter: u64, attempt: u32) -> Outcome {
         if self.now < self.world.log.away_until {
-            // It may have come through before that, or never.
+            // During an outage, a request is either delayed or lost.
             if self.random.one_in(2) {
                 let at = self.world.log.away_until + self.random.between(1, 100_000);
                 self.at(at, Next::Land { letter, attempt });
@@ -75,7 +75,7 @@ impl Sim<Gateways> {
         let Some(known) = self.world.mail.letters.get_mut(&letter) else { return Ok(()) };
         let Letter { machine, process, what, attempts, taken, is_answered } = known.clone();
         let value = match what {
-            // The place of an earlier attempt ended when the next one was made.
+            // A newer attempt has already released this attempt's lease.
             Wish::Join if attempt < attempts || is_answered => return Ok(()),
             Wish::Join => self.take_place(machine, process)?.0,
             Wish::Append(number, batch) => {
@@ -121,5 +121,6 @@ impl Sim<Gateways> {
     }
 }
 
-/// How late a copy may come, in microseconds: when all others have forgotten it.
+/// The longest extra delay of a request or response, in microseconds. It is long enough for the gateways to have
+/// moved on.
 pub(super) const LATEST: u64 = 6_000_000;

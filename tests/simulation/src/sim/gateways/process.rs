@@ -1,4 +1,4 @@
-//! A machine and the gateway that runs on it: how it starts, what it is told, what it says, and what it keeps.
+//! A simulated gateway process: startup, inputs, outputs and local snapshots.
 
 use std::collections::VecDeque;
 
@@ -16,40 +16,40 @@ use super::reading::first_state;
 use super::{Count, Gateways, Next, Outcome, Sim};
 use crate::sim::server::Clock;
 
-/// A machine.
+/// A simulated machine that runs one gateway.
 pub(super) struct Machine {
     pub(super) gateway: Option<Gateway>,
-    /// Which start of it.
+    /// Identifies the current process start.
     pub(super) process: u64,
     pub(super) clock: Clock,
     pub(super) paused_until: Option<u64>,
-    /// Since when it is awake.
+    /// When the process last resumed from a pause.
     pub(super) woken_at: u64,
     wake_at: Option<u64>,
-    /// What clients said while it slept.
+    /// Client inputs that arrived while the process was paused.
     inbox: VecDeque<ClientInput>,
-    /// What it finds after a restart, as bytes.
+    /// The encoded snapshot on disk and its position. It survives a restart.
     pub(super) folder: Option<(Position, Vec<u8>)>,
     pub(super) trimmer: Trimmer,
-    /// The running task, and the state when it began.
+    /// The coordinator's running task, and the state when it started.
     pub(super) task: Option<(Task, State)>,
-    /// What is being written down.
+    /// The snapshot being written to disk.
     keeping: Option<(Position, Vec<u8>)>,
-    /// After how many commands it wrote its state down last.
+    /// The applied index of the last local snapshot.
     kept_at: u64,
-    /// The log tells what comes after that, if it tells anything.
+    /// The position after which the store delivers entries, or `None` while the gateway is not following the log.
     pub(super) follows: Option<Position>,
-    /// Whether it is about to be told something.
+    /// Whether a delivery of log entries is scheduled.
     hears: bool,
-    /// Whether it waits for the state of another gateway.
+    /// Whether the gateway is waiting for a snapshot.
     loads: bool,
-    /// Batches that the log has yet to take, the one under way first.
+    /// Batches that the store has not acknowledged. The first is in flight.
     pub(super) batches: VecDeque<(u64, Vec<u8>)>,
-    /// It is told nothing until then.
+    /// The gateway receives no log entries until this time.
     pub(super) lags_until: u64,
-    /// It does not reach the log until then.
+    /// The gateway cannot reach the log store until this time.
     pub(super) cut_until: u64,
-    /// How often in a row it had more to do at once.
+    /// Consecutive wake-ups without time advancing, to detect busy loops.
     spins: u32,
 }
 
@@ -80,7 +80,7 @@ impl Machine {
         }
     }
 
-    /// Whether this process runs, be it suspended.
+    /// Whether `process` is still running, even if paused.
     pub(super) const fn runs(&self, process: u64) -> bool {
         self.process == process && self.gateway.is_some()
     }
@@ -89,13 +89,13 @@ impl Machine {
         self.cut_until <= now && self.paused_until.is_none_or(|until| until <= now)
     }
 
-    /// Up to there it finds the state after a restart.
+    /// The log position of the snapshot on disk.
     pub(super) fn kept_position(&self) -> Position {
         self.folder.as_ref().map_or(BEGINNING, |(position, _)| *position)
     }
 }
 
-/// All states are of one directory.
+/// The cluster id of all simulated snapshots.
 const DIRECTORY: ClusterId = ClusterId(1);
 
 impl Sim<Gateways> {
@@ -139,7 +139,7 @@ impl Sim<Gateways> {
         self.drain(node)
     }
 
-    /// A process ends between two of its outputs, and is started again later.
+    /// Kills a gateway process between two outputs and schedules its restart.
     pub(super) fn crash(&mut self, node: u32) {
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
         if machine.gateway.take().is_none() {
@@ -158,12 +158,12 @@ impl Sim<Gateways> {
         self.at(self.now + back, Next::Start { node });
     }
 
-    /// Whether a process sleeps: then this waits until it is woken.
+    /// If the process is paused, reschedules `next` and returns `true`. Ends a pause that is over.
     pub(super) fn sleeps(&mut self, node: u32, next: Next) -> Result<bool, super::super::Failure> {
         let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(false) };
         let Some(until) = machine.paused_until else { return Ok(false) };
         if until > self.now {
-            // All of it waits for the process, which takes it in any order.
+            // A resumed process handles its waiting events in random order.
             let at = until + self.random.below(1_000);
             self.at(at, next);
             return Ok(true);
@@ -176,7 +176,7 @@ impl Sim<Gateways> {
         Ok(false)
     }
 
-    /// A client says something.
+    /// Passes a client input to a gateway, or queues it while the process is paused.
     pub(super) fn take_in(&mut self, node: u32, input: ClientInput) {
         let now = self.now;
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
@@ -192,7 +192,7 @@ impl Sim<Gateways> {
         gateway.handle(local, Input::Client(input));
     }
 
-    /// The log says something.
+    /// Passes an input from the log store or disk to a gateway.
     pub(super) fn tell_of_log(&mut self, node: u32, input: Input) -> Outcome {
         let now = self.now;
         let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
@@ -233,7 +233,7 @@ impl Sim<Gateways> {
             machine.follows = None;
             self.note(|| format!("{node} is told that what comes after {after} is gone"));
             self.feed_all(node, vec![Input::Trimmed])?;
-            // Who asks for no state is told what is left.
+            // A gateway that does not request a snapshot receives the remaining entries.
             let through = self.world.log.forgotten;
             if let Some(machine) = self.world.machines.get_mut(&node)
                 && machine.runs(process)
@@ -277,7 +277,7 @@ impl Sim<Gateways> {
         self.drain(node)
     }
 
-    /// Does all that a gateway says, unless it sleeps.
+    /// Processes a gateway's outputs, unless it is paused.
     pub(super) fn drain(&mut self, node: u32) -> Outcome {
         if self.world.machines.get(&node).is_none_or(|machine| machine.paused_until.is_some()) {
             return Ok(());
@@ -304,7 +304,7 @@ impl Sim<Gateways> {
         let Some(at) = gateway.poll_timeout() else { return Ok(()) };
         let mut at = machine.clock.global(at).max(now);
         if gateway.backlog() > 0 || !gateway.is_between_entries() {
-            // It takes its time to apply what it has.
+            // Applying a backlog takes time.
             at = at.max(now + self.random.below(self.plan.delay));
         }
         machine.spins = if at > now { 0 } else { machine.spins + 1 };
@@ -376,7 +376,7 @@ impl Sim<Gateways> {
         Ok(())
     }
 
-    /// A gateway gets the state from the store, or from another one that has read more.
+    /// Installs a newer snapshot from the log store or another gateway.
     pub(super) fn load(&mut self, node: u32, process: u64) -> Outcome {
         let machines = &self.world.machines;
         let Some(machine) = machines.get(&node).filter(|it| it.runs(process)) else {
@@ -386,7 +386,7 @@ impl Sim<Gateways> {
         let others = machines.values().filter(|it| it.paused_until.is_none());
         let others = others.filter_map(|it| it.gateway.as_ref());
         let others = others.filter(|it| it.is_between_entries());
-        // Now and then one that does not help, and answers all the same.
+        // Sometimes allow a snapshot that is too old to help.
         let helps = !self.random.one_in(8);
         let others: Vec<_> = others.map(Gateway::state).chain([&self.world.log.snapshot]).collect();
         let newer = |state: &&&State| !helps || Some(state.position) > ours;
@@ -406,7 +406,7 @@ impl Sim<Gateways> {
         self.drain(node)
     }
 
-    /// Writes the state down when enough has happened.
+    /// Starts writing a local snapshot once enough commands have been applied.
     fn keep(&mut self, node: u32) {
         let every = self.plan.snapshot_every;
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
@@ -444,5 +444,5 @@ fn read(bytes: &[u8]) -> State {
     state.expect("it is of this directory")
 }
 
-/// Nobody has so much to do at one moment.
+/// More wake-ups than this without time advancing indicate a busy loop.
 const SPINS: u32 = 100_000;

@@ -1,5 +1,5 @@
-//! The log read in the plainest way: which batches count, and what their steps do. It is written down here a second time,
-//! from docs/internals/gateways.md.
+//! A reference implementation of the rules in docs/internals/gateways.md: which batches take effect, and what their
+//! steps do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +15,19 @@ use super::log::BEGINNING;
 use super::{Gateways, Outcome, Sim};
 use crate::invariants::{Event, Truth, online};
 
-/// What the log says.
+/// The state that the reference implementation derives from the log.
 pub(super) struct Reading {
-    /// The gateways that are there: where each joined, and its last batch.
+    /// The current gateways, each with its join position and last batch number.
     there: BTreeMap<NodeId, (Position, u64)>,
-    /// Who has links of each client, by where they joined.
+    /// The gateways to which each client is connected, identified by join position.
     attached: BTreeMap<ClientId, BTreeSet<Position>>,
-    /// The command that gave each client a link last.
+    /// The index of each client's last attach command.
     attached_at: BTreeMap<ClientId, Index>,
-    /// How many commands count up to each entry.
+    /// Number of commands applied up to each log position.
     after: BTreeMap<Position, Index>,
-    /// The state after each entry, replayed as `rollcall resume` does it.
+    /// The state after each entry, replayed as `rollcall resume` does.
     states: BTreeMap<Position, State>,
-    /// How far each process was.
+    /// The last log position observed for each process.
     passed: BTreeMap<u64, Position>,
 }
 
@@ -41,7 +41,7 @@ impl Default for Reading {
 }
 
 impl Reading {
-    /// The truth before the first entry.
+    /// The reference model for an empty log.
     pub(super) fn begins_with() -> Truth {
         let first = first_state().directory;
         let seen = (first.revision(), (online(&first), Index(0)));
@@ -56,7 +56,7 @@ impl Reading {
     }
 }
 
-/// What a gateway begins with that finds nothing.
+/// The initial state of a gateway without a snapshot.
 pub(super) fn first_state() -> State {
     State::new(BEGINNING, Revision(1_000), Format::NEWEST)
 }
@@ -138,7 +138,7 @@ impl Sim<Gateways> {
         Ok(())
     }
 
-    /// A command counts, and is part of the truth now.
+    /// Applies a command to the reference model and reports it to the invariants.
     fn commit(&mut self, command: Command) -> Result<Option<Done>, super::super::Failure> {
         let index = self.truth.command(command);
         self.observe(&Event::Committed { index })?;
@@ -146,7 +146,8 @@ impl Sim<Gateways> {
         Ok(self.truth.outcome(index).cloned())
     }
 
-    /// A gateway between two entries has the state that the log leads to, and so has every other one there.
+    /// Checks that a gateway between two entries has the reference state for its position, and so agrees with all
+    /// others.
     pub(super) fn check_state(&mut self, node: u32) -> Outcome {
         let Gateways { machines, reading, .. } = &mut self.world;
         let Some(machine) = machines.get(&node) else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! When nothing breaks any more: all gateways come to one state, every client is content, sessions end that nobody holds
-//! and no others, and then nobody has anything more to say.
+//! Checks after the faults heal: gateways converge, all requests complete, exactly the abandoned sessions expire,
+//! and the log goes idle.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use super::process::Machine;
 use super::{Count, Gateways, Next, Outcome, Sim, World as _};
 use crate::invariants::Event;
 
-/// Second links of clients, by client: on which gateway, and which.
+/// The gateway and id of each client's second connection.
 pub(super) type SecondLinks = BTreeMap<usize, (u32, LinkId)>;
 
 impl Sim<Gateways> {
-    /// A client makes a second link, or ends the one it has. It says nothing more on it than who it is.
+    /// Opens or closes a client's second connection, which sends nothing but `Hello`.
     pub(super) fn second_link(&mut self, client: usize) -> Outcome {
         let pause = self.random.between(10_000, 3_000_000);
         self.at(self.now + pause, Next::Second { client });
@@ -54,7 +54,7 @@ impl Sim<Gateways> {
         Gateways::tell(self, node, ClientInput::Unlinked { link })
     }
 
-    /// A gateway tells its clients to move.
+    /// Closes the second connections to a gateway that is isolated from the log store.
     pub(super) fn end_second_links_of(&mut self, node: u32) {
         let links = self.world.second_links.extract_if(.., |_, (there, _)| *there == node);
         let links: Vec<_> = links.collect();
@@ -63,7 +63,7 @@ impl Sim<Gateways> {
         }
     }
 
-    /// Runs until all gateways have one state and all clients are content.
+    /// Runs until the gateways converge and all clients are served. Fails if that takes too long.
     pub(super) fn settle(&mut self) -> Outcome {
         let bound = self.now + BOUND;
         while !self.is_settled() {
@@ -83,7 +83,7 @@ impl Sim<Gateways> {
             let gateway = gateway.filter(|it| it.joined().is_some() && it.is_between_entries());
             gateway.is_some_and(|it| it.state().position == last) && machine.batches.is_empty()
         };
-        // Who has died has its place for a while, and may even be the keeper.
+        // A dead process keeps its lease for a while, and may even be the coordinator.
         self.world.log.places.len() == self.world.machines.len()
             && self.world.machines.values().all(is_done)
             && self.clients.iter().all(|client| client.open.is_none())
@@ -108,10 +108,11 @@ impl Sim<Gateways> {
         format!("log at {last}; {waiting} clients wait; all subscribers told: {told}; {machines}")
     }
 
-    /// Clients go, and some of them leave a second link: that one holds their session.
+    /// Disconnects the clients and checks that only sessions with a second connection survive. Then closes those
+    /// too and checks that the log goes idle.
     pub(super) fn come_to_rest(&mut self) -> Outcome {
         self.counts.add(Count::Absence);
-        // Who was alone before the log said how long a session may be has as long as it was at first.
+        // Sessions abandoned before the grace period was set in the log still use the initial one.
         self.pass(u64::try_from(FIRST_GRACE.as_micros()).unwrap_or(u64::MAX))?;
         for client in 0..self.clients.len() {
             if !self.world.second_links.contains_key(&client) && self.random.one_in(2) {
@@ -176,11 +177,11 @@ impl Sim<Gateways> {
     }
 }
 
-/// The numbers of the requests on second links.
+/// The base for request ids on second connections.
 const SECOND: u64 = 1 << 51;
-/// How long it may take until all is well: places have to end, and what is lost to be asked for again.
+/// The time allowed for recovery, in microseconds. Leases must expire and lost requests must be retried.
 const BOUND: u64 = 30_000_000;
-/// For ticks, for the log, and for the keeper to learn of it.
+/// Allowance in microseconds for timer granularity, log latency and the coordinator's delay.
 const SLACK: u64 = 1_500_000;
-/// So many entries may come while nobody wants anything: old messages are forgotten.
+/// Number of entries allowed while idle, for the eviction of old messages.
 const MORE: usize = 8;

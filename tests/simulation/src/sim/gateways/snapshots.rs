@@ -1,4 +1,4 @@
-//! The store's snapshot: the coordinator's tasks take time, fail, and are abandoned in a crash.
+//! Simulates the coordinator's snapshot and trim tasks, which take time, can fail, and are abandoned in a crash.
 
 use rollcall_replica::gateway::trimmer::{Finished, Stored, Task};
 
@@ -6,7 +6,7 @@ use super::process::written;
 use super::{Count, Gateways, Next, Outcome, Sim};
 
 impl Sim<Gateways> {
-    /// Starts the task that is due.
+    /// Starts the coordinator's next task, if one is due.
     pub(super) fn maintain(&mut self, node: u32) {
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
         let Some(gateway) = &machine.gateway else { return };

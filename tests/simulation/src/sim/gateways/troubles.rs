@@ -1,25 +1,25 @@
-//! What goes wrong with gateways and their log, and the end of it.
+//! Injects faults into gateways and their log store, and heals them.
 
 use rollcall_replica::consensus::ids::Position;
 
 use super::{Count, Gateways, Next, Outcome, Sim};
 
-/// Something that goes wrong.
+/// A kind of fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trouble {
-    /// A process ends without a word.
+    /// A gateway crashes without releasing its lease.
     Crash,
-    /// A process ends and gives back its place.
+    /// A gateway exits and releases its lease.
     Leave,
-    /// A process is suspended, perhaps for longer than its lease.
+    /// A gateway is paused, possibly for longer than its lease.
     Pause,
-    /// A gateway does not reach the log.
+    /// A gateway cannot reach the log store.
     Cut,
-    /// A gateway is not told what is in the log.
+    /// A gateway stops receiving log entries.
     Lag,
-    /// Nobody reaches the log.
+    /// The log store is unavailable to all gateways.
     Away,
-    /// An operator has the log forget what he can.
+    /// An operator trims the log, at most up to a gateway's snapshot.
     Forget,
     /// All gateways are replaced with empty ones.
     Replace,
@@ -114,13 +114,13 @@ impl Sim<Gateways> {
         Ok(())
     }
 
-    /// Nothing breaks any more.
+    /// Stops injecting faults, heals the current ones, and restarts stopped gateways.
     pub(super) fn heal_all(&mut self) {
         self.note(|| "all heals".to_owned());
         self.breaking = false;
         self.world.log.away_until = self.now;
         for client in &mut self.clients {
-            // Some who are away never come back: their sessions end, whoever has to see to it now.
+            // Some absent clients never return, so the current coordinator must expire their sessions.
             if client.away_until > self.now && self.random.one_in(2) {
                 (client.away_until, client.open) = (u64::MAX, None);
             }
