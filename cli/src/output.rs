@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_thing_is_not_many() {
+    fn counted_uses_the_singular_only_for_one() {
         let shown = [0_u64, 1, 2].map(|number| counted(number, "device"));
         assert_eq!(shown, ["0 devices", "1 device", "2 devices"]);
     }

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_are_checked_before_anything_is_opened() {
+    fn server_urls_are_validated_before_connecting() {
         check(&["ws://127.0.0.1:7101/ws", "ws://[::1]:7101/ws", "ws://host"], None);
         check(&[], Some("at least one"));
         check(&["wss://host/ws"], None);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn client_ids_are_different() {
+    fn random_client_ids_differ() {
         assert_ne!(random_client_id(), random_client_id());
     }
 }

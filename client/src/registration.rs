@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_told_before_anything_is_sent() {
+    fn invalid_registration_is_rejected_before_sending() {
         let here = || Registration::new(Ip::Observed, 1);
         check(
             "ann",

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_without_a_port_has_that_of_its_scheme() {
+    fn port_defaults_to_that_of_the_url_scheme() {
         for (url, port) in
             [("ws://localhost/ws", 80), ("wss://localhost", 443), ("wss://[::1]:7101/ws", 7101)]
         {

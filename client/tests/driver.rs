@@ -111,7 +111,7 @@ fn change(at: u64, name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn calls_are_answered_and_closing_says_goodbye() {
+async fn calls_succeed_and_close_unregisters_the_user() {
     let server = Server::new().await;
     let (client, mut link) = connected(&server).await;
     assert_eq!(client.welcome().unwrap().node.0, 1);
@@ -146,7 +146,7 @@ async fn calls_are_answered_and_closing_says_goodbye() {
 }
 
 #[tokio::test]
-async fn a_lost_link_is_opened_again_and_told() {
+async fn lost_connection_reconnects_and_emits_state_events() {
     let server = Server::new().await;
     let (client, link) = connected(&server).await;
     let mut events = client.events();
@@ -180,7 +180,7 @@ async fn a_final_close_code_ends_the_client() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_unreachable() {
+async fn connecting_to_a_closed_port_fails_as_unreachable() {
     let server = Server::new().await;
     let url = server.url();
     drop(server);

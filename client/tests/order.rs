@@ -19,7 +19,7 @@ fn given(event: Option<Event<&'static str>>) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_waits_as_long_as_its_patience() {
+async fn missing_message_is_reported_after_the_timeout() {
     let start = tokio::time::Instant::now();
     let mut order = receiver(Duration::from_millis(700));
     order.push(Tag::dense(1), "one").unwrap();
@@ -35,7 +35,7 @@ async fn it_waits_as_long_as_its_patience() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_bears_endless_patience_and_ends_when_told() {
+async fn infinite_timeout_waits_until_end_is_called() {
     let mut order = receiver(Duration::MAX);
     order.join("bob");
     order.push(Tag::dense(2), "two").unwrap();
@@ -49,7 +49,7 @@ async fn it_bears_endless_patience_and_ends_when_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_hears_of_what_is_pushed_meanwhile() {
+async fn push_wakes_a_waiting_reader() {
     let order = tokio::sync::Mutex::new(receiver(Duration::from_secs(1)));
     // Two futures of one task share the buffer. The reader releases the lock whenever it waits.
     let reading = std::future::poll_fn(|cx| match order.try_lock() {

@@ -385,12 +385,12 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_hold_together() {
+    fn the_default_configuration_is_valid() {
         assert_eq!(Config::default().faults(), []);
     }
 
     #[test]
-    fn members_are_the_others_and_each_named_once() {
+    fn members_must_be_distinct_and_exclude_this_server() {
         let member = |id| (NodeId(id), "ws://127.0.0.1:7102/peer".to_owned());
         assert_eq!(
             faulty(|config| config.members = vec![member(1)]),
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_are_told_from_what_looks_like_one() {
+    fn websocket_and_peer_urls_are_validated() {
         for good in ["ws://127.0.0.1:7101/ws", "wss://example.org/ws", "ws://[::1]:80/ws"] {
             assert_eq!(websocket_url(good).as_deref(), Ok(good));
         }
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_behind_a_proxy_of_its_machine_needs_a_secret() {
+    fn a_cluster_behind_a_local_proxy_needs_a_secret() {
         let lacks = |members: &[&str], url: &str, proxies: &[&str]| {
             let faults = faulty(|config| {
                 config.members = members.iter().map(|url| (NodeId(2), (*url).to_owned())).collect();
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn who_lets_other_machines_in_says_who_may_do_what() {
+    fn a_public_listener_needs_auth_or_open_to_all() {
         let open = |config: &mut Config| config.listen = "0.0.0.0:1".parse().unwrap();
         assert!(faulty(open).starts_with("auth must be given"));
         assert_eq!(faulty(|config| (open(config), config.open_to_all = true).0), "");
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_log_asks_for_belongs_together() {
+    fn incomplete_store_credentials_are_rejected() {
         let log = || Log {
             address: "etcd://a".parse().unwrap(),
             user: None,
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn origins_are_as_browsers_send_them() {
+    fn origins_are_validated_and_normalized() {
         assert_eq!(origin("HTTPS://App.example").as_deref(), Ok("https://app.example"));
         assert_eq!(origin("http://localhost:3000").as_deref(), Ok("http://localhost:3000"));
         assert_eq!(origin("http://[::1]:*").as_deref(), Ok("http://[::1]:*"));

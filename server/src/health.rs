@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_not_enough_where_no_lookup_is_answered() {
+    fn failed_lookups_mean_unavailable_despite_a_leader() {
         let (health, why) = judge(&status("BLF"), false);
         assert_eq!(health, Health::Unavailable);
         assert_eq!(why, "Lookups unavailable: 2 of 3, server 2 leads. Server 1 is catching up");
     }
 
     #[test]
-    fn a_leader_makes_it_work() {
+    fn a_cluster_with_a_leader_is_healthy_or_degraded() {
         check("L", "Healthy: 1 of 1, server 1 leads");
         check("FLF", "Healthy: 3 of 3, server 2 leads");
         check("FL-", "Degraded: 2 of 3, server 2 leads. Server 3 is down");
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_leader_it_depends_on_who_has_a_vote() {
+    fn without_a_leader_the_summary_depends_on_the_voters() {
         check("FCF", "Electing: 3 of 3, no leader yet");
         check("C-F", "Electing: 2 of 3, no leader yet. Server 2 is down");
         check(
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_begins_when_all_have_met() {
+    fn a_new_cluster_is_reported_as_starting() {
         let blank = |members| judge(&status(members).cluster(String::new()), false).1;
         assert_eq!(
             blank("B-B"),

@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_can_read_the_file_has_the_key() {
+    fn the_key_file_is_private_and_removed_on_drop() {
         let folder = tempfile::tempdir().unwrap();
         for folder in [None, Some(folder.path()), Some(Path::new("/nowhere"))] {
             let key = OperatorKey::new(folder);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_found_by_who_asked_its_server_at_this_address() {
+    fn the_key_is_returned_only_for_a_valid_proof_and_address() {
         let (key, question) = (OperatorKey::new(None), Question::new().unwrap());
         let [here, other] = ["127.0.0.1:7101", "127.0.0.1:7102"].map(|at| at.parse().unwrap());
         let asked = HeaderMap::from_iter([(QUESTION, question.0.parse().unwrap())]);

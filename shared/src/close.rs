@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_tell_whether_to_come_back() {
+    fn close_code_decides_whether_to_reconnect() {
         for code in [1000, 1001, 1006, 1011, 1012, 4000, 4001, 4002, 4003, 4099, 4200] {
             assert!(may_reconnect(code), "{code}");
         }

@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn names_refuse_what_cannot_be_seen() {
+    fn names_reject_whitespace_and_control_characters() {
         for c in [' ', '\t', '\n', '\0', '\u{85}', '\u{a0}', '\u{3000}', '\u{7f}'] {
             let fault = InvalidName::Character { found: c, at: 3 };
             assert_eq!(Username::new(&format!("aé{c}b")), Err(fault));
@@ -428,7 +428,7 @@ mod tests {
 
     /// Maps keyed by names are searched with `&str`, so both must sort alike.
     #[test]
-    fn names_have_the_order_of_their_texts() {
+    fn names_sort_like_strings() {
         let mut texts =
             vec!["ann", "b", "é", "名前", "user-1", "user-12", "user-1234", "user-1235"];
         texts.extend([
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_character_is_named_and_does_nothing_where_it_is_shown() {
+    fn error_names_the_bad_character_and_escapes_controls() {
         let said = |text| Username::new(text).expect_err("it is refused").to_string();
         assert_eq!(said("a b"), "has \" \" as character 2, which is not allowed");
         assert_eq!(said("a\x1b[2J"), "has \"\\u{1b}\" as character 2, which is not allowed");
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn client_ids_have_their_own_alphabet() {
+    fn client_ids_reject_characters_outside_their_alphabet() {
         assert!(ClientId::new("AZaz09._-").is_ok());
         assert_eq!(ClientId::new("a/b"), Err(InvalidName::Character { found: '/', at: 2 }));
         assert_eq!(ClientId::new(&"x".repeat(65)), Err(InvalidName::TooLong { limit: 64 }));

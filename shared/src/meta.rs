@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn is_measured_in_compact_form() {
+    fn size_is_measured_in_compact_form() {
         assert!(Meta::new(&of_size(1024)).is_ok());
         assert_eq!(Meta::new(&of_size(1025)), Err(InvalidMeta::TooLarge(1024)));
         let spaced = of_size(1024).replace(':', &format!(":{}", " ".repeat(500)));
@@ -234,13 +234,13 @@ mod tests {
     }
 
     #[test]
-    fn keeps_strings_as_they_are() {
+    fn compaction_preserves_string_contents() {
         let text = r#"{ "a b" : "\" { \\" , "c":" \t" }"#;
         assert_eq!(Meta::new(text).unwrap().as_str(), r#"{"a b":"\" { \\","c":" \t"}"#);
     }
 
     #[test]
-    fn refuses_what_others_could_not_read() {
+    fn rejects_json_that_is_not_interoperable() {
         for bad in ["[]", "1", "null", "{", r#"{"a":1e999}"#, r#"{"a":"\ud800"}"#, "{} {}", ""] {
             assert_eq!(Meta::new(bad), Err(InvalidMeta::NotAnObject), "{bad}");
         }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_json_can_be_said() {
+    fn data_accepts_any_json_value_up_to_its_limit() {
         for good in ["null", "[ 1 ]", "-0.5", r#""x""#, "{}", "false"] {
             assert_eq!(Data::new(good).unwrap().as_str(), good.replace(' ', ""));
         }

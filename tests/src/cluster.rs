@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_agreed_on_by_all_and_itself_in_one_epoch() {
+    fn agreed_leader_requires_the_same_leader_and_epoch_everywhere() {
         let agreed = [state(1, "follower", Some(2), 1), state(2, "leader", Some(2), 1)];
         assert_eq!(agreed_leader(&agreed), Some(2));
         let old = [state(1, "follower", Some(2), 0), state(2, "leader", Some(2), 1)];

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_said_during_a_cut_arrives_after_it() {
+    async fn data_sent_during_a_partition_arrives_after_healing() {
         let (_network, proxy, mut dialler, mut target) = connection().await;
         dialler.write_all(b"before").await.expect("it is open");
         expect(&mut target, b"before").await;
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_stalls_after_what_it_was_to_carry() {
+    async fn connection_stalls_at_the_byte_threshold() {
         let (_network, proxy, mut dialler, mut target) = connection().await;
         dialler.write_all(b"some").await.expect("it is open");
         expect(&mut target, b"some").await;
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_of_a_connection_is_cut_too() {
+    async fn partition_delays_a_connection_close() {
         let (_network, proxy, mut dialler, target) = connection().await;
         proxy.cut();
         drop(target);
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_dials_during_a_cut_waits_and_who_gave_up_is_not_heard_of() {
+    async fn partition_delays_new_connections_and_drops_abandoned_ones() {
         let (_network, proxy, _dialler, _target) = connection().await;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
         proxy.lead_to(listener.local_addr().expect("it is bound"));
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_nobody_listens_a_connection_ends_at_once() {
+    async fn connection_closes_if_the_target_is_not_listening() {
         let (_network, proxy, _dialler, _target) = connection().await;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
         proxy.lead_to(listener.local_addr().expect("it is bound"));

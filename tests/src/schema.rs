@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     #[should_panic = "not as described"]
-    fn a_field_that_nobody_described_is_found() {
+    fn undocumented_field_fails_validation() {
         let message =
             |payload| json!({ "type": "Pong", "origin": "server/1", "id": 1, "payload": payload });
         check(&message(json!({})));

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_docs_say_how_it_is_installed() {
+    fn docs_contain_the_install_command() {
         for page in ["docs/clients/javascript.md", "client-wasm/README.md"] {
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
             let text = fs::read_to_string(path).expect("the page is there");

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_npm_packs_is_read() {
+    fn npm_pack_output_is_parsed() {
         let said = r#"[{"size": 2, "unpackedSize": 3, "files": [{"path": "a.js", "size": 3}]}]"#;
         let files = packed(said).expect("it is what npm says");
         assert_eq!(files, BTreeMap::from([("a.js".to_owned(), 3)]));

@@ -240,14 +240,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_prints_as_a_shell_reads_it() {
+    fn task_display_is_shell_quoted() {
         let task = Task::words("cargo doc --workspace").env("RUSTDOCFLAGS", "-D warnings");
         assert_eq!(task.to_string(), "RUSTDOCFLAGS='-D warnings' cargo doc --workspace");
         assert_eq!(Task::new("echo").arg("it's").arg("").to_string(), r"echo 'it'\''s' ''");
     }
 
     #[test]
-    fn a_failing_command_names_itself() {
+    fn failure_message_includes_the_command() {
         let error = Task::words("false --again").run(Path::new(".")).expect_err("false fails");
         assert!(error.to_string().contains("false --again"), "{error}");
         let error = Task::new("no-such-program").run(Path::new(".")).expect_err("cannot start");
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn panics_are_kept_however_much_follows() {
+    fn early_panics_are_kept_despite_later_output() {
         let mut kept = Kept::default();
         let followed = (0..100).map(|line| format!("line {line}\n"));
         let lines = ["running 2 tests\n", "thread 'a' panicked at src/a.rs:1:1:\n", "it is 2\n"];
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn output_is_what_was_written() {
+    fn output_returns_stdout_and_succeeds_reflects_the_status() {
         let task = Task::words("echo one two");
         assert_eq!(task.output(Path::new(".")).expect("echo works"), "one two\n");
         assert!(task.succeeds(Path::new(".")));

@@ -110,12 +110,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_of_the_summary_lead_to_the_same_from_above() {
+    fn summary_links_are_rebased_to_the_repository_root() {
         assert_eq!(from_above("[a](b.md) [c](../d.md)"), "[a](docs/b.md) [c](d.md)");
     }
 
     #[test]
-    fn only_links_within_the_site_are_looked_at() {
+    fn external_links_are_not_checked() {
         let html =
             r##"<a href="a.html#b">a</a> <img src="c.svg"> <a href="https://d.example">d</a>"##;
         assert_eq!(links(html), ["a.html#b", "c.svg"]);

@@ -208,13 +208,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_says_its_port() {
+    fn port_is_parsed_from_the_startup_line() {
         assert_eq!(port_of("server 1 pid 4242 ws://127.0.0.1:7101/ws"), Some(7101));
         assert_eq!(port_of("ready"), None);
     }
 
     #[test]
-    fn an_answer_is_status_head_and_body() {
+    fn http_response_is_split_into_status_head_and_body() {
         let page = Page::parse(b"HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\n<html>\r\n\r\n")
             .expect("a whole answer");
         assert_eq!(page.status, 200);

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_example_is_the_first_code() {
+    fn example_extracts_the_first_code_block() {
         let code = example("# a\n```js\nimport x;\n```\n```js\ny\n```\n").expect("it has one");
         assert!(code.contains("import x;\n") && !code.contains('y'), "{code}");
         assert!(example("# a\n").is_err());

@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_written_folder_holds_the_files_and_nothing_else() {
+    fn sync_removes_stale_files_and_leaves_unchanged_ones() {
         let folder = std::env::temp_dir().join(format!("xtask-web-{}", std::process::id()));
         fs::create_dir_all(folder.join("stale")).expect("temporary folder is writable");
         fs::write(folder.join("stale.js"), "old").expect("temporary folder is writable");
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn too_much_is_refused() {
+    fn size_check_rejects_large_or_missing_files() {
         let noise: Vec<u8> = (0..200_000_u32)
             .scan(1_u32, |state, _| {
                 *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

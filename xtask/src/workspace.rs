@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tests_are_those_of_kind_test() {
+    fn integration_tests_are_read_from_cargo_metadata() {
         let metadata = serde_json::json!({"packages": [
             {"name": "a", "targets": [
                 {"name": "wire", "kind": ["test"]},

@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_proved_its_key_is_asked_again_at_the_same_address() {
+    fn by_address_pins_the_ip_unless_the_url_uses_tls() {
         let at = "127.0.0.1:7101".parse().unwrap();
         assert_eq!(by_address("ws://localhost:7101/ws", at), "ws://127.0.0.1:7101/ws");
         assert_eq!(by_address("ws://localhost:7101", at), "ws://127.0.0.1:7101");

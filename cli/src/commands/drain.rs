@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn who_drains_too_many_is_told() {
+    fn draining_warns_if_no_quorum_remains() {
         let [up, blank, down] = [
             r#""state":"up","role":"follower""#,
             r#""state":"up","role":"blank""#,
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_is_told_in_whole_seconds() {
+    fn progress_rounds_up_to_whole_seconds() {
         let status = message::Status { connections: Some(1), ..status(&[]) };
         assert_eq!(progress(&status, 1_001), "server 1: 1 connection left, 2 s to go");
     }

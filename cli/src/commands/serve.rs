@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_even_number_of_servers_is_told_what_that_means() {
+    fn only_even_cluster_sizes_get_a_fault_tolerance_note() {
         for odd in [1, 3, 5, 7] {
             assert_eq!(tie_rule(odd), None);
         }

@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_versions_are_noticed() {
+    fn version_line_notes_members_with_other_versions() {
         let versions = |others: &str| {
             let own = r#"{"node":1,"url":"","state":"up","role":"leader","version":"0.2.0"}"#;
             let status = format!(

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_deceives_is_written_out() {
+    fn control_and_direction_characters_are_escaped() {
         let shown = |text| Escaped::new(text).to_string();
         assert_eq!(shown("\x1b[2Jhi\r\n"), r"\u{1b}[2Jhi\r\n");
         assert_eq!(shown("a\u{202e}b\u{2066}c"), r"a\u{202e}b\u{2066}c");
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_line_ends_stay() {
+    fn multi_line_text_keeps_its_line_feeds() {
         assert_eq!(Escaped::lines("a\nb\r").to_string(), "a\nb\\r");
     }
 }

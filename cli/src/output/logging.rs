@@ -175,7 +175,7 @@ mod tests {
     const HOSTILE: &str = "\x1b[2J\u{202e}\n\u{e0041}fake";
 
     #[test]
-    fn lines_for_people_hold_no_terminal_commands() {
+    fn human_log_lines_escape_terminal_sequences() {
         let line = logged("info", LogFormat::Human, || {
             tracing::info!(name = HOSTILE, other = %HOSTILE, "seen {HOSTILE}");
         });
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn json_says_exactly_what_came_in_plain_characters() {
+    fn json_log_lines_escape_untrusted_text_losslessly() {
         let line = logged("info", LogFormat::Json, || {
             tracing::info!(name = HOSTILE, "seen");
         });
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_filter_decides() {
+    fn filter_selects_events_by_level_and_module() {
         let quiet = logged("warn", LogFormat::Human, || tracing::info!("unheard"));
         assert_eq!(quiet, "");
         let part = logged("off,rollcall=debug", LogFormat::Human, || tracing::debug!("heard"));

@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_a_file_says_its_reader_goes_on() {
+    fn parsing_a_corrupted_file_never_panics() {
         let text = "listen = \"[::1]:7101\"\nmembers = { 2 = \"ws://a:1/peer\" }\nin_memory = true\n\
                     trust_proxies = ['10.0.0.0/8']\nheartbeat_ms = 1_000\n[auth]\n[client]\njson = true # é\n";
         let settings = super::super::settings(&super::super::command());

@@ -83,7 +83,7 @@ fn check_fault(
 }
 
 #[test]
-fn flags_win_over_the_environment_over_the_file_over_defaults() {
+fn precedence_is_flags_then_environment_then_file_then_defaults() {
     let file = Some("heartbeat_ms = 300");
     let variable = [("ROLLCALL_HEARTBEAT_MS", "200")];
     check("serve --heartbeat-ms 100", &variable, file, &["--heartbeat-ms=100"]);
@@ -95,7 +95,7 @@ fn flags_win_over_the_environment_over_the_file_over_defaults() {
 }
 
 #[test]
-fn every_place_of_the_file_reaches_its_command() {
+fn each_table_of_the_file_applies_to_its_command() {
     let file = Some(
         r#"
         id = 7
@@ -150,7 +150,7 @@ fn every_place_of_the_file_reaches_its_command() {
 }
 
 #[test]
-fn lists_replace_each_other_as_a_whole() {
+fn a_list_from_a_higher_source_replaces_the_whole_list() {
     let file = Some(r#"members = ["2=ws://a:1/peer", "3=ws://b:1/peer"]"#);
     let of = |arguments, environment: &[(&str, &str)]| {
         let mut values = values(arguments, environment, file);
@@ -164,7 +164,7 @@ fn lists_replace_each_other_as_a_whole() {
 }
 
 #[test]
-fn a_gateway_is_told_of_its_log_wherever_settings_stand() {
+fn gateway_store_is_read_from_the_file_or_the_environment() {
     let url = "--store=etcd://a:1";
     let file = Some("log = 'debug'\n[gateway]\nlog = 'etcd://a:1'\nlog_user = 'u'");
     check("gateway", &[], file, &[url, "--store-user=u", "--log-level=debug"]);
@@ -194,7 +194,7 @@ fn store_settings_accept_current_and_deprecated_names() {
 }
 
 #[test]
-fn what_excludes_another_setting_is_decided_by_the_higher_source() {
+fn higher_source_wins_among_mutually_exclusive_settings() {
     let memory = Some("in_memory = true");
     let of = |arguments, environment: &[(&str, &str)], file| {
         let cli = resolve(arguments, environment, file).expect("it is valid").cli;
@@ -223,7 +223,7 @@ fn what_excludes_another_setting_is_decided_by_the_higher_source() {
 }
 
 #[test]
-fn a_fault_in_the_file_names_file_line_key_and_what_is_right() {
+fn file_errors_name_the_file_line_key_and_fix() {
     let fault = |text: &str, expected: &[&str]| check_fault("serve", &[], Some(text), expected);
     fault(
         "id = 1\nheartbeat = 5000\n",
@@ -252,7 +252,7 @@ fn a_fault_in_the_file_names_file_line_key_and_what_is_right() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named() {
+fn unreadable_file_is_named_in_the_error() {
     let missing = "serve --config no/such/file.toml";
     check_fault(missing, &[], None, &["no/such/file.toml", "cannot be read"]);
     let variable = [("ROLLCALL_CONFIG", "no/such/other.toml")];
@@ -260,7 +260,7 @@ fn a_file_that_cannot_be_read_is_named() {
 }
 
 #[test]
-fn a_fault_in_the_environment_names_the_variable() {
+fn environment_errors_name_the_variable() {
     let fault =
         |name, value, expected: &[&str]| check_fault("serve", &[(name, value)], None, expected);
     fault(
@@ -276,7 +276,7 @@ fn a_fault_in_the_environment_names_the_variable() {
 }
 
 #[test]
-fn all_faults_are_told_at_once() {
+fn all_errors_are_reported_at_once() {
     let text = "heartbeat = 1\r\nid = 1.2.3\r\n[client]\r\njson = 5\r\n[dev]\r\nsize = 9\r\n";
     let text = &format!("\u{feff}{text}");
     let members = "2=ws://a:1/peer,x,3=y";
@@ -291,7 +291,7 @@ fn all_faults_are_told_at_once() {
 }
 
 #[test]
-fn a_misspelt_variable_is_noticed_and_those_of_others_are_not() {
+fn misspelt_variables_warn_and_unrelated_ones_do_not() {
     let doubts = |names: &[&str]| {
         let environment: Vec<_> = names.iter().map(|name| (*name, "1")).collect();
         resolve("lookup ann", &environment, None).expect("it is valid").doubts
@@ -317,7 +317,7 @@ fn a_token_is_not_repeated_in_messages() {
 }
 
 #[test]
-fn the_command_line_is_well_formed_and_its_help_teaches() {
+fn help_has_examples_defaults_and_variables_for_every_command() {
     command().debug_assert();
     for sub in command().get_subcommands_mut() {
         let name = sub.get_name().to_owned();
@@ -384,7 +384,7 @@ fn every_released_variable_is_read() {
 }
 
 #[test]
-fn a_command_line_can_say_what_another_one_resolved() {
+fn resolved_settings_convert_back_to_valid_flags() {
     let file = Some("session_grace_ms = 100\nauth = \"t.toml\"");
     let invocation = resolve("dev --heartbeat-ms 50", &[], file).expect("it is valid");
     let mut keys = keys_of::<CommonArgs>();
@@ -402,7 +402,7 @@ fn a_command_line_can_say_what_another_one_resolved() {
 }
 
 #[test]
-fn a_file_with_the_table_is_the_one_that_says_who_may() {
+fn auth_table_makes_the_config_file_the_auth_file() {
     let file = Some("[auth]\nkeys = \"keys.json\"\n");
     let invocation = resolve("dev", &[], file).expect("it is valid");
     assert_eq!(invocation.faults, Vec::<String>::new());

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_add_up() {
+    fn outcome_merges_results_of_all_connections() {
         let recorder = Recorder::new(&[std::process::id()]);
         for link in 0..100 {
             let took = Duration::from_millis(if link == 99 { 50 } else { 1 });

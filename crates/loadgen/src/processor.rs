@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_listens_is_found_and_works() {
+    fn finds_the_listening_process_and_its_cpu_time() {
         let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port is free"));
         let port = |socket: &TcpListener| socket.local_addr().expect("it is bound").port();
         let ports = sockets.each_ref().map(port);
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_is_told_from_a_link() {
+    fn listener_matches_only_listening_sockets_on_the_port() {
         let line = |state| {
             format!(
                 "   0: 0100007F:1BBD 00000000:0000 {state} 00000000:00000000 00:00000000 00000000     0        0 4711 1"

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_new_request_leaves_for_each_answer() {
+    async fn each_response_triggers_a_new_request() {
         let (client, server) = duplex(64);
         let server = tokio::spawn(answer(server));
         let links = vec![(Link::new(client), Bytes(10))];
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_link_that_is_lost_ends_the_run() {
+    async fn a_lost_connection_fails_the_run() {
         let (client, _) = duplex(64);
         let links = vec![(Link::new(client), Bytes(10))];
         assert!(ask_for(links, 4, Duration::from_secs(60), &[]).await.is_err());

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_found_among_what_came() {
+    fn parses_partial_ping_long_and_close_frames() {
         let mut socket = WebSocket::new(Answer(String::new()));
         let mut to_send = Vec::new();
         let mut came = vec![0x81, 2, b'h', b'i', 0x89, 1, b'?'];

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_can_come_and_another_go() {
+    fn newer_format_can_add_a_field_and_make_another_optional() {
         let write = |format: Format, value: &New| format.write(value, Vec::new());
         let old = Format::FIRST.write(&Old(1, 300, 3), Vec::new()).unwrap();
         let mut value = New { first: 1, added: None, freed: Some(300), last: 3 };

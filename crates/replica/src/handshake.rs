@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_format_that_both_speak_is_taken() {
+    fn negotiation_picks_the_newest_common_format() {
         let choose = |offered: &str| choose(offered.split(", "));
         assert_eq!(choose(&subprotocols()), Some(Format::NEWEST));
         // Offers from the first release and from a future one.
@@ -229,14 +229,14 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_meant_or_not_known_is_refused() {
+    fn wrong_target_or_own_id_is_refused() {
         let wrong = policy(2).admit(&from(3), NodeId(1), None);
         assert_eq!(wrong, Err(Refusal::Elsewhere { wanted: NodeId(1), found: NodeId(2) }));
         assert_eq!(admitted(&from(2), None), Err(Refusal::SameId(NodeId(2))));
     }
 
     #[test]
-    fn of_two_processes_with_one_id_the_second_waits_until_the_first_is_dead() {
+    fn second_process_with_an_id_is_refused_until_the_first_is_dead() {
         let linked = |process, silence| Some(Linked { process: ProcessId(process), silence });
         let (alive, dead) = (Duration::from_millis(399), SUSPECT);
         assert_eq!(admitted(&from(3), linked(8, alive)), Err(Refusal::Twice(NodeId(3))));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn who_answers_must_be_who_was_dialled() {
+    fn responder_must_have_the_dialed_id() {
         let recognise = |node| policy(3).recognise(&from(node), NodeId(1));
         assert_eq!(recognise(1), Ok(()));
         let elsewhere = Refusal::Elsewhere { wanted: NodeId(1), found: NodeId(2) };

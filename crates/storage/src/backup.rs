@@ -204,12 +204,12 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_comes_back() {
+    fn a_backup_round_trips() {
         assert_eq!(read("b", &bytes()).unwrap(), backup());
     }
 
     #[test]
-    fn a_backup_that_is_not_whole_is_refused() {
+    fn a_truncated_or_corrupt_backup_is_rejected() {
         let whole = bytes();
         for length in 0..whole.len() {
             let error = read("b", &whole[..length]).unwrap_err();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_restored_waits_until_the_log_has_begun_with_it() {
+    fn a_restored_backup_is_kept_until_the_log_starts_from_it() {
         for begins_with_it in [true, false] {
             let folder = Memory::default();
             let (head, directory) = backup();
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_up_begins_no_cluster_until_all_is_copied() {
+    fn the_readmitted_marker_stays_until_a_log_is_stored() {
         let folder = Memory::default();
         give_up(&folder).unwrap();
         assert!(is_empty(&folder.names().unwrap()), "it can be restored to");
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_that_fails_leaves_nothing_in_its_way() {
+    fn a_failed_restore_can_be_repeated() {
         let folder = Memory::default();
         give_up(&folder).unwrap();
         let (head, directory) = backup();
@@ -312,7 +312,7 @@ mod tests {
 
     /// If the removal is interrupted, the remaining files must not form an older state.
     #[test]
-    fn the_newest_goes_last() {
+    fn the_newest_segment_is_removed_last() {
         let names =
             ["journal-0000000010", "snapshot-0000000007", "x", "journal-0000000009", "spare"];
         let order = in_order_of_removal(&names.map(str::to_owned));

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_back_as_they_were() {
+    fn frames_round_trip() {
         let mut file = file();
         file.resize(file.len() + 100, 0);
         let (mut offset, mut contents) = (0, Vec::new());
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_behind_a_broken_one_is_found() {
+    fn find_locates_a_frame_after_a_corrupt_one() {
         let mut file = file();
         file[4] ^= 1;
         let second = size(9);
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn preambles_say_what_a_file_is() {
+    fn read_preamble_checks_kind_format_and_checksum() {
         let said = Preamble { format: Format::FIRST, salt: 99 };
         let good = preamble(FileKind::Journal, said);
         assert_eq!(read_preamble("f", FileKind::Journal, &good).unwrap(), said);

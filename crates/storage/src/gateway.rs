@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_state_that_was_whole_is_found_again() {
+    fn load_returns_the_last_completely_stored_state() {
         let (folder, directory) = (Memory::default(), ClusterId(5));
         assert_eq!(load(&folder, directory).unwrap(), None);
         store(&folder, 1, directory, &state(10)).unwrap();
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_of_a_gateway_or_of_a_server() {
+    fn gateways_and_servers_reject_each_others_data_directory() {
         let folder = Memory::default();
         store(&folder, 1, ClusterId(5), &state(10)).unwrap();
         assert_eq!(restored(&folder).unwrap(), None);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_gateway_is_sent_is_the_same() {
+    fn an_encoded_state_round_trips_and_rejects_truncation() {
         let bytes = encode(1, ClusterId(5), state(10)).collect::<Vec<_>>().concat();
         assert_eq!(read("it", ClusterId(5), &bytes).unwrap(), Some(state(10)));
         assert!(read("it", ClusterId(5), &bytes[..bytes.len() - 1]).is_err());

@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_forgets_what_was_not_synced() {
+    fn a_crash_loses_unsynced_writes() {
         let (folder, mut file) = folder(b"old");
         file.write_at(0, b"newer").unwrap();
         assert_eq!(folder.content("a"), b"newer");
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_sync_could_not_write_is_gone_when_it_is_opened_again() {
+    fn writes_of_a_failed_sync_are_lost_on_reopening() {
         let (folder, mut file) = folder(b"old");
         file.write_at(0, b"new").unwrap();
         folder.fail_at(Some(folder.operations()));
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_opened_is_durable() {
+    fn opening_a_file_makes_its_content_durable() {
         let (folder, mut file) = folder(b"old");
         file.write_at(0, b"new").unwrap();
         folder.open("a").unwrap();
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_room_fails() {
+    fn a_write_to_a_full_disk_fails() {
         let (folder, mut file) = folder(b"old");
         folder.set_room(Some(5));
         let full = file.write_at(3, b"new").unwrap_err();
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn files_without_a_name_go_with_the_last_that_has_them_open() {
+    fn an_unlinked_file_is_freed_with_its_last_handle() {
         let (folder, file) = folder(b"old");
         let count = || folder.with(|state| state.inodes.len());
         folder.remove("a").unwrap();

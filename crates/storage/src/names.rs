@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_told_from_others() {
+    fn only_well_formed_file_names_are_recognized() {
         assert_eq!(journal(7), "journal-0000000007");
         assert_eq!(journal_number(&journal(7)), Some(7));
         assert_eq!(snapshot_number(&snapshot(12_345_678_901)), Some(12_345_678_901));

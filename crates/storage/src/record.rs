@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_comes_back() {
+    fn a_group_round_trips() {
         let mut group = Vec::new();
         for line in all() {
             line.push(Format::FIRST, &mut group);
@@ -162,7 +162,7 @@ mod tests {
 
     /// Existing data directories use this encoding, so it must not change.
     #[test]
-    fn the_bytes_of_a_group_stay() {
+    fn the_group_encoding_matches_the_golden_bytes() {
         let mut group = Vec::new();
         for line in all() {
             line.push(Format::FIRST, &mut group);

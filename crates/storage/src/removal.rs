@@ -82,7 +82,7 @@ mod tests {
     use crate::memory::Memory;
 
     #[test]
-    fn files_go_a_bit_at_a_time() {
+    fn files_are_deleted_incrementally() {
         let folder = Memory::default();
         let length = usize::try_from(STEP).unwrap();
         folder.put("long", vec![1; 2 * length + 5]);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_cannot_be_removed_is_left() {
+    fn a_file_that_cannot_be_removed_is_skipped() {
         let folder = Memory::default();
         folder.put("one", vec![1; 5]);
         folder.put("two", vec![1; 5]);

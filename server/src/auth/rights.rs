@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_names_what_it_shows() {
+    fn patterns_match_wildcards_and_the_literal_subject() {
         let check = |pattern: &str, name: &str| is_named_by(pattern, "a*n", name);
         for (pattern, yes, no) in [
             ("ann", "ann", "anna"),
@@ -249,13 +249,13 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_with_a_slash_is_named_by_no_pattern_of_subjects() {
+    fn a_subject_with_a_slash_never_matches_the_placeholder() {
         assert!(!is_named_by("{sub}", "room/ann", "room/ann"));
         assert!(is_named_by("*", "room/ann", "room/ann"));
     }
 
     #[test]
-    fn who_watches_a_beginning_sees_only_what_is_named() {
+    fn a_prefix_watch_needs_a_pattern_that_covers_the_prefix() {
         let watch = |pattern: &str, prefix: &str| may_watch(&[pattern.to_owned()], "ann", prefix);
         assert!(watch("*", "") && watch("*/*", "general/") && watch("team-*", "team-blue"));
         assert!(!watch("*/*", "") && !watch("*/*", "gen") && !watch("team-*", "tea"));

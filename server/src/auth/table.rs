@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_static_token_is_known_by_its_digest() {
+    fn a_static_token_is_matched_by_its_digest() {
         let auth = table("{ sub = \"ann\", rights = { watch = [\"*\"], admin = true } }").unwrap();
         let grant = auth.check("open-sesame", 0).unwrap();
         assert_eq!((grant.name(), grant.ends_at_ms), ("ann", None));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_lasts_as_long_as_its_token_is_named_for_the_same_subject() {
+    fn a_grant_is_renewed_only_if_its_token_keeps_its_subject() {
         let grant = table("{ sub = \"ann\" }").unwrap().check("open-sesame", 0).unwrap();
         let now = table("{ sub = \"ann\", rights = { admin = true } }").unwrap();
         assert!(now.renew(&grant).unwrap().rights.admin);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_says_where_and_quotes_no_token() {
+    fn invalid_tables_are_rejected_without_quoting_tokens() {
         for entry in ["5", "{ sub = \"\" }", "{ sub = \"ann\", rights = { wach = [] } }", "{}"] {
             assert!(table(entry).is_err(), "{entry}");
         }
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn all_faults_are_told_each_with_its_line() {
+    fn all_errors_are_reported_with_their_lines() {
         let text = "[auth]\nkey = 1\nissuer = 2\nkeys = \"nowhere.json\"\n\
                     [auth.tokens]\na = {}\nb = { sub = \"ann\" }\n";
         let faults = Auth::parse(text).err().unwrap();

@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_has_one_user_at_a_time() {
+    fn a_data_directory_can_be_locked_only_once() {
         let place = std::env::temp_dir().join(format!("rollcall-lock-{}", std::process::id()));
         let first = lock_folder(&place).unwrap();
         let second = lock_folder(&place).unwrap_err().to_string();
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_leaves_all_as_it_was() {
+    fn inspecting_a_data_directory_does_not_modify_it() {
         let place = std::env::temp_dir().join(format!("rollcall-look-{}", std::process::id()));
         let below = place.join("a/b");
         assert!(look_at_folder(&below).unwrap().is_none() && !place.exists(), "it may be made");

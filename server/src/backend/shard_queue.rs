@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_finds_no_room_is_made_one_and_loses_nothing() {
+    async fn deliveries_to_a_full_queue_are_merged_without_loss() {
         let (mut shard_queue, mut from) = queue(1);
         for revision in 1..=3 {
             shard_queue.deliver(delivery(revision, 1));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_shard_far_behind_gets_the_state_and_every_answer() {
+    async fn a_shard_far_behind_gets_the_state_and_every_response() {
         let (mut shard_queue, mut from) = queue(1);
         for revision in 1..=5 {
             shard_queue.deliver(delivery(revision, BACKLOG / 3));
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_shard_that_has_ended_holds_up_nothing() {
+    async fn an_exited_shard_builds_no_backlog() {
         let (mut shard_queue, from) = queue(1);
         drop(from);
         shard_queue.deliver(delivery(1, 1));

@@ -223,7 +223,7 @@ mod tests {
 
     /// These defaults are documented in `docs/reference/configuration.md`.
     #[test]
-    fn the_defaults_are_those_that_are_promised() {
+    fn the_defaults_match_the_documentation() {
         let tuning = Tuning::default();
         assert_eq!(tuning.session_grace, Duration::from_secs(10));
         assert_eq!(tuning.heartbeat, Duration::from_secs(5));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_numbers_say_their_range() {
+    fn an_invalid_integer_error_states_the_range() {
         assert_eq!(whole(1..=9)("9"), Ok(9));
         let fault = "must be a whole number from 1 to 9".to_owned();
         for bad in ["0", "10", "x", "", "-1", "1.0", "99999999999999999999"] {

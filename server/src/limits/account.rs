@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_account_is_filled_again_as_time_goes() {
+    fn an_account_refills_over_time() {
         let (rate, at) = (Rate::new(10, Duration::from_secs(2)), Instant::from_millis);
         let mut account = Account::default();
         assert!((0..20).all(|_| account.take(rate, 1, at(1000)).is_ok()));

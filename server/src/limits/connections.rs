@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_leave_room_for_everything_else() {
+    fn the_client_limit_leaves_files_for_other_uses() {
         let within = |files| {
             ConnectionLimits::within(files, 2, 100_000).map(|most| (most.links, most.others))
         };
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_came_first_and_asks_nothing_makes_room() {
+    async fn the_oldest_idle_connection_is_evicted_for_a_new_one() {
         let slots = ConnectionSlots::new(2);
         let stay = |slot: Slot| tokio::spawn(async move { slot.is_wanted().await });
         let (first, second) = (stay(slots.enter().await), stay(slots.enter().await));

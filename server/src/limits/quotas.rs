@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_leaves_room_for_others() {
+    fn one_address_gets_at_most_half_of_the_connections() {
         let quotas = quotas(|tuning| tuning.max_connections = 4);
         let [one, other, here] =
             ["192.0.2.1", "192.0.2.2", "127.0.0.1"].map(|ip| ip.parse().unwrap());
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn new_connections_of_one_address_come_only_so_often() {
+    fn new_connections_are_rate_limited_per_address() {
         let quotas = quotas(|tuning| tuning.address_connects_s = 1);
         let visit = |ip: &str| quotas.visit(ip.parse().unwrap());
         assert!((0..10).all(|_| visit("192.0.2.1").is_ok()));
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_a_network_has_one_quota() {
+    fn an_ipv6_network_shares_one_quota() {
         let quotas = quotas(|tuning| tuning.address_connections = 1);
         let visit = |ip: &str| quotas.visit(ip.parse().unwrap());
         let first = visit("2001:db8:1:1::1").unwrap();
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_of_who_has_gone() {
+    fn closed_connections_do_not_grow_the_address_table() {
         let quotas = quotas(|tuning| tuning.address_connects_s = 1_000_000);
         for n in 0..100 {
             drop(quotas.visit(IpAddr::from([192, 0, 2, n])).unwrap());
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_tokens_are_counted_where_they_come_from() {
+    fn failed_authentications_are_limited_per_address() {
         let quotas = quotas(|tuning| tuning.refused_tokens_s = 2);
         let [one, other] = ["192.0.2.1", "192.0.2.2"].map(|ip| ip.parse().unwrap());
         for _ in 0..2 * REFUSED_TOKENS_AT_ONCE.as_secs() {
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn links_have_so_much_memory_together_and_each_a_little() {
+    fn buffer_memory_is_limited_in_total_per_address_and_per_subject() {
         let quotas = quotas(|tuning| tuning.buffer_bytes = 8 * SMALL_BYTES);
         let share = |ip: &str| quotas.share(ip.parse().unwrap());
         let [mut one, mut same, mut here] = ["192.0.2.1", "192.0.2.1", "::1"].map(share);

@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_has_proved_nothing_is_heard_only_so_far() {
+    async fn input_is_limited_until_the_socket_is_trusted() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut other = TcpStream::connect(address).await.unwrap();

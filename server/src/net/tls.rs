@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_has_its_time() {
+    fn certificates_outside_their_validity_period_are_detected() {
         let provider = Arc::new(ring::default_provider());
         let judge = |from: i32, to: i32| {
             let key = rcgen::KeyPair::generate().unwrap();

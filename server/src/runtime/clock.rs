@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_goes_back_for_no_thread() {
+    fn the_clock_is_monotonic_across_threads() {
         let latest = AtomicU64::new(0);
         std::thread::scope(|scope| {
             for _ in 0..4 {

@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn links_go_evenly_and_the_last_at_the_end() {
+    fn connections_close_evenly_until_the_drain_ends() {
         let drain = Drain::new(at(1_000), Duration::from_secs(2));
         let stay = |links| {
             [1_000, 1_001, 1_500, 2_000, 2_999, 3_000, 9_000]
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_comes_back_before_the_end() {
+    fn no_client_reconnects_before_the_drain_ends() {
         let drain = Drain::new(at(0), Duration::from_secs(60));
         for ms in [0, 20_000, 60_000] {
             let back = |is_alone| at(ms) + drain.keeps_away(at(ms), is_alone);

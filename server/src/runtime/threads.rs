@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn however_many_links_are_busy_the_cluster_has_its_turn_after_a_few() {
+    fn busy_connections_do_not_starve_the_node() {
         let turns = Rc::new(Cell::new(0));
         runtime().unwrap().block_on(async {
             let of_links = Rc::clone(&turns);

@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_takes_its_bytes_and_not_one_more() {
+    fn a_send_queue_overflow_closes_the_connection() {
         let full = link(10, 10);
         let found = |state: &State| (state.closing, state.dropped, state.out_bytes);
         assert_eq!(found(&full.state()), (None, 0, 100));
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn who_says_much_at_once_is_read_as_fast_as_it_may_come_in_the_mean() {
+    fn a_burst_of_large_messages_pauses_reading() {
         let link = link(0, 0);
         let at = |ms| link.opened + Duration::from_millis(ms);
         for _ in 0..200 {
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_is_given_up_keeps_nothing_more() {
+    fn an_aborted_connection_queues_nothing() {
         let link = link(11, 10);
         for _ in 0..1000 {
             link.send("y".repeat(50));
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_makes_room() {
+    fn draining_the_queue_frees_its_capacity() {
         let link = link(10, 10);
         assert_eq!(link.take_sent().len(), 10);
         link.send("y".repeat(100));
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_waits_for_its_end_still_gets_what_is_due() {
+    fn a_gracefully_closing_connection_still_queues_output() {
         let link = link(1, 10);
         link.close(Closing::AfterQueue(CloseCode::Shutdown));
         link.send("the reply to what was asked before");

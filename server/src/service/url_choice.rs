@@ -69,7 +69,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn the_host_that_was_asked_for_decides() {
+    fn the_host_header_selects_the_url() {
         let urls = [
             "wss://rollcall.example/ws",
             "ws://one.internal:7101/ws",

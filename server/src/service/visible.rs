@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_seen_stays() {
+    fn visible_names_are_accepted() {
         for name in [
             "ann",
             "Zoë",
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sees_is_found() {
+    fn invisible_characters_are_detected() {
         for name in [
             "an\u{200b}n",
             "an\u{200d}n",

@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_older_form_declares_counters_under_the_name_of_their_samples() {
+    fn the_prometheus_format_declares_counters_with_their_suffix() {
         let metrics = Metrics::new("1.2.3", "");
         metrics.answered(Some(RequestKind::Ping), None, Duration::from_micros(30));
         let text = metrics.render(&metrics.moment(), false);

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_is_said_once_in_a_while_and_not_too_much_in_all() {
+    fn warnings_are_deduplicated_and_capped_per_kind() {
         let throttled_log = ThrottledLog::default();
         let start = Instant::from_millis(1000);
         assert!(throttled_log.is_news(start, "k", "a"));

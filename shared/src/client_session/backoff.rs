@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_up_to_the_longest() {
+    fn delay_doubles_up_to_the_maximum() {
         for (failures, cap_ms) in [(0, 200), (1, 200), (2, 400), (5, 3200), (6, 5000), (90, 5000)] {
             let (least, most) = range(failures);
             let cap = Duration::from_millis(cap_ms);
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_in_the_wrong_order_do_no_harm() {
+    fn reversed_or_zero_bounds_are_clamped() {
         let backoff = Backoff::new(Duration::from_secs(9), Duration::ZERO);
         let delay = backoff.delay(3, &mut Random::new(1));
         assert_eq!(delay, Duration::from_secs(9));

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_the_net_change_beyond() {
+    fn keeps_only_net_changes_beyond_its_capacity() {
         check(2, "+a -a +a", "+a");
         check(2, "+a =b -a", "=b");
         check(2, "=a -a +a", "=a");
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_the_newest_messages_and_says_that_some_are_lost() {
+    fn keeps_the_newest_messages_and_flags_the_loss() {
         check(3, "+a \"a \"b -a", "\"a \"b");
         check(2, "+a \"a \"b \"c =a \"d \"e", "+a !\"d \"e");
         check(1, "\"a \"b \"c", "!\"c");

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_late_answers_make_a_link_silent() {
+    fn two_late_responses_mark_a_connection_silent() {
         let at = |ms| Instant::from_millis(ms);
         let mut health = Health::default();
         assert!(!health.handle_late(at(0)));
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn no_quorum_is_better_than_no_answer() {
+    fn no_quorum_ranks_better_than_silence() {
         let at = |ms| Instant::from_millis(ms);
         let mut refusing = Health::default();
         refusing.handle_no_quorum(at(0));

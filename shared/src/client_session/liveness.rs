@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_asked_about_then_judged() {
+    fn silence_triggers_a_ping_and_then_a_timeout() {
         let mut link = liveness();
         assert_eq!(link.handle_timeout(at(4999)), Verdict::Wait);
         assert_eq!(link.handle_timeout(at(5000)), Verdict::Ask);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sleeper_gets_a_grace() {
+    fn wake_up_allows_a_short_time_for_the_pong() {
         let mut link = liveness();
         assert_eq!(link.handle_wake(at(60_000)), Verdict::Ask);
         assert_eq!(link.handle_timeout(at(60_999)), Verdict::Wait);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_throttled_page_ends_a_dead_link_too() {
+    fn repeated_wake_ups_without_data_end_the_connection() {
         let mut link = liveness();
         assert_eq!(link.handle_wake(at(60_000)), Verdict::Ask);
         assert_eq!(link.handle_wake(at(120_000)), Verdict::Ask);

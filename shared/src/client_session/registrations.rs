@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_about_one_device_go_one_at_a_time() {
+    fn writes_for_one_device_are_serialized() {
         let mut registrations = Registrations::default();
         assert!(registrations.begin_write(ann(), CallId(1)));
         assert!(!registrations.begin_write(ann(), CallId(2)));
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_outcome_nobody_wants_is_undone() {
+    fn late_registration_after_a_timeout_is_removed() {
         let mut registrations = Registrations::default();
         registrations.begin_write(ann(), CallId(1));
         registrations.finish_write(&ann(), connected(7, false, false));
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_update_nobody_wants_restores_what_was_held() {
+    fn late_update_after_a_timeout_is_reverted() {
         let mut registrations = Registrations::default();
         registrations.begin_write(ann(), CallId(1));
         registrations.finish_write(&ann(), connected(7, true, false));
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_of_an_earlier_session_is_not_believed() {
+    fn registration_from_an_earlier_session_is_repeated() {
         let mut registrations = Registrations::default();
         registrations.begin_write(ann(), CallId(1));
         registrations.handle_new_session();
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_takes_everything_back() {
+    fn release_all_removes_every_registration() {
         let mut registrations = Registrations::default();
         registrations.begin_write(ann(), CallId(1));
         registrations.finish_write(&ann(), connected(7, true, false));
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_session_took_is_not_held() {
+    fn replaced_registration_is_not_restored() {
         let mut registrations = Registrations::default();
         registrations.begin_write(ann(), CallId(1));
         registrations.finish_write(&ann(), connected(7, true, false));
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_every_link_tells_is_news_once() {
+    fn takeover_pushed_on_every_connection_counts_once() {
         let mut registrations = Registrations::default();
         registrations.begin_write(ann(), CallId(1));
         registrations.finish_write(&ann(), connected(7, true, false));

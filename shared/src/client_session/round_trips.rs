@@ -94,14 +94,14 @@ mod tests {
     }
 
     #[test]
-    fn patience_has_bounds() {
+    fn response_timeout_is_clamped() {
         assert_eq!(round_trips(&[]).answer_timeout(), LONGEST, "nothing is known yet");
         assert_eq!(round_trips(&[1, 1, 1]).answer_timeout(), SHORTEST);
         assert_eq!(round_trips(&[9000; 9]).answer_timeout(), LONGEST);
     }
 
     #[test]
-    fn slow_answers_are_waited_for() {
+    fn response_timeout_adapts_to_slow_responses() {
         let slow = round_trips(&[400; 30]);
         assert!(slow.answer_timeout() >= Duration::from_millis(400));
         assert!(slow.answer_timeout() < Duration::from_millis(450), "{slow:?}");
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_awaited_is_not_measured() {
+    fn evicted_and_duplicate_responses_are_not_sampled() {
         let mut round_trips = RoundTrips::default();
         for id in 0..=AWAITED as u64 {
             round_trips.sent(RequestId(id), Instant::from_millis(0));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_moment_makes_no_server_far() {
+    fn latency_is_the_minimum_of_recent_samples() {
         let mut round_trips = RoundTrips::default();
         assert_eq!(round_trips.latency(), None);
         for (took, latency) in [(4, 4), (400, 4), (400, 4), (400, 400), (5, 5)] {

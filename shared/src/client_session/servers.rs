@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_are_tried_in_order_from_any_on_and_each_once() {
+    fn seeds_are_deduplicated_and_tried_in_rotation() {
         let seeds = ["a", "b", "a", "c"].map(str::to_owned);
         let mut servers = Servers::new(&seeds, 4);
         let order: Vec<_> = (1..5).map(|link| open(&mut servers, link, 0, false)).collect();
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waited_longest_is_tried_first() {
+    fn server_with_the_earliest_retry_time_is_tried_first() {
         let mut servers = servers("a b");
         open(&mut servers, 1, 0, false);
         open(&mut servers, 2, 0, false);
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn who_wants_to_be_left_alone_is_under_whatever_name() {
+    fn deferred_server_is_not_retried_under_any_url() {
         let mut servers = servers("a proxy");
         open(&mut servers, 1, 0, false);
         learn(&mut servers, 1, 1, &[(1, "a"), (2, "b")]);
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_wanted_and_unknown_seeds_only_in_need() {
+    fn unidentified_seeds_are_tried_only_after_a_failure() {
         let mut servers = servers("a proxy");
         open(&mut servers, 1, 0, false);
         assert!(learn(&mut servers, 1, 1, &[(1, "a"), (2, "b")]).is_empty());
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn every_name_of_a_server_is_tried_the_one_that_works_first() {
+    fn all_urls_of_a_server_are_tried_last_working_first() {
         let mut servers = servers("a proxy");
         open(&mut servers, 1, 0, false);
         learn(&mut servers, 1, 1, &[(1, "a"), (2, "b")]);
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_links_to_one_server_that_stays_which_serves() {
+    fn ready_connection_wins_over_a_duplicate() {
         let mut servers = servers("a b c");
         for link in 1..=3 {
             open(&mut servers, link, 0, false);
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_that_leads_astray_pauses() {
+    fn url_that_reaches_the_wrong_server_is_retried_later() {
         let mut servers = servers("lb");
         open(&mut servers, 1, 0, false);
         let all = [(1, "lb"), (2, "lb")];
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_may_have_another_number_than_before() {
+    fn server_may_change_its_node_id() {
         let mut servers = servers("a");
         open(&mut servers, 1, 0, false);
         learn(&mut servers, 1, 1, &[(1, "a"), (2, "b")]);
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_removed_is_left_unless_it_is_primary_or_a_seed() {
+    fn removed_member_is_dropped_unless_primary_or_a_seed() {
         let mut servers = servers("a s");
         open(&mut servers, 1, 0, false);
         let all = [(1, "a"), (2, "b"), (3, "s")];
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_primary_that_was_removed_is_left_once_another_serves() {
+    fn removed_primary_is_dropped_once_it_is_replaced() {
         let mut servers = servers("s");
         let mut primary = Server::new("h", false);
         (primary.node, primary.link) = (Some(NodeId(1)), Some(LinkId(1)));
@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn little_is_remembered_and_seeds_always() {
+    fn urls_and_members_are_bounded_but_seeds_are_kept() {
         let mut servers = servers("a");
         open(&mut servers, 1, 0, false);
         for round in 0..100 {

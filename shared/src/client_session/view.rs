@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_lead_from_one_to_the_other() {
+    fn differences_turn_the_old_view_into_the_new() {
         check("", "", "");
         check("a:x@1", "a:x@1", "");
         check("", "b:x@2 a:x@1 a:w@3", "+a:w@3 +a:x@1 +b:x@2");

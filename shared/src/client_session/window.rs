@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moves_with_the_oldest_unanswered() {
+    fn window_advances_only_past_the_oldest_unanswered_write() {
         let mut window = Window::default();
         for id in 0..64 {
             assert!(window.has_room());

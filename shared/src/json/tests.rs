@@ -70,12 +70,12 @@ proptest! {
     }
 
     #[test]
-    fn nothing_makes_it_panic(text in r#"[{}\[\]",:\\ue0-9d tru-]{0,40}"#) {
+    fn json_like_text_does_not_panic(text in r#"[{}\[\]",:\\ue0-9d tru-]{0,40}"#) {
         let _ = Value::read(&text);
     }
 
     #[test]
-    fn what_it_reads_whole_is_valid(text in r#"[{}\[\]",:\\ 1n]{0,12}"#) {
+    fn fully_read_text_is_valid_json(text in r#"[{}\[\]",:\\ 1n]{0,12}"#) {
         let text = format!("[{text}]");
         if let Ok(read) = Value::read(&text) {
             prop_assert_eq!(serde_json::from_str::<Value>(&text).ok(), Some(read), "{}", text);
@@ -93,14 +93,14 @@ fn strings_are_unescaped() {
 }
 
 #[test]
-fn depth_costs_no_stack() {
+fn deep_nesting_does_not_overflow_the_stack() {
     let deep = "[".repeat(200_000) + &"]".repeat(200_000);
     let text = format!(r#"{{"a":{deep},"b":1}}"#);
     assert_eq!(Object::read(&text).unwrap().text("b"), Some("1"));
 }
 
 #[test]
-fn a_fault_says_where_it_is() {
+fn error_includes_the_path_of_the_invalid_value() {
     let said = |text: &str| {
         let object = Object::read(text).unwrap();
         Vec::<u16>::find(&object, "list").unwrap_err().into_parts().1

@@ -85,7 +85,7 @@ fn check_with(mut rig: Rig, script: &str) {
 }
 
 #[test]
-fn a_dense_stream_comes_in_order_at_once() {
+fn dense_stream_is_delivered_in_order_without_waiting() {
     let mut rig = Rig::new(Some(1));
     for number in [2, 3, 1, 5, 2] {
         rig.order.push(rig.now, Tag::dense(number), format!("{number}")).unwrap();
@@ -100,7 +100,7 @@ fn a_dense_stream_comes_in_order_at_once() {
 }
 
 #[test]
-fn one_waits_until_everybody_has_said_something_later() {
+fn message_waits_until_every_sender_has_passed_it() {
     check(
         Some(1),
         "+a +b a5 => \n b3 => b3 \n b9<3 => a5 \n a~9<5 => b9
@@ -109,12 +109,12 @@ fn one_waits_until_everybody_has_said_something_later() {
 }
 
 #[test]
-fn a_number_that_follows_the_last_one_waits_for_nobody() {
+fn consecutive_number_is_delivered_immediately() {
     check(Some(5), "+a +b +c a5 => a5 \n c7 => \n b6 => b6, c7 \n a9<5 => \n b~8<6 c~8<7 => a9");
 }
 
 #[test]
-fn nobody_waits_longer_than_the_patience() {
+fn message_is_delivered_after_the_timeout() {
     check(
         Some(1),
         "+a +b a5 => \n wait- => \n b7 wait => a5, b7
@@ -123,7 +123,7 @@ fn nobody_waits_longer_than_the_patience() {
 }
 
 #[test]
-fn a_loss_is_reported_before_what_follows_it() {
+fn loss_is_reported_before_later_messages() {
     check(
         Some(1),
         "+a a5<2 => \n wait => missing a1..2, a5 \n a5<2 a5<2 => \n a2<1 a2<1 => late a2
@@ -132,14 +132,14 @@ fn a_loss_is_reported_before_what_follows_it() {
 }
 
 #[test]
-fn a_gap_is_filled_from_any_side() {
+fn gap_can_be_filled_from_either_side() {
     check(Some(1), "a7<5 a5<4 a2 a4<2 => a2, a4, a5, a7");
     check(Some(1), "a9<7 a3 => a3 \n a5<3 => a5 \n a7<5 => a7, a9");
     check(Some(1), "a9<7 a4<2 => \n wait => missing a1..2, a4, missing a5..7, a9");
 }
 
 #[test]
-fn a_note_shows_that_the_last_message_is_lost() {
+fn note_reveals_the_loss_of_the_last_message() {
     check(
         Some(1),
         "a3 => a3 \n a~9<5 => \n wait- => \n a~12<5 => \n wait => missing a4..5
@@ -152,7 +152,7 @@ fn a_note_shows_that_the_last_message_is_lost() {
 }
 
 #[test]
-fn without_a_beginning_it_is_the_smallest_within_the_patience() {
+fn default_begin_is_the_smallest_number_within_the_timeout() {
     check(
         None,
         "a8<6 wait- => \n b7<5 => \n wait => b7, a8
@@ -162,23 +162,23 @@ fn without_a_beginning_it_is_the_smallest_within_the_patience() {
 }
 
 #[test]
-fn what_was_before_the_beginning_is_not_missed() {
+fn numbers_below_begin_are_not_reported_missing() {
     check(Some(10), "a9<7 a12<9 => a12 \n b11<10 => late b11 \n wait => missing b10..10");
 }
 
 #[test]
-fn who_was_never_heard_of_is_late() {
+fn earlier_message_of_an_unknown_sender_is_late() {
     check(Some(1), "a5 => a5 \n b4<2 => late b4 \n b2 => late b2 \n b2 b4<2 a5 => \n wait =>");
 }
 
 #[test]
-fn the_end_drives_everything_out() {
+fn end_flushes_all_messages_and_gaps() {
     check(Some(1), "+b a5 a9<7 end => a5, missing a6..7, a9 \n a10<9 => a10");
     check(None, "a5<3 a9<7 end => a5, missing a6..7, a9");
 }
 
 #[test]
-fn beyond_the_capacity_the_oldest_gap_is_given_up() {
+fn full_buffer_gives_up_the_oldest_gap() {
     let config = Config { begin: Some(1), capacity: 3, ..Config::default() };
     let mut rig = Rig::with(config.clone());
     for (act, events) in [("a3<2", ""), ("a9<6", ""), ("b5", "missing a1..2, a3"), ("b7<5", "b5")] {
@@ -198,7 +198,7 @@ fn beyond_the_capacity_the_oldest_gap_is_given_up() {
 }
 
 #[test]
-fn many_senders_do_not_fill_the_memory() {
+fn number_of_tracked_senders_is_bounded() {
     let mut rig = Rig::new(Some(1));
     for number in 1..5000 {
         let from = format!("sender {number}");
@@ -216,7 +216,7 @@ fn many_senders_do_not_fill_the_memory() {
 }
 
 #[test]
-fn nonsense_is_refused() {
+fn invalid_tags_are_refused() {
     let mut rig = Rig::new(None);
     for (act, why) in [
         ("a0", Refused::Number),

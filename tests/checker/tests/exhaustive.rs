@@ -35,7 +35,7 @@ fn random_walks_through_the_large_models_are_safe() {
 }
 
 #[test]
-fn the_promise_of_a_replaced_server_elects_nobody() {
+fn promise_of_a_replaced_server_does_not_count_in_an_election() {
     let model = Cluster::new(script::bounds_of_a_replaced_server());
     assert_eq!(script::promise_of_a_replaced_server(&model).violation(), None);
 }
@@ -57,7 +57,7 @@ fn next(model: &Cluster, state: &State) -> BTreeMap<String, Option<u64>> {
 /// The digest omits much of the state. If an omitted part mattered, two states with the same digest would diverge,
 /// and the checker would explore only one of them.
 #[test]
-fn states_with_equal_digests_go_on_equally() {
+fn states_with_equal_digests_have_equal_successors() {
     for name in ["pair-crash", "pair-disk", "three-two-breaks", "three-two-disks", "four-rivals"] {
         let model = Cluster::new(Bounds::named(name).expect("is a model"));
         let mut random = 0x9e37_79b9_u64;

@@ -12,7 +12,7 @@ fn tries(target: &Target) -> usize {
 }
 
 #[test]
-fn nothing_that_a_stranger_says_breaks_a_reader() {
+fn parsers_survive_seeds_and_their_mutations() {
     for target in TARGETS {
         let seeds = target.seeds();
         assert!(!seeds.is_empty(), "{} has nothing to begin with", target.name);

@@ -112,7 +112,7 @@ fn every_planted_fault_is_found() {
 }
 
 #[test]
-fn no_fault_is_left_out() {
+fn every_fault_is_assigned_to_the_simulator_or_checker() {
     let known = FAULTS.iter().map(|(fault, ..)| *fault).chain(BY_THE_CHECKER);
     let mut known: Vec<_> = known.collect();
     known.sort();
@@ -122,7 +122,7 @@ fn no_fault_is_left_out() {
 }
 
 #[test]
-fn without_a_fault_nothing_is_found() {
+fn runs_without_planted_faults_pass() {
     let mut counts = Counts::default();
     for (name, kind) in Kind::ALL {
         for seed in 0..40 {

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_counts_where_it_ends_and_each_callers_longest_of_a_span_stands_for_it() {
+    fn calls_are_grouped_by_the_period_in_which_they_end() {
         let mut waits = Waits::default();
         for (name, at) in [("calm", 10), ("storm", 100), ("calm", 200)] {
             waits.begin(name, Duration::from_millis(at));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_percentile_is_one_of_the_times() {
+    fn percentile_uses_the_nearest_rank() {
         let times: Vec<_> = (1..=200).rev().map(Duration::from_millis).collect();
         let found = [1, 50, 99, 100].map(|share| percentile(&times, share).as_millis());
         assert_eq!(found, [2, 100, 198, 200]);

@@ -67,7 +67,7 @@ async fn start_restored(folder: &Path) -> (Running, Client) {
 }
 
 #[tokio::test]
-async fn a_new_cluster_begins_with_what_was_backed_up() {
+async fn restore_starts_a_new_cluster_with_the_backed_up_state() {
     let (server, folder) = (Server::start(), new_directory());
     let mut ann = Client::new(&server).await;
     let registered = ann.register("ann", 4711).await;
@@ -110,7 +110,7 @@ async fn backup_of_100_users() -> tempfile::TempDir {
 }
 
 #[tokio::test]
-async fn a_cluster_of_three_begins_with_a_backup_at_its_highest_server() {
+async fn cluster_of_three_restores_only_from_its_highest_server() {
     let folder = backup_of_100_users().await;
     let to = |id| format!("data/{id}");
     done(folder.path(), &["restore", "state.backup", "--id", "3", "--data-dir", &to(3)]).await;
@@ -141,7 +141,7 @@ async fn a_cluster_of_three_begins_with_a_backup_at_its_highest_server() {
 /// Only the first leader has the restored state, and it is paused or killed before the others copy it. They
 /// consider it down but cannot elect a leader themselves.
 #[tokio::test]
-async fn a_restored_cluster_starts_whatever_becomes_of_its_first_leader() {
+async fn restored_cluster_starts_despite_a_failure_of_its_first_leader() {
     let folder = backup_of_100_users().await;
     for restarts in [false, true] {
         let data = folder.path().join(format!("restarts-{restarts}"));
@@ -178,7 +178,7 @@ async fn a_restored_cluster_starts_whatever_becomes_of_its_first_leader() {
 /// Two of three servers are lost with their data. The acknowledged writes are rescued from the third server's
 /// directory.
 #[tokio::test]
-async fn what_is_left_of_a_lost_majority_begins_a_new_cluster() {
+async fn rescue_recovers_the_state_after_a_majority_is_lost() {
     let (mut cluster, folder) = (Cluster::direct(3, Keeps::OnDisk).await, new_directory());
     let leader = cluster.leader().await;
     let left = cluster.others(leader)[0];
@@ -231,7 +231,7 @@ async fn what_is_left_of_a_lost_majority_begins_a_new_cluster() {
 /// A backup contains a prefix of one client's sequential writes, including all that were acknowledged before it
 /// began.
 #[tokio::test]
-async fn a_backup_is_of_one_moment() {
+async fn backup_is_a_consistent_snapshot() {
     let (cluster, folder) = (Cluster::start(3).await, new_directory());
     let mut writer = Client::new(cluster.server(1)).await;
     let names: Vec<_> = (0..400).map(|number| format!("user-{number:03}")).collect();
@@ -259,7 +259,7 @@ async fn a_backup_is_of_one_moment() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_not_a_whole_backup_is_refused() {
+async fn restore_refuses_a_damaged_or_foreign_file() {
     let (server, folder) = (Server::start(), new_directory());
     Client::new(&server).await.register("ann", 1).await;
     back_up(&server, folder.path(), "good").await;
@@ -285,7 +285,7 @@ async fn a_file_that_is_not_a_whole_backup_is_refused() {
 }
 
 #[tokio::test]
-async fn the_sequence_goes_on_where_it_is_told_to_but_not_back() {
+async fn next_number_can_advance_the_sequence_but_not_rewind_it() {
     let (server, folder) = (Server::start(), new_directory());
     Client::new(&server).await.call("GetSequenceNumber", json!({ "count": 99 })).await;
     back_up(&server, folder.path(), "state").await;
@@ -297,7 +297,7 @@ async fn the_sequence_goes_on_where_it_is_told_to_but_not_back() {
 }
 
 #[tokio::test]
-async fn no_backup_without_a_leader() {
+async fn backup_without_a_leader_fails_and_keeps_the_old_file() {
     let alone = Server::with(&["--member", "2=ws://127.0.0.1:1/peer"]);
     let (url, folder) = (alone.url(), new_directory());
     fs::write(folder.path().join("state"), "yesterday's").expect("it can be written");
@@ -319,7 +319,7 @@ async fn no_backup_without_a_leader() {
 
 /// Proxied requests also come from loopback, so access depends on being able to read the operator key file.
 #[tokio::test]
-async fn a_backup_is_for_who_can_read_the_key() {
+async fn backup_requires_read_access_to_the_operator_key() {
     let folder = new_directory();
     for server in [Server::start(), Server::on_disk(&[])] {
         for header in ["", "Authorization: Bearer \r\n", "Authorization: Bearer 0123\r\n"] {
@@ -346,7 +346,7 @@ async fn a_backup_is_for_who_can_read_the_key() {
 
 /// Any local user can listen on a free port and relay a real server's challenge for the operator key.
 #[tokio::test]
-async fn an_impostor_is_not_shown_the_key() {
+async fn operator_key_is_not_sent_to_an_impostor() {
     let (server, folder) = (Server::start(), new_directory());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let url = format!("ws://{}/ws", listener.local_addr().expect("it listens"));
@@ -375,7 +375,7 @@ async fn an_impostor_is_not_shown_the_key() {
 }
 
 #[tokio::test]
-async fn a_server_that_hangs_holds_up_no_backup_and_a_broken_one_leaves_nothing() {
+async fn backup_skips_a_hung_server_and_removes_a_partial_file() {
     let (server, folder) = (Server::start(), new_directory());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let hangs = format!("ws://{}/ws", listener.local_addr().expect("it listens"));
@@ -405,7 +405,7 @@ async fn a_server_that_hangs_holds_up_no_backup_and_a_broken_one_leaves_nothing(
 
 /// Each backup writes its own temporary file, and the last one to complete is kept.
 #[tokio::test]
-async fn two_backups_to_one_file_do_not_meet() {
+async fn concurrent_backups_to_one_file_do_not_interfere() {
     let (server, folder) = (Server::start(), new_directory());
     Client::new(&server).await.register("ann", 1).await;
     let taken =
@@ -418,7 +418,7 @@ async fn two_backups_to_one_file_do_not_meet() {
 
 /// A single server that lost its data cannot know which sequence numbers it issued.
 #[tokio::test]
-async fn a_server_of_its_own_does_not_begin_anew_by_being_readmitted() {
+async fn readmitted_single_server_refuses_to_start_without_a_restore() {
     let (mut server, folder) = (Server::on_disk(&[]), new_directory());
     Client::new(&server).await.call("GetSequenceNumber", json!({})).await;
     back_up(&server, folder.path(), "state").await;

@@ -33,18 +33,18 @@ async fn check(workload: &str) {
 }
 
 #[tokio::test]
-async fn a_mix_of_requests_is_answered() {
+async fn mixed_workload_runs_without_errors() {
     check("mixed").await;
 }
 
 #[tokio::test]
-async fn changes_of_one_reach_all() {
+async fn fanout_and_chat_workloads_run_without_errors() {
     check("fanout").await;
     check("chat").await;
 }
 
 #[tokio::test]
-async fn people_get_words() {
+async fn text_report_shows_throughput_and_latency() {
     let server = Server::start();
     let (code, stdout, stderr) = bench(&server, "sequence", &[]).await;
     assert_eq!(code, Some(0), "{stderr}");
@@ -54,7 +54,7 @@ async fn people_get_words() {
 }
 
 #[tokio::test]
-async fn requests_that_fail_are_counted_and_the_status_says_so() {
+async fn failed_requests_are_reported_and_exit_with_1() {
     // The registration limit is too low for the users that the workload registers.
     let server = Server::with(&["--max-registrations", "3"]);
     let (code, stdout, stderr) = bench(&server, "lookup", &["--json"]).await;
@@ -63,7 +63,7 @@ async fn requests_that_fail_are_counted_and_the_status_says_so() {
 }
 
 #[tokio::test]
-async fn more_users_than_the_links_may_register_are_refused_at_once() {
+async fn too_many_users_per_connection_is_a_usage_error() {
     let server = Server::start();
     let (code, _, stderr) = bench(&server, "lookup", &["--users", "40001"]).await;
     assert_eq!(code, Some(2), "{stderr}");

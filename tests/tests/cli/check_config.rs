@@ -34,7 +34,7 @@ fn check(finished: &Finished, faults: &[&str]) {
 }
 
 #[tokio::test]
-async fn all_that_is_wrong_is_told_at_once_with_its_place() {
+async fn all_errors_are_reported_at_once_with_their_location() {
     let directory = new_directory();
     let folder = directory.path();
     certify(folder, "one", 4000);
@@ -67,7 +67,7 @@ async fn all_that_is_wrong_is_told_at_once_with_its_place() {
 }
 
 #[tokio::test]
-async fn a_file_of_a_gateway_is_read_as_one_reads_it() {
+async fn gateway_configuration_is_checked_as_a_gateway_reads_it() {
     let directory = new_directory();
     let folder = directory.path();
     let file = folder.join("rollcall.toml");
@@ -80,7 +80,7 @@ async fn a_file_of_a_gateway_is_read_as_one_reads_it() {
 }
 
 #[tokio::test]
-async fn what_shows_only_at_the_start_is_found_and_nothing_is_changed() {
+async fn startup_errors_are_found_without_changing_any_file() {
     let mut server = Server::on_disk(&[]);
     let data = server.data_dir().display().to_string();
     let directory = new_directory();
@@ -112,7 +112,7 @@ async fn what_shows_only_at_the_start_is_found_and_nothing_is_changed() {
 }
 
 #[tokio::test]
-async fn for_root_a_file_that_the_server_may_not_read_is_a_fault() {
+async fn as_root_files_unreadable_by_the_server_user_are_errors() {
     const NOBODY: u32 = 65_534;
     let directory = new_directory();
     let folder = directory.path();

@@ -34,7 +34,7 @@ async fn wait_until_gone(pid: u32) {
 }
 
 #[tokio::test]
-async fn dev_runs_its_server_as_a_child_and_ctrl_c_ends_both() {
+async fn dev_runs_its_server_as_a_child_and_ctrl_c_stops_both() {
     let (dev, pid, port) = dev().await;
     assert_ne!(dev.pid(), pid);
     let mut client = Client::dial(([127, 0, 0, 1], port).into(), None).await;
@@ -67,7 +67,7 @@ async fn dev_of(flags: &[&str], size: u64) -> (Running, Vec<(u32, u16)>) {
 }
 
 #[tokio::test]
-async fn dev_runs_three_servers_unless_told_otherwise_and_they_are_one_system() {
+async fn dev_runs_a_cluster_of_three_by_default() {
     let (dev, servers) = dev_of(&[], 3).await;
     let mut leaders = Vec::new();
     for (id, (_, port)) in (1..).zip(&servers) {
@@ -89,7 +89,7 @@ async fn dev_runs_three_servers_unless_told_otherwise_and_they_are_one_system() 
 }
 
 #[tokio::test]
-async fn dev_of_an_even_size_says_what_that_means_and_goes_on_without_a_follower() {
+async fn dev_with_an_even_size_explains_the_quorum_rule() {
     for (size, rule) in [(2, "the leader can continue alone"), (4, "partition into two halves")] {
         let (dev, servers) = dev_of(&["--size", &size.to_string()], size).await;
         let (_, port) = servers[0];
@@ -103,7 +103,7 @@ async fn dev_of_an_even_size_says_what_that_means_and_goes_on_without_a_follower
 }
 
 #[tokio::test]
-async fn dev_goes_on_when_one_of_its_servers_is_killed() {
+async fn dev_keeps_running_when_one_server_is_killed() {
     let (dev, servers) = dev_of(&["--size", "3"], 3).await;
     let (pid, _) = servers[2];
     send_signal(pid, Signal::KILL);
@@ -119,7 +119,7 @@ async fn dev_goes_on_when_one_of_its_servers_is_killed() {
 }
 
 #[tokio::test]
-async fn dev_starts_no_server_again_and_ends_when_none_is_left() {
+async fn dev_restarts_no_server_and_exits_when_all_have_exited() {
     let (dev, pid, port) = dev().await;
     send_signal(pid, Signal::KILL);
     let finished = dev.finished().await;
@@ -133,7 +133,7 @@ async fn dev_starts_no_server_again_and_ends_when_none_is_left() {
 }
 
 #[tokio::test]
-async fn dev_ends_its_server_when_it_is_terminated_too() {
+async fn dev_stops_its_server_on_sigterm() {
     let (dev, pid, _) = dev().await;
     send_signal(dev.pid(), Signal::TERM);
     dev.finished().await;
@@ -141,7 +141,7 @@ async fn dev_ends_its_server_when_it_is_terminated_too() {
 }
 
 #[tokio::test]
-async fn dev_lets_a_phone_in_and_says_where() {
+async fn dev_on_all_interfaces_prints_its_lan_url_and_allows_that_origin() {
     let arguments = ["dev", "--listen", "0.0.0.0", "--base-port", "0", "--size", "1"];
     let mut dev = Running::start(&arguments);
     let line = dev.line().await;
@@ -170,7 +170,7 @@ async fn dev_lets_a_phone_in_and_says_where() {
 }
 
 #[tokio::test]
-async fn dev_passes_its_flags_on() {
+async fn dev_forwards_flags_to_its_servers() {
     let arguments =
         ["dev", "--size", "1", "--base-port", "0", "--in-memory", "--session-grace-ms", "77"];
     let mut dev = Running::start(&arguments);
@@ -182,7 +182,7 @@ async fn dev_passes_its_flags_on() {
 }
 
 #[tokio::test]
-async fn serve_ends_well_on_ctrl_c_though_nobody_reads_its_log_any_more() {
+async fn serve_exits_cleanly_on_ctrl_c_with_stderr_closed() {
     let mut server =
         Running::start(&["serve", "--id", "1", "--in-memory", "--listen", "127.0.0.1:0"]);
     let (pid, _) = parse_ready_line(&server.line().await).expect("a ready line");
@@ -209,7 +209,7 @@ async fn a_server_on_all_interfaces_sees_clients_at_their_real_address() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_said_clearly() {
+async fn port_in_use_is_an_error_that_names_the_address() {
     let server = Server::start();
     let address = server.address().to_string();
     let second = run(&["serve", "--id", "1", "--in-memory", "--listen", &address]).await;

@@ -29,7 +29,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const NOWHERE: &str = "ws://127.0.0.1:1/ws";
 
 #[tokio::test]
-async fn lookup_shows_addresses_and_says_no_for_unknown_names() {
+async fn lookup_prints_addresses_and_exits_with_1_for_unknown_names() {
     let server = Server::start();
     let mut holder = Client::new(&server).await;
     let written = holder.register("ann", 4711).await;
@@ -58,7 +58,7 @@ async fn lookup_shows_addresses_and_says_no_for_unknown_names() {
 }
 
 #[tokio::test]
-async fn sequence_takes_numbers() {
+async fn sequence_prints_consecutive_numbers() {
     let server = Server::start();
     let first = ask(&server, &["sequence"]).await;
     assert_eq!((first.code, first.stdout.trim()), (Some(0), "1"), "{}", first.stderr);
@@ -69,7 +69,7 @@ async fn sequence_takes_numbers() {
 }
 
 #[tokio::test]
-async fn status_shows_the_server() {
+async fn status_reports_a_healthy_single_server() {
     let server = Server::start();
     let text = ask(&server, &["status"]).await;
     assert_eq!(text.code, Some(0), "{}", text.stderr);
@@ -118,7 +118,7 @@ async fn status_says(
 }
 
 #[tokio::test]
-async fn status_shows_the_cluster_and_who_leads_it() {
+async fn status_reports_the_leader_members_and_health_through_failures() {
     let mut cluster = Cluster::start(3).await;
     let asked = cluster.others(cluster.leader().await)[0];
     let urls = [1, 2, 3].map(|id| cluster.url(id));
@@ -176,7 +176,7 @@ async fn status_shows_the_cluster_and_who_leads_it() {
 }
 
 #[tokio::test]
-async fn connect_stays_until_ctrl_c_which_disconnects() {
+async fn connect_stays_registered_until_ctrl_c() {
     let server = Server::start();
     let mut watcher = Client::new(&server).await;
     watcher.call("Subscribe", json!({ "all": true })).await;
@@ -202,7 +202,7 @@ async fn connect_stays_until_ctrl_c_which_disconnects() {
 }
 
 #[tokio::test]
-async fn connect_shows_what_it_holds_and_takes_the_observed_address() {
+async fn connect_registers_the_observed_address_and_prints_the_name() {
     let server = Server::start();
     let mut watcher = Client::new(&server).await;
     watcher.call("Subscribe", json!({ "all": true })).await;
@@ -216,7 +216,7 @@ async fn connect_shows_what_it_holds_and_takes_the_observed_address() {
 }
 
 #[tokio::test]
-async fn connect_ends_with_1_where_the_name_is_taken() {
+async fn connect_exits_with_1_if_the_name_is_taken() {
     let server = Server::start();
     let mut holder = Client::new(&server).await;
     holder.register("ann", 1).await;
@@ -291,7 +291,7 @@ async fn watch_filters_by_names_or_prefix() {
 }
 
 #[tokio::test]
-async fn watch_in_words_names_who_comes_and_goes() {
+async fn watch_prints_joins_and_leaves_as_text() {
     let server = Server::start();
     let mut actor = Client::new(&server).await;
     actor.register("ann", 4711).await;
@@ -306,7 +306,7 @@ async fn watch_in_words_names_who_comes_and_goes() {
 }
 
 #[tokio::test]
-async fn where_no_server_is_reached_the_status_is_3() {
+async fn commands_exit_with_3_if_no_server_is_reachable() {
     let short = ["--server", NOWHERE, "--timeout", "300ms"];
     let commands: [&[&str]; 5] = [
         &["lookup", "ann"],
@@ -337,7 +337,7 @@ async fn one_reachable_server_of_several_is_enough() {
 }
 
 #[tokio::test]
-async fn standard_output_has_answers_and_nothing_else() {
+async fn stdout_contains_only_results_even_with_debug_logging() {
     let server = Server::start();
     for arguments in
         [&["sequence", "--json"][..], &["status", "--json"], &["lookup", "--json", "x"]]

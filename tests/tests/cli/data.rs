@@ -49,7 +49,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn serve_keeps_its_state_below_where_it_is_started_unless_told_otherwise() {
+async fn serve_stores_its_state_under_the_working_directory_by_default() {
     let folder = new_directory();
     let (first, life) = serve_once(folder.path(), &[], &[]).await;
     assert_eq!(first, 1);
@@ -58,7 +58,7 @@ async fn serve_keeps_its_state_below_where_it_is_started_unless_told_otherwise()
 }
 
 #[tokio::test]
-async fn serve_keeps_its_state_where_it_is_told_to() {
+async fn serve_takes_its_data_directory_from_flag_environment_or_file() {
     let folder = new_directory();
     let (_, life) = serve_once(folder.path(), &["--data-dir", "some/where"], &[]).await;
     assert_kept(&folder.path().join("some/where"));
@@ -70,7 +70,7 @@ async fn serve_keeps_its_state_where_it_is_told_to() {
 }
 
 #[tokio::test]
-async fn serve_in_memory_leaves_nothing_behind() {
+async fn serve_in_memory_creates_no_files() {
     let folder = new_directory();
     let (first, life) = serve_once(folder.path(), &["--in-memory"], &[]).await;
     let (again, another_life) = serve_once(folder.path(), &["--in-memory"], &[]).await;
@@ -96,7 +96,7 @@ async fn dev(folder: &Path, flags: &[&str]) -> (Running, Vec<u16>) {
 }
 
 #[tokio::test]
-async fn dev_keeps_its_state_among_the_temporary_files_and_removes_it_at_the_end() {
+async fn dev_uses_a_temporary_directory_and_removes_it_on_exit() {
     for signal in [Signal::INT, Signal::TERM] {
         let folder = new_directory();
         let (dev, ports) = dev(folder.path(), &[]).await;
@@ -114,7 +114,7 @@ async fn dev_keeps_its_state_among_the_temporary_files_and_removes_it_at_the_end
 }
 
 #[tokio::test]
-async fn dev_finds_its_state_again_in_a_folder_that_it_was_told() {
+async fn dev_recovers_its_state_from_an_explicit_data_directory() {
     let folder = new_directory();
     let mut life = None;
     for number in 1..=3 {
@@ -134,7 +134,7 @@ async fn dev_finds_its_state_again_in_a_folder_that_it_was_told() {
 }
 
 #[tokio::test]
-async fn dev_in_memory_leaves_nothing_behind() {
+async fn dev_in_memory_creates_no_files() {
     let folder = new_directory();
     let (dev, _) = dev(folder.path(), &["--in-memory"]).await;
     assert_eq!(entries(folder.path()), NOTHING);

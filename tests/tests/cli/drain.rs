@@ -9,7 +9,7 @@ use rollcall_tests::{
 use serde_json::json;
 
 #[tokio::test]
-async fn whoever_runs_a_server_may_and_is_told_what_it_means() {
+async fn drain_reports_progress_and_continues_after_ctrl_c() {
     let mut server = Server::on_disk(&[]);
     let url = server.url();
     let mut client = Client::new(&server).await;
@@ -41,7 +41,7 @@ async fn whoever_runs_a_server_may_and_is_told_what_it_means() {
 }
 
 #[tokio::test]
-async fn a_server_without_clients_ends_at_once() {
+async fn drained_server_without_clients_exits_immediately() {
     let mut server = Server::on_disk(&[]);
     let drained = run(&["drain", "--over", "60m", "--server", &server.url()]).await;
     assert_eq!(drained.code, Some(0), "{}", drained.stderr);

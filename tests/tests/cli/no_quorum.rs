@@ -11,7 +11,7 @@ fn alone() -> Server {
 }
 
 #[tokio::test]
-async fn the_status_is_told_without_a_leader() {
+async fn status_is_reported_without_a_leader() {
     let server = alone();
     let url = server.url();
     let status = run(&["status", "--server", &url]).await;
@@ -31,7 +31,7 @@ async fn the_status_is_told_without_a_leader() {
 }
 
 #[tokio::test]
-async fn what_needs_a_leader_ends_with_no_quorum() {
+async fn commands_that_need_a_leader_fail_with_no_quorum() {
     let server = alone();
     let url = server.url();
     let commands: [&[&str]; 4] =

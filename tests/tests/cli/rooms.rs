@@ -18,7 +18,7 @@ fn events(stdout: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn a_person_talks_in_the_terminal_while_others_do() {
+async fn interactive_join_keeps_typed_input_while_messages_arrive() {
     let server = Server::start();
     let url = server.url();
     let mut ann = Terminal::start(&["join", "hall", "ann", "--server", &url]);
@@ -49,7 +49,7 @@ async fn a_person_talks_in_the_terminal_while_others_do() {
 }
 
 #[tokio::test]
-async fn a_room_that_ends_gives_the_terminal_back() {
+async fn join_restores_the_terminal_when_its_session_is_ended() {
     let server = Server::start();
     let url = server.url();
     let mut ann = Terminal::start(&["join", "hall", "ann", "--server", &url, "--timeout", "1s"]);
@@ -61,7 +61,7 @@ async fn a_room_that_ends_gives_the_terminal_back() {
 }
 
 #[tokio::test]
-async fn scripts_say_lines_and_watch_what_is_said() {
+async fn send_reads_stdin_lines_and_watch_prints_the_messages() {
     let server = Server::start();
     let url = server.url();
     let mut watch =

@@ -26,7 +26,7 @@ fn write(directory: &Path, name: &str, text: &str) -> String {
 }
 
 #[tokio::test]
-async fn flags_win_over_the_environment_over_the_file_over_defaults() {
+async fn precedence_is_flags_then_environment_then_file_then_defaults() {
     let directory = new_directory();
     let text = "id = 1\nin_memory = true\nsession_grace_ms = 1111\nheartbeat_ms = 1112\n\
                 first_message_ms = 1113\n";
@@ -61,7 +61,7 @@ async fn a_server_can_be_set_up_by_its_environment_alone() {
 }
 
 #[tokio::test]
-async fn a_wrong_file_is_an_error_that_names_file_key_and_what_would_be_right() {
+async fn invalid_setting_error_names_the_file_key_and_expected_value() {
     let directory = new_directory();
     let cases = [
         ("sesion_grace_ms = 5", "sesion_grace_ms", "session_grace_ms"),
@@ -101,7 +101,7 @@ async fn a_missing_file_is_an_error_that_names_it() {
 }
 
 #[tokio::test]
-async fn all_that_is_wrong_is_said_at_once() {
+async fn all_setting_errors_are_reported_at_once() {
     let directory = new_directory();
     let text = "members = { 1 = \"ws://127.0.0.1:1/peer\" }\nauth = \"nowhere.toml\"\nthread = 1\n";
     let file = write(directory.path(), "rollcall.toml", text);
@@ -125,7 +125,7 @@ async fn all_that_is_wrong_is_said_at_once() {
 }
 
 #[tokio::test]
-async fn a_wrong_table_of_tokens_stops_the_server_and_shows_no_token() {
+async fn invalid_token_table_prevents_the_start_and_prints_no_token() {
     let directory = new_directory();
     for text in [
         "[auth.tokens]\nhush-hush = 7\n",
@@ -165,7 +165,7 @@ async fn client_commands_take_their_settings_from_the_environment_too() {
 }
 
 #[tokio::test]
-async fn a_json_log_is_one_object_a_line() {
+async fn json_log_has_one_object_per_line() {
     let arguments =
         ["serve", "--id", "1", "--in-memory", "--listen", "127.0.0.1:0", "--log-format", "json"];
     let mut server = Running::start(&arguments);

@@ -22,7 +22,7 @@ fn said(finished: &Finished) -> &str {
 }
 
 #[tokio::test]
-async fn tokens_made_by_the_command_open_a_server_and_are_explained() {
+async fn generated_token_authenticates_and_is_explained() {
     let directory = new_directory();
     let place = directory.path();
     let config = "[auth]\nkeys = \"keys.json\"\nissuer = \"me\"\n";
@@ -65,7 +65,7 @@ async fn tokens_made_by_the_command_open_a_server_and_are_explained() {
 }
 
 #[tokio::test]
-async fn an_operator_ends_a_session_and_nobody_else_does() {
+async fn end_session_requires_the_admin_permission() {
     let place = new_directory();
     let lasting = async |subject: &str, rights: &str| {
         let made = token(place.path(), &[subject, "--lasting", "--rights", rights]).await;
@@ -96,7 +96,7 @@ async fn an_operator_ends_a_session_and_nobody_else_does() {
 }
 
 #[tokio::test]
-async fn dev_speaks_tls_and_says_which_certificate_vouches_for_it() {
+async fn dev_with_tls_prints_its_ca_certificate_path() {
     let mut dev = Running::start(&["dev", "--tls", "--base-port", "0", "--size", "1"]);
     let url = dev.line().await.rsplit(' ').next().expect("a URL").to_owned();
     assert!(url.starts_with("wss://"), "{url}");
@@ -113,7 +113,7 @@ async fn dev_speaks_tls_and_says_which_certificate_vouches_for_it() {
 }
 
 #[tokio::test]
-async fn a_server_that_others_reach_does_not_start_open_by_accident() {
+async fn public_server_refuses_to_start_without_auth_or_open_to_all() {
     let refused = run(&["serve", "--in-memory", "--listen", "0.0.0.0:0"]).await;
     assert_eq!(refused.code, Some(2), "{refused:?}");
     for way in ["[auth]", "--open-to-all"] {

@@ -25,7 +25,7 @@ const COMMANDS: [&str; 17] = [
 ];
 
 #[tokio::test]
-async fn help_lists_every_command_and_ends_well() {
+async fn help_lists_every_command_and_exits_with_0() {
     for arguments in [&["--help"][..], &["help"], &["-h"]] {
         let help = run(arguments).await;
         assert_eq!(help.code, Some(0), "{}", help.stderr);
@@ -36,7 +36,7 @@ async fn help_lists_every_command_and_ends_well() {
 }
 
 #[tokio::test]
-async fn help_of_each_command_has_an_example_of_it() {
+async fn help_of_each_command_has_an_example() {
     for command in COMMANDS {
         let help = run(&[command, "--help"]).await;
         assert_eq!(help.code, Some(0), "{}", help.stderr);
@@ -57,7 +57,7 @@ async fn help_names_variable_and_key_of_a_flag() {
 }
 
 #[tokio::test]
-async fn the_version_is_told() {
+async fn version_and_commit_are_printed_and_exported_as_a_metric() {
     let version = run(&["--version"]).await;
     assert_eq!(version.code, Some(0));
     let said = version.stdout.trim_end();
@@ -85,7 +85,7 @@ async fn the_version_is_told() {
 }
 
 #[tokio::test]
-async fn a_wrong_command_line_is_status_2_and_says_what_is_wrong() {
+async fn usage_error_exits_with_2_and_names_the_cause() {
     let cases: [(&[&str], &str); 24] = [
         (&[], "serve"),
         (&["fly"], "fly"),
@@ -121,7 +121,7 @@ async fn a_wrong_command_line_is_status_2_and_says_what_is_wrong() {
 }
 
 #[tokio::test]
-async fn a_server_keeps_its_state_in_memory_or_in_a_folder_and_not_in_both() {
+async fn in_memory_conflicts_with_data_dir() {
     for command in ["serve", "dev"] {
         let both = run(&[command, "--in-memory", "--data-dir", "data"]).await;
         assert_eq!(both.code, Some(2), "{}", both.stderr);
@@ -133,7 +133,7 @@ async fn a_server_keeps_its_state_in_memory_or_in_a_folder_and_not_in_both() {
 }
 
 #[tokio::test]
-async fn members_that_make_no_cluster_are_refused() {
+async fn invalid_member_lists_and_cluster_sizes_are_refused() {
     let serve = ["serve", "--in-memory", "--id", "1", "--listen", "127.0.0.1:0"];
     let member = |id: u32| format!("--member={id}=ws://127.0.0.1:710{id}/peer");
     let cases: [(Vec<String>, &str); 6] = [
@@ -162,7 +162,7 @@ async fn members_that_make_no_cluster_are_refused() {
 }
 
 #[tokio::test]
-async fn help_says_what_an_even_number_of_servers_means() {
+async fn help_explains_even_cluster_sizes() {
     for command in ["serve", "dev"] {
         let help = run(&[command, "--help"]).await.stdout;
         let words = help.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -172,7 +172,7 @@ async fn help_says_what_an_even_number_of_servers_means() {
 }
 
 #[tokio::test]
-async fn client_commands_try_the_three_servers_of_dev_unless_told_otherwise() {
+async fn client_commands_default_to_the_three_dev_servers() {
     let default = "[default: ws://127.0.0.1:7101/ws ws://127.0.0.1:7102/ws ws://127.0.0.1:7103/ws]";
     for command in ["connect", "lookup", "sequence", "watch", "status", "bench"] {
         let help = run(&[command, "--help"]).await.stdout;
@@ -183,7 +183,7 @@ async fn client_commands_try_the_three_servers_of_dev_unless_told_otherwise() {
 }
 
 #[tokio::test]
-async fn what_the_user_wrote_is_shown_without_its_control_characters() {
+async fn control_characters_in_arguments_are_escaped_in_errors() {
     let finished = run(&["lookup", "a\u{1b}[31mb"]).await;
     assert_eq!(finished.code, Some(2));
     assert!(!finished.stderr.contains("\u{1b}[31mb"), "{:?}", finished.stderr);

@@ -64,7 +64,7 @@ fn drain(cluster: &Cluster, id: u64, over: &str) -> Running {
 }
 
 #[tokio::test]
-async fn the_lead_goes_first_then_the_links_one_after_the_other_and_no_registration() {
+async fn drain_transfers_leadership_then_closes_connections_gradually() {
     let size = sockets_for(setting("ROLLCALL_DRAINED", 300), SOCKETS_EACH);
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let leader = cluster.leader().await;
@@ -101,7 +101,7 @@ async fn the_lead_goes_first_then_the_links_one_after_the_other_and_no_registrat
 }
 
 #[tokio::test]
-async fn who_was_sent_away_does_not_come_back_early() {
+async fn drained_clients_do_not_reconnect_early() {
     const CLIENTS: u64 = 20;
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let leader = cluster.leader().await;

@@ -6,22 +6,22 @@ use rollcall_tests::{cluster::Cluster, crowd::Crowd, fault::Fault};
 const CALLERS: usize = 6;
 
 #[tokio::test]
-async fn nothing_fails_while_each_server_is_restarted_gracefully() {
+async fn no_request_fails_during_a_rolling_restart() {
     each_in_turn(Fault::Restart).await;
 }
 
 #[tokio::test]
-async fn nothing_fails_while_each_server_is_killed() {
+async fn no_request_fails_while_each_server_is_killed() {
     each_in_turn(Fault::Kill).await;
 }
 
 #[tokio::test]
-async fn nothing_fails_while_each_server_is_stopped() {
+async fn no_request_fails_while_each_server_is_paused() {
     each_in_turn(Fault::Stop).await;
 }
 
 #[tokio::test]
-async fn nothing_fails_while_each_server_is_cut_off_from_the_others() {
+async fn no_request_fails_while_each_server_is_partitioned() {
     each_in_turn(Fault::Cut).await;
 }
 

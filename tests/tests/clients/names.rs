@@ -13,7 +13,7 @@ use rollcall_tests::{
 use serde_json::json;
 
 #[tokio::test]
-async fn several_names_of_each_server_lead_to_one_link_to_each() {
+async fn several_urls_of_one_server_yield_one_connection() {
     let cluster = Cluster::strict(3, &[]).await;
     let localhost = |id| cluster.url(id).replace("127.0.0.1", "localhost");
     let seeds = vec![localhost(1), cluster.url(1), localhost(2), localhost(3), cluster.url(2)];
@@ -47,7 +47,7 @@ async fn members_are_reached_under_their_advertised_urls() {
 }
 
 #[tokio::test]
-async fn where_an_advertised_url_is_dead_a_seed_is_used() {
+async fn client_falls_back_to_a_seed_if_the_advertised_url_is_unreachable() {
     let (_network, ways, names) = ways();
     let cluster = Cluster::advertised(3, &names, &[]).await;
     lead(&ways, &cluster);
@@ -67,7 +67,7 @@ async fn where_an_advertised_url_is_dead_a_seed_is_used() {
 }
 
 #[tokio::test]
-async fn who_came_by_one_of_several_names_is_told_the_like_of_the_others() {
+async fn client_gets_the_advertised_urls_that_match_the_one_it_used() {
     let (_network, ways, names) = ways();
     // Each server's first URL is for browsers and unusable by this client. A URL without a path means `/ws`.
     let inside = |url: &String| url.replace("127.0.0.1", "localhost").replace("/ws", "");
@@ -81,7 +81,7 @@ async fn who_came_by_one_of_several_names_is_told_the_like_of_the_others() {
 }
 
 #[tokio::test]
-async fn a_server_that_began_anew_knows_the_names_of_those_that_it_does_not_hear() {
+async fn blank_server_learns_the_advertised_url_of_an_unreachable_peer() {
     let (_network, _ways, names) = ways();
     let mut cluster = Cluster::advertised(3, &names, &[]).await;
     let leader = cluster.leader().await;

@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::names::{lead, links_are, ways};
 
 #[tokio::test]
-async fn an_outage_shorter_than_the_grace_is_not_noticed() {
+async fn registration_survives_an_outage_shorter_than_the_grace_period() {
     let held = Held::begin(&["--heartbeat-ms", "400"]).await;
     let mut events = held.client.events();
     held.ways.iter().for_each(Proxy::cut);
@@ -29,7 +29,7 @@ async fn an_outage_shorter_than_the_grace_is_not_noticed() {
 }
 
 #[tokio::test]
-async fn after_an_outage_longer_than_the_grace_all_is_renewed() {
+async fn registration_is_renewed_after_an_outage_beyond_the_grace_period() {
     let held = Held::begin(&["--session-grace-ms", "500", "--heartbeat-ms", "400"]).await;
     let mut events = held.client.events();
     held.ways.iter().for_each(Proxy::cut);
@@ -48,7 +48,7 @@ async fn after_an_outage_longer_than_the_grace_all_is_renewed() {
 }
 
 #[tokio::test]
-async fn what_ended_with_the_cluster_is_renewed() {
+async fn registration_is_renewed_after_an_in_memory_cluster_restarts() {
     let mut cluster = Cluster::strict(3, &[]).await;
     let client = connect(urls(&cluster)).await;
     client.connect_user("ann", here(7)).await.expect("it is served");
@@ -63,7 +63,7 @@ async fn what_ended_with_the_cluster_is_renewed() {
 }
 
 #[tokio::test]
-async fn a_cluster_on_disk_that_was_killed_whole_takes_nobody_with_it() {
+async fn registration_survives_killing_all_servers_of_a_durable_cluster() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let client = connect(urls(&cluster)).await;
     let written = client.connect_user("ann", here(7)).await.expect("it is served").revision;

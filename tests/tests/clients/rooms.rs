@@ -45,7 +45,7 @@ async fn talk(mut room: Room, own: &str, goes_on: watch::Receiver<bool>) -> Hear
 }
 
 #[tokio::test]
-async fn nobody_loses_a_line_while_each_server_is_restarted_and_killed() {
+async fn no_message_is_lost_while_each_server_is_restarted_and_killed() {
     let mut cluster = Cluster::strict(3, &[]).await;
     let mut rooms = Vec::new();
     for name in NAMES {
@@ -81,7 +81,7 @@ async fn nobody_loses_a_line_while_each_server_is_restarted_and_killed() {
 }
 
 #[tokio::test]
-async fn a_user_is_in_a_room_from_several_places() {
+async fn user_joins_a_room_from_several_devices() {
     let server = Server::with_tokens(&[("a", "ann"), ("b", "bob")], &[]);
     let join = async |token, name| {
         let client = Client::builder().servers([server.url()]).token(token).connect().await;
@@ -130,7 +130,7 @@ async fn a_user_is_in_a_room_from_several_places() {
 }
 
 #[tokio::test]
-async fn handlers_get_history_and_take_nothing_from_the_stream() {
+async fn handlers_receive_history_and_do_not_consume_stream_events() {
     let server = Server::start();
     let client = Client::connect([server.url()]).await.expect("connected");
     let bob = client.join("hall", "bob").await.expect("joined");

@@ -18,7 +18,7 @@ const CALLERS: usize = 12;
 
 /// A client that subscribes during a server fault receives every later change.
 #[tokio::test]
-async fn who_comes_during_a_fault_misses_nothing() {
+async fn subscription_started_during_a_fault_misses_no_event() {
     let mut cluster = Cluster::strict(3, &[]).await;
     let mut crowd = Crowd::start(&cluster, CALLERS, 0).await;
     for fault in [Fault::Kill, Fault::Stop, Fault::Cut] {
@@ -36,7 +36,7 @@ async fn who_comes_during_a_fault_misses_nothing() {
 
 /// The client misses more changes than the servers retain.
 #[tokio::test]
-async fn after_a_long_absence_the_differences_are_told() {
+async fn subscription_resyncs_after_missing_more_than_the_history() {
     let network = Network::new();
     let way = network.open();
     let name = format!("ws://{}/ws", way.address());
@@ -76,7 +76,7 @@ async fn after_a_long_absence_the_differences_are_told() {
 }
 
 #[tokio::test]
-async fn a_watch_outlives_the_cluster() {
+async fn subscription_survives_a_restart_of_an_in_memory_cluster() {
     let mut cluster = Cluster::strict(3, &[]).await;
     let (watcher, actor) = (connect(urls(&cluster)).await, connect(urls(&cluster)).await);
     for user in ["team-ann", "team-bob"] {

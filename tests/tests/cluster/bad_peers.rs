@@ -62,7 +62,7 @@ pub(crate) async fn refusals(server: &Server, reason: &str) -> f64 {
 }
 
 #[tokio::test]
-async fn who_is_no_member_is_refused_and_told_why() {
+async fn invalid_peer_handshake_is_refused_with_a_reason() {
     let good = Introduction::GOOD;
     let cases = [
         ("malformed", Introduction { node: "", ..good }),
@@ -101,7 +101,7 @@ async fn who_is_no_member_is_refused_and_told_why() {
 }
 
 #[tokio::test]
-async fn a_plain_request_is_no_peer() {
+async fn plain_http_request_to_the_peer_endpoint_is_refused() {
     let cluster = Cluster::start(3).await;
     let response = rollcall_tests::http::get(cluster.server(2), "/peer").await;
     assert!((400..500).contains(&response.status), "{response:?}");
@@ -110,7 +110,7 @@ async fn a_plain_request_is_no_peer() {
 
 /// Server 3 is dead, so a connection that claims its id passes the handshake.
 #[tokio::test]
-async fn who_talks_garbage_is_shown_the_door() {
+async fn peer_that_sends_garbage_is_disconnected() {
     let mut cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     cluster.kill9(3);
@@ -152,7 +152,7 @@ async fn who_talks_garbage_is_shown_the_door() {
 }
 
 #[tokio::test]
-async fn servers_that_were_told_something_else_are_kept_out() {
+async fn misconfigured_servers_are_refused() {
     let cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     let at = |id, of: u64| format!("{id}=ws://{}/peer", cluster.address(of));
@@ -187,7 +187,7 @@ async fn servers_that_were_told_something_else_are_kept_out() {
 
 /// Server 3 of another cluster with the same member ids dials our servers instead of its own peers.
 #[tokio::test]
-async fn a_server_of_another_cluster_is_kept_out() {
+async fn server_of_another_cluster_is_refused() {
     let mut ours = Cluster::start(3).await;
     let mut theirs = Cluster::start(3).await;
     ours.kill9(3);
@@ -230,7 +230,7 @@ async fn comes_to_say(cluster: &Cluster, id: u64, what: &str) {
 
 /// A server redials an unreachable peer indefinitely, with increasing delays.
 #[tokio::test]
-async fn a_server_that_is_not_there_is_dialled_with_patience() {
+async fn unreachable_peer_is_redialled_with_backoff() {
     const DIALS: usize = 8;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let address = listener.local_addr().expect("it is bound");

@@ -37,7 +37,7 @@ async fn fill(server: &Server, part: usize, parts: usize) -> Client {
 
 /// R11: snapshot chunks received before the connection broke are not sent again.
 #[tokio::test]
-async fn a_link_that_breaks_in_a_copy_does_not_cost_what_has_come() {
+async fn snapshot_transfer_resumes_after_a_broken_connection() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let late = cluster.others(leader)[0];

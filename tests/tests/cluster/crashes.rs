@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::asking::{LASTING, Said, hear, insist, port};
 
 #[tokio::test]
-async fn a_leader_is_killed_and_comes_back_blank() {
+async fn killed_leader_rejoins_without_state() {
     let mut cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     let first = cluster.leader().await;
@@ -38,7 +38,7 @@ async fn a_leader_is_killed_and_comes_back_blank() {
 }
 
 #[tokio::test]
-async fn a_follower_is_killed_and_comes_back_blank() {
+async fn killed_follower_rejoins_without_state() {
     let mut cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     let leader = cluster.leader().await;
@@ -53,7 +53,7 @@ async fn a_follower_is_killed_and_comes_back_blank() {
 }
 
 #[tokio::test]
-async fn what_was_registered_before_is_known_to_a_server_that_came_back() {
+async fn restarted_server_serves_earlier_registrations() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
@@ -70,7 +70,7 @@ async fn what_was_registered_before_is_known_to_a_server_that_came_back() {
 }
 
 #[tokio::test]
-async fn servers_that_come_back_learn_much_at_once() {
+async fn restarted_servers_catch_up_from_a_large_snapshot() {
     const USERS: usize = 2000;
     const WRITES: usize = 36_000;
     let mut cluster = Cluster::with(3, LASTING).await;
@@ -118,7 +118,7 @@ async fn servers_that_come_back_learn_much_at_once() {
 }
 
 #[tokio::test]
-async fn a_retry_gets_the_first_number_after_the_leader_died() {
+async fn retry_after_leader_failure_returns_the_original_sequence_number() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let id = random_client_id();
@@ -148,7 +148,7 @@ async fn a_retry_gets_the_first_number_after_the_leader_died() {
 }
 
 #[tokio::test]
-async fn the_leader_is_killed_again_and_again() {
+async fn cluster_survives_repeated_leader_kills() {
     let mut cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     for _ in 0..4 {

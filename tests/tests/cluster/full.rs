@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 
 #[tokio::test]
-async fn a_server_full_of_clients_has_room_for_all_others() {
+async fn server_at_its_client_limit_still_accepts_peers_and_operators() {
     let mut cluster = Cluster::on_disk(3, &["--threads", "1"]).await;
     // Server 2 both dials a peer and is dialled by one.
     let few_files = ["sh", "-c", "ulimit -n 200 && exec \"$0\" \"$@\""];

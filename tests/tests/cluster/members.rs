@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 
 #[tokio::test]
-async fn one_server_becomes_five_then_three_and_nobody_registers_again() {
+async fn registration_survives_growing_to_five_and_shrinking_to_three() {
     let mut cluster = Cluster::direct(1, Keeps::OnDisk).await;
     // The client's only seed is server 1, which is removed later.
     let ann = Client::builder().servers([cluster.url(1)]).connect().await.expect("it serves");
@@ -38,7 +38,7 @@ async fn one_server_becomes_five_then_three_and_nobody_registers_again() {
 }
 
 #[tokio::test]
-async fn what_would_harm_is_refused_and_changes_nothing() {
+async fn unsafe_membership_changes_are_refused() {
     let cluster = Cluster::direct(2, Keeps::Memory).await;
     let url = cluster.url(1);
     let ask = async |what: &[&str]| {

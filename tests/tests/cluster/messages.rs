@@ -27,7 +27,7 @@ async fn kept(cluster: &Cluster, id: u64) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn a_flood_of_the_largest_messages_outlives_its_leader_and_is_kept_alike() {
+async fn history_is_identical_on_all_servers_after_a_flood_and_crashes() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let text = "x".repeat(16 * 1024 - 20);
     let mut speakers = Vec::new();
@@ -81,7 +81,7 @@ async fn a_flood_of_the_largest_messages_outlives_its_leader_and_is_kept_alike()
 }
 
 #[tokio::test]
-async fn who_moves_to_another_server_hears_once_and_in_order_what_was_said_to_him_meanwhile() {
+async fn resume_on_another_server_replays_missed_messages_once_in_order() {
     let cluster = Cluster::start(3).await;
     let mut ann = Client::new(cluster.server(1)).await;
     ann.register("general/ann", 1).await;
@@ -113,7 +113,7 @@ async fn who_moves_to_another_server_hears_once_and_in_order_what_was_said_to_hi
 }
 
 #[tokio::test]
-async fn who_has_missed_too_many_changes_is_still_told_every_message() {
+async fn subscriber_receives_every_message_despite_a_presence_gap() {
     let mut cluster = Cluster::with(3, &["--history-changes", "20"]).await;
     let mut witness = Witness::start(cluster.places()).await;
     for (round, id) in [1, 2, 3].into_iter().cycle().take(12).enumerate() {

@@ -17,7 +17,7 @@ async fn halves(cluster: &Cluster) -> (Vec<u64>, Vec<u64>) {
 }
 
 #[tokio::test]
-async fn of_four_the_half_with_the_leader_goes_on() {
+async fn even_split_keeps_the_half_with_the_leader_available() {
     let cluster = Cluster::start(4).await;
     let mut witness = Witness::start(cluster.places()).await;
     let (ours, theirs) = halves(&cluster).await;
@@ -37,7 +37,7 @@ async fn of_four_the_half_with_the_leader_goes_on() {
 }
 
 #[tokio::test]
-async fn of_four_the_half_of_a_later_leader_goes_on_too() {
+async fn even_split_after_an_election_keeps_the_leaders_half_available() {
     let mut cluster = Cluster::start(4).await;
     let mut witness = Witness::start(cluster.places()).await;
     let first = cluster.leader().await;
@@ -56,7 +56,7 @@ async fn of_four_the_half_of_a_later_leader_goes_on_too() {
 }
 
 #[tokio::test]
-async fn of_four_nobody_goes_on_when_the_leader_of_its_half_dies() {
+async fn even_split_is_unavailable_once_the_leader_dies() {
     let mut cluster = Cluster::start(4).await;
     let mut witness = Witness::start(cluster.places()).await;
     let (ours, theirs) = halves(&cluster).await;
@@ -77,7 +77,7 @@ async fn of_four_nobody_goes_on_when_the_leader_of_its_half_dies() {
 }
 
 #[tokio::test]
-async fn each_server_in_turn_is_cut_off() {
+async fn cluster_stays_available_while_each_server_is_isolated() {
     let cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     for id in [3, 2, 1] {
@@ -92,7 +92,7 @@ async fn each_server_in_turn_is_cut_off() {
 }
 
 #[tokio::test]
-async fn a_link_between_two_followers_is_not_needed() {
+async fn cluster_tolerates_a_partition_between_two_followers() {
     let cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     let leader = cluster.leader().await;
@@ -104,7 +104,7 @@ async fn a_link_between_two_followers_is_not_needed() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_not_heard_or_hears_nothing_is_replaced() {
+async fn leader_with_a_one_way_partition_is_replaced() {
     let cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     for deaf in [true, false] {
@@ -127,7 +127,7 @@ async fn a_leader_that_is_not_heard_or_hears_nothing_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_follower_that_is_cut_off_one_way_holds_nobody_up() {
+async fn follower_with_a_one_way_partition_does_not_block_progress() {
     let cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     for deaf in [true, false] {
@@ -145,7 +145,7 @@ async fn a_follower_that_is_cut_off_one_way_holds_nobody_up() {
 }
 
 #[tokio::test]
-async fn the_leader_dies_while_another_server_is_cut_off() {
+async fn leader_failure_is_safe_while_a_lease_holder_is_isolated() {
     let mut cluster = Cluster::start(5).await;
     let mut witness = Witness::start(cluster.places()).await;
     for _ in 0..3 {
@@ -166,7 +166,7 @@ async fn the_leader_dies_while_another_server_is_cut_off() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_cut_off_sends_its_clients_away() {
+async fn isolated_server_disconnects_its_clients() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     for cut_off in [cluster.others(leader)[0], leader] {
@@ -202,7 +202,7 @@ async fn a_server_that_is_cut_off_sends_its_clients_away() {
 
 /// A peer connection stalls with full buffers, so neither side can send a close frame. It must still be replaced.
 #[tokio::test]
-async fn a_link_that_takes_nothing_any_more_is_replaced() {
+async fn stalled_peer_connection_is_replaced() {
     const WRITERS: usize = 24;
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;

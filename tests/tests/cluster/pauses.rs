@@ -13,7 +13,7 @@ use crate::asking::{
 };
 
 #[tokio::test]
-async fn one_of_three_that_is_left_alone_answers_nothing() {
+async fn server_is_unavailable_while_both_peers_are_paused() {
     let mut cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     let leader = cluster.leader().await;
@@ -35,7 +35,7 @@ async fn one_of_three_that_is_left_alone_answers_nothing() {
 }
 
 #[tokio::test]
-async fn a_write_that_found_no_quorum_was_not_applied() {
+async fn write_refused_with_no_quorum_is_not_applied() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let stopped = cluster.others(leader);
@@ -66,7 +66,7 @@ async fn a_write_that_found_no_quorum_was_not_applied() {
 }
 
 #[tokio::test]
-async fn a_leader_that_wakes_up_answers_nothing_stale() {
+async fn resumed_leader_serves_no_stale_data() {
     let mut cluster = Cluster::with(3, LASTING).await;
     let mut witness = Witness::start(cluster.places()).await;
     let owner = random_client_id();
@@ -113,7 +113,7 @@ async fn a_leader_that_wakes_up_answers_nothing_stale() {
 }
 
 #[tokio::test]
-async fn a_follower_that_wakes_up_answers_nothing_stale() {
+async fn resumed_follower_serves_no_stale_data() {
     let mut cluster = Cluster::with(3, LASTING).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];

@@ -157,7 +157,7 @@ impl Deployment {
 }
 
 #[tokio::test]
-async fn a_majority_serves_although_one_of_them_missed_an_addition() {
+async fn majority_serves_although_one_server_missed_a_member_addition() {
     let mut cluster = Deployment::new(&[1, 2]).await;
     let leader = cluster.leader().await;
     cluster.kill(&[3 - leader]);
@@ -170,7 +170,7 @@ async fn a_majority_serves_although_one_of_them_missed_an_addition() {
 }
 
 #[tokio::test]
-async fn a_majority_serves_although_one_of_them_missed_a_removal() {
+async fn majority_serves_although_one_server_missed_a_member_removal() {
     let mut cluster = Deployment::new(&[1, 2, 3, 4]).await;
     cluster.kill(&[1]);
     cluster.run("member remove 4").await;

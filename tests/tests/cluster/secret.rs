@@ -44,7 +44,7 @@ impl Secret {
 }
 
 #[tokio::test]
-async fn a_stranger_takes_no_servers_place_and_learns_nothing() {
+async fn peer_without_the_secret_is_refused_and_learns_nothing() {
     let secret = Secret::new(&[ONE]);
     // Use disks, so that two servers can be down and a restarted one still remembers its votes.
     let mut cluster = Cluster::on_disk(3, &[&secret.flag()]).await;
@@ -80,7 +80,7 @@ async fn a_stranger_takes_no_servers_place_and_learns_nothing() {
 }
 
 #[tokio::test]
-async fn only_the_secret_in_the_file_counts() {
+async fn secret_file_ignores_comments_and_whitespace() {
     const COMMENT: &str = "# Shared by all servers of the production cluster";
     let secret = Secret::new(&[COMMENT, ONE]);
     let mut cluster = Cluster::on_disk(3, &[&secret.flag()]).await;
@@ -109,7 +109,7 @@ async fn a_lone_secret_that_starts_with_a_hash_works_and_can_be_rotated() {
 }
 
 #[tokio::test]
-async fn the_secret_changes_without_a_stop() {
+async fn secret_is_rotated_without_downtime() {
     let secret = Secret::new(&[ONE]);
     let mut cluster = Cluster::on_disk(3, &[&secret.flag()]).await;
     let mut witness = Witness::start(cluster.places()).await;
@@ -138,7 +138,7 @@ async fn the_secret_changes_without_a_stop() {
 
 /// The proxy terminates TLS on both sides and forwards everything unchanged.
 #[tokio::test]
-async fn who_is_in_between_is_found_out() {
+async fn man_in_the_middle_between_peers_is_detected() {
     let secret = Secret::new(&[ONE]);
     let (one, two) = (free_port(), free_port());
     let between = Tls::between(([127, 0, 0, 1], one).into()).await;
@@ -160,7 +160,7 @@ async fn who_is_in_between_is_found_out() {
 
 /// An unauthenticated peer could read the whole state and take part in consensus.
 #[tokio::test]
-async fn a_server_without_a_secret_takes_no_strangers_for_servers() {
+async fn server_without_a_secret_refuses_peers_that_may_be_remote() {
     let others_reach_it = Server::on_all_interfaces(&["--open-to-all"]);
     let wants_tokens = Server::with_tokens(&[("open-sesame", "ann")], &[]);
     let open = Server::start();
@@ -185,7 +185,7 @@ async fn a_server_without_a_secret_takes_no_strangers_for_servers() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_others_can_reach_needs_a_secret() {
+async fn remotely_reachable_cluster_requires_a_valid_secret() {
     let member = "--member=2=ws://127.0.0.1:1/peer";
     let open = ["serve", "--id=1", "--in-memory", "--listen=0.0.0.0:0", "--open-to-all", member];
     let refused = rollcall_tests::command::run(&open).await;

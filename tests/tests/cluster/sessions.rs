@@ -48,7 +48,7 @@ async fn expect_nothing_more(watchers: &mut [Client], actor: &mut Client, marker
 }
 
 #[tokio::test]
-async fn a_link_to_a_follower_keeps_a_session_while_the_leader_changes() {
+async fn session_on_a_follower_survives_a_leader_change() {
     let mut cluster = Cluster::with(3, SHORT).await;
     let leader = cluster.leader().await;
     let [near, far] = cluster.others(leader)[..] else { panic!("two are left of three") };
@@ -72,7 +72,7 @@ async fn a_link_to_a_follower_keeps_a_session_while_the_leader_changes() {
 }
 
 #[tokio::test]
-async fn with_a_server_go_the_sessions_that_only_it_held() {
+async fn server_failure_expires_only_sessions_with_no_other_connection() {
     let mut cluster = Cluster::with(3, SHORT).await;
     let leader = cluster.leader().await;
     for victim in [cluster.others(leader)[0], leader] {
@@ -105,7 +105,7 @@ async fn with_a_server_go_the_sessions_that_only_it_held() {
 }
 
 #[tokio::test]
-async fn who_moves_in_time_keeps_everything() {
+async fn session_resumed_in_time_after_a_crash_keeps_its_registrations() {
     let mut cluster = Cluster::with(3, SHORT).await;
     let leader = cluster.leader().await;
     for victim in [cluster.others(leader)[0], leader] {
@@ -135,7 +135,7 @@ async fn who_moves_in_time_keeps_everything() {
 }
 
 #[tokio::test]
-async fn who_leaves_a_server_that_works_is_gone_after_the_grace() {
+async fn disconnected_client_expires_after_the_grace_period() {
     let cluster = Cluster::with(3, SHORT).await;
     let mut watchers = watchers(&cluster, &[1, 2, 3]).await;
     for (id, name) in [(1, "ann"), (2, "bob"), (3, "carl")] {
@@ -150,7 +150,7 @@ async fn who_leaves_a_server_that_works_is_gone_after_the_grace() {
 }
 
 #[tokio::test]
-async fn who_moves_between_servers_that_work_is_never_gone() {
+async fn client_moving_between_healthy_servers_never_expires() {
     let cluster = Cluster::with(3, SHORT).await;
     let mut watchers = watchers(&cluster, &[1, 2, 3]).await;
     let id = random_client_id();
@@ -181,7 +181,7 @@ async fn who_moves_between_servers_that_work_is_never_gone() {
 }
 
 #[tokio::test]
-async fn with_a_server_that_is_cut_off_go_the_clients_that_do_not_move() {
+async fn clients_of_an_isolated_server_expire_unless_they_move() {
     let cluster = Cluster::with(3, SHORT).await;
     let leader = cluster.leader().await;
     for cut_off in [cluster.others(leader)[0], leader] {
@@ -212,7 +212,7 @@ async fn with_a_server_that_is_cut_off_go_the_clients_that_do_not_move() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_held_on_one_server_is_taken_on_all() {
+async fn username_registered_on_one_server_is_taken_on_all() {
     let cluster = Cluster::start(3).await;
     let mut owner = Client::new(cluster.server(1)).await;
     owner.register("ann", 1).await;
@@ -233,7 +233,7 @@ async fn a_name_that_is_held_on_one_server_is_taken_on_all() {
 }
 
 #[tokio::test]
-async fn who_is_taken_over_from_another_server_hears_of_it() {
+async fn takeover_from_another_server_notifies_the_old_session() {
     let folder = rollcall_tests::server::new_directory();
     let path = folder.path().join("tokens.toml");
     let table = rollcall_tests::tokens::table(&[("laptop", "ann"), ("phone", "ann")]);

@@ -8,7 +8,7 @@ use rollcall_tests::{
 use serde_json::json;
 
 #[tokio::test]
-async fn settings_change_by_restarting_one_server_after_the_other() {
+async fn rolling_restart_changes_cluster_settings() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
     // Restart the leader first, so that servers with both old and new settings get to lead.

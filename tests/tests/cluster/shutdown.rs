@@ -4,7 +4,7 @@ use rollcall_tests::{cluster::Cluster, wire::Client, witness::Witness};
 use serde_json::json;
 
 #[tokio::test]
-async fn a_server_that_is_asked_to_end_takes_nothing_with_it() {
+async fn graceful_shutdown_preserves_sessions_and_registrations() {
     let mut cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
     let leader = cluster.leader().await;
@@ -41,7 +41,7 @@ async fn a_server_that_is_asked_to_end_takes_nothing_with_it() {
 }
 
 #[tokio::test]
-async fn all_servers_end_when_all_are_asked_to() {
+async fn all_servers_exit_cleanly_on_simultaneous_sigterm() {
     let mut cluster = Cluster::start(3).await;
     let mut clients = Vec::new();
     for id in cluster.running() {
@@ -62,7 +62,7 @@ async fn all_servers_end_when_all_are_asked_to() {
 }
 
 #[tokio::test]
-async fn a_server_that_has_nobody_left_ends_too() {
+async fn server_without_a_quorum_exits_cleanly_on_sigterm() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     for id in cluster.others(leader) {

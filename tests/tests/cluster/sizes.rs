@@ -9,7 +9,7 @@ use rollcall_tests::{
 use crate::asking::{expect_no_answers, fall_silent};
 
 #[tokio::test]
-async fn one_server_is_a_cluster_of_its_own() {
+async fn single_server_leads_and_survives_a_pause() {
     let mut cluster = Cluster::start(1).await;
     let mut witness = Witness::start(cluster.places()).await;
     assert_eq!(cluster.leader().await, 1);
@@ -20,7 +20,7 @@ async fn one_server_is_a_cluster_of_its_own() {
 }
 
 #[tokio::test]
-async fn of_two_the_leader_goes_on_alone() {
+async fn leader_of_two_stays_available_without_its_follower() {
     let mut cluster = Cluster::start(2).await;
     let mut witness = Witness::start(cluster.places()).await;
     let leader = cluster.leader().await;
@@ -34,7 +34,7 @@ async fn of_two_the_leader_goes_on_alone() {
 }
 
 #[tokio::test]
-async fn of_two_the_follower_never_goes_on_alone() {
+async fn follower_of_two_is_unavailable_without_its_leader() {
     let mut cluster = Cluster::start(2).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
@@ -57,7 +57,7 @@ async fn of_two_the_follower_never_goes_on_alone() {
 }
 
 #[tokio::test]
-async fn five_bear_the_loss_of_two() {
+async fn five_servers_tolerate_two_failures() {
     let mut cluster = Cluster::start(5).await;
     let mut witness = Witness::start(cluster.places()).await;
     let first = cluster.leader().await;
@@ -75,7 +75,7 @@ async fn five_bear_the_loss_of_two() {
 }
 
 #[tokio::test]
-async fn seven_bear_the_loss_of_three() {
+async fn seven_servers_tolerate_three_failures() {
     let mut cluster = Cluster::start(7).await;
     let mut witness = Witness::start(cluster.places()).await;
     let leader = cluster.leader().await;

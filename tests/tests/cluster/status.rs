@@ -27,7 +27,7 @@ async fn all_say(cluster: &Cluster, id: u64, field: &str, value: Value) {
 }
 
 #[tokio::test]
-async fn all_servers_tell_the_same_story() {
+async fn all_servers_report_the_same_cluster_status() {
     let mut cluster = Cluster::start(3).await;
     let mut lives = Vec::new();
     for id in [1, 2, 3] {
@@ -85,7 +85,7 @@ async fn all_servers_tell_the_same_story() {
 }
 
 #[tokio::test]
-async fn the_leader_knows_who_is_behind() {
+async fn leader_reports_follower_lag() {
     let mut cluster = Cluster::start(3).await;
     // The leader reports a follower's lag only until it considers the follower down. Retry in case a slow machine
     // misses that window.
@@ -116,7 +116,7 @@ async fn the_leader_knows_who_is_behind() {
 const ATTEMPTS: usize = 5;
 
 #[tokio::test]
-async fn metrics_show_who_leads_and_what_is_passed_on() {
+async fn metrics_report_roles_leases_and_forwarded_writes() {
     let mut cluster = Cluster::start(3).await;
     let (leader, seen) = eventually("the leader stays while it is looked at", async || {
         let leader = cluster.leader().await;

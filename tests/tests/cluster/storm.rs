@@ -74,7 +74,7 @@ fn draw(choices: usize) -> usize {
 }
 
 #[tokio::test]
-async fn one_server_at_a_time_and_nobody_notices() {
+async fn cluster_tolerates_random_faults_of_one_server_in_three() {
     const STEPS: usize = 12;
     let mut cluster = Cluster::start(3).await;
     let mut witness = Witness::start(cluster.places()).await;
@@ -96,7 +96,7 @@ async fn one_server_at_a_time_and_nobody_notices() {
 }
 
 #[tokio::test]
-async fn two_of_five_at_a_time_and_nobody_notices() {
+async fn cluster_tolerates_random_faults_of_two_servers_in_five() {
     const STEPS: usize = 5;
     let mut cluster = Cluster::start(5).await;
     let mut witness = Witness::start(cluster.places()).await;

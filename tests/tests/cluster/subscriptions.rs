@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::asking::{LASTING, Said, hear, insist};
 
 #[tokio::test]
-async fn all_servers_push_the_same_in_the_same_order() {
+async fn all_servers_send_the_same_events_in_the_same_order() {
     const ROUNDS: u16 = 30;
     let cluster = Cluster::start(3).await;
     let (mut watchers, mut actors) = (Vec::new(), Vec::new());
@@ -50,7 +50,7 @@ async fn all_servers_push_the_same_in_the_same_order() {
 }
 
 #[tokio::test]
-async fn a_subscriber_moves_from_server_to_server() {
+async fn subscription_resumes_on_other_servers_without_gaps() {
     let cluster = Cluster::start(3).await;
     let mut actors = Vec::new();
     for id in [1, 2, 3] {
@@ -90,7 +90,7 @@ async fn a_subscriber_moves_from_server_to_server() {
 }
 
 #[tokio::test]
-async fn a_subscriber_moves_in_the_middle_of_an_expiry() {
+async fn subscription_resumes_between_the_events_of_one_expiry() {
     let cluster = Cluster::with(3, &["--session-grace-ms", "100"]).await;
     let mut watcher = Client::anonymous(cluster.server(1)).await;
     let subscribed = watcher.call("Subscribe", json!({ "all": true })).await;
@@ -116,7 +116,7 @@ async fn a_subscriber_moves_in_the_middle_of_an_expiry() {
 }
 
 #[tokio::test]
-async fn a_server_that_lags_waits_for_what_the_subscriber_has_seen() {
+async fn lagging_server_catches_up_before_resuming_a_subscription() {
     let mut cluster = Cluster::with(3, LASTING).await;
     let owner = random_client_id();
     let mut request = 0;
@@ -161,7 +161,7 @@ async fn a_server_that_lags_waits_for_what_the_subscriber_has_seen() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_cut_off_does_not_go_back() {
+async fn isolated_server_does_not_resume_from_an_older_state() {
     let cluster = Cluster::with(3, LASTING).await;
     let leader = cluster.leader().await;
     let late = cluster.others(leader)[0];
@@ -197,7 +197,7 @@ async fn a_server_that_is_cut_off_does_not_go_back() {
 }
 
 #[tokio::test]
-async fn a_server_that_came_back_blank_shows_what_is_there_or_what_was_missed() {
+async fn resume_on_a_restarted_server_yields_a_replay_or_a_snapshot() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let blank = cluster.others(leader)[0];

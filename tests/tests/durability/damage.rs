@@ -59,7 +59,7 @@ impl Outcomes {
 }
 
 #[tokio::test]
-async fn a_damaged_journal_is_used_as_a_whole_or_not_at_all() {
+async fn damaged_journal_is_recovered_completely_or_refused() {
     let mut server = Server::on_disk(LASTING);
     let place = Place { id: 1, address: server.address() };
     let mut load = Load::new(60).pour_some(place, 200).await;
@@ -106,7 +106,7 @@ async fn a_damaged_journal_is_used_as_a_whole_or_not_at_all() {
 /// The damaged server and one that missed the last writes form a majority. If the damaged server started without an
 /// acknowledged write, that write would be lost.
 #[tokio::test]
-async fn a_damaged_server_of_three_never_makes_a_majority_forget() {
+async fn damaged_journal_never_makes_a_majority_lose_writes() {
     let mut cluster = Cluster::on_disk(3, LASTING).await;
     let leader = cluster.leader().await;
     let [damaged, late] = cluster.others(leader)[..] else { panic!("there are three") };

@@ -26,7 +26,7 @@ const FAULTS: [(&str, &str, &[&str]); 5] = [
 ];
 
 #[tokio::test]
-async fn a_server_of_its_own_acknowledges_nothing_that_it_could_not_store() {
+async fn single_server_acknowledges_no_write_after_a_disk_error() {
     let mut server = Server::on_disk(LASTING);
     let mut client = Client::new(&server).await;
     let (id, mut written) = (client.id().to_owned(), client.register("ann", 1).await);
@@ -70,7 +70,7 @@ async fn seen(reader: &mut Client) -> (Option<u64>, Option<u64>) {
 
 /// One of three servers is down, so a write needs both remaining disks.
 #[tokio::test]
-async fn a_server_that_cannot_store_does_not_count() {
+async fn server_with_a_disk_error_does_not_count_towards_the_quorum() {
     let mut cluster = Cluster::on_disk(3, LASTING).await;
     for victim_leads in [false, true] {
         let leader = cluster.leader().await;
@@ -104,7 +104,7 @@ async fn a_server_that_cannot_store_does_not_count() {
 }
 
 #[tokio::test]
-async fn a_server_of_three_whose_disk_fails_ends_and_the_others_go_on() {
+async fn disk_error_stops_one_server_and_the_cluster_stays_available() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
     for round in 0..rounds(2 * FAULTS.len()) {
@@ -128,7 +128,7 @@ async fn a_server_of_three_whose_disk_fails_ends_and_the_others_go_on() {
 }
 
 #[tokio::test]
-async fn a_server_that_cannot_store_at_its_start_does_not_start() {
+async fn disk_error_at_startup_prevents_the_start() {
     let mut server = Server::on_disk(LASTING);
     let mut client = Client::new(&server).await;
     let written = client.register("ann", 1).await;
@@ -153,7 +153,7 @@ async fn a_server_that_cannot_store_at_its_start_does_not_start() {
 }
 
 #[tokio::test]
-async fn a_folder_that_takes_nothing_is_not_used() {
+async fn read_only_data_directory_prevents_the_start() {
     let mut disk = SmallDisk::new(64);
     let folder = disk.path().join("data");
     let mut server = Server::keeping(Keeps::In(folder.clone()), LASTING);

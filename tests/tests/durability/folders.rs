@@ -31,7 +31,7 @@ async fn serve(folder: &Server, flags: &[&str]) -> Finished {
 }
 
 #[tokio::test]
-async fn a_folder_belongs_to_one_process_at_a_time() {
+async fn data_directory_in_use_is_refused() {
     let mut server = Server::on_disk(LASTING);
     let mut client = Client::new(&server).await;
     client.register("ann", 1).await;
@@ -46,7 +46,7 @@ async fn a_folder_belongs_to_one_process_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_folder_of_another_server_is_refused() {
+async fn data_directory_of_another_server_is_refused() {
     let mut server = Server::on_disk(LASTING);
     let written = Client::new(&server).await.register("ann", 1).await;
     server.kill9();
@@ -63,7 +63,7 @@ async fn a_folder_of_another_server_is_refused() {
 }
 
 #[tokio::test]
-async fn a_server_of_three_is_not_started_as_one_of_its_own() {
+async fn data_directory_is_refused_with_a_different_member_list() {
     let mut cluster = Cluster::on_disk(3, LASTING).await;
     let written = Client::new(cluster.server(2)).await.register("ann", 1).await;
     cluster.kill9(2);
@@ -82,7 +82,7 @@ async fn a_server_of_three_is_not_started_as_one_of_its_own() {
 }
 
 #[tokio::test]
-async fn what_a_newer_version_wrote_is_left_to_that() {
+async fn data_directory_in_a_newer_format_is_refused_and_left_intact() {
     let mut server = Server::on_disk(LASTING);
     let written = Client::new(&server).await.register("ann", 1).await;
     server.kill9();
@@ -110,7 +110,7 @@ async fn what_a_newer_version_wrote_is_left_to_that() {
 
 /// Server 3's data directory is overwritten with that of another cluster's server 3.
 #[tokio::test]
-async fn a_server_with_the_folder_of_another_cluster_is_kept_out() {
+async fn peers_refuse_a_server_with_another_clusters_data_directory() {
     let mut ours = Cluster::on_disk(3, LASTING).await;
     let mut theirs = Cluster::on_disk(3, LASTING).await;
     Client::new(ours.server(1)).await.register("ann", 1).await;

@@ -89,6 +89,6 @@ const FRAME: usize = 24;
 const ALIGN: usize = 8;
 
 #[test]
-fn the_checksum_is_that_of_the_standard() {
+fn crc32_matches_the_standard_check_value() {
     assert_eq!(crc32(b"123456789"), 0xCBF4_3926);
 }

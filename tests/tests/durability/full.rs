@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use crate::{LASTING, assert_says, load::Load};
 
 #[tokio::test]
-async fn a_server_whose_disk_fills_up_ends_and_has_everything_once_there_is_room() {
+async fn server_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
     let mut disk = SmallDisk::new(ONE_SEGMENT);
     let folder = disk.path().join("data");
     let mut server = Server::keeping(Keeps::In(folder.clone()), LASTING);
@@ -84,7 +84,7 @@ async fn another_server_leads_when_the_leaders_disk_is_full() {
 
 /// The file system does not support preallocation, so any write can hit a full disk.
 #[tokio::test]
-async fn the_others_go_on_when_a_followers_disk_is_full() {
+async fn cluster_stays_available_when_a_followers_disk_is_full() {
     let disk = SmallDisk::new(ONE_SEGMENT);
     let folder = disk.path().join("data");
     let keeps = |id| if id == 1 { Keeps::In(folder.clone()) } else { Keeps::OnDisk };

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::{draw, draw_ms, rounds};
 
 #[tokio::test]
-async fn a_server_of_its_own_is_killed_again_and_again() {
+async fn single_server_survives_repeated_kills() {
     let mut server = Server::on_disk(&[]);
     let place = Place { id: 1, address: server.address() };
     let mut witness = Witness::start(vec![place]).await;
@@ -34,7 +34,7 @@ async fn a_server_of_its_own_is_killed_again_and_again() {
 }
 
 #[tokio::test]
-async fn servers_of_three_are_killed_at_any_moment() {
+async fn cluster_survives_kills_at_random_moments() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
     for round in 0..rounds(50) {
@@ -53,7 +53,7 @@ async fn servers_of_three_are_killed_at_any_moment() {
 }
 
 #[tokio::test]
-async fn all_servers_are_killed_at_once_and_go_on_where_they_were() {
+async fn cluster_recovers_after_all_servers_are_killed_at_once() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let life = cluster.status(1).await.expect("it runs")["cluster"].clone();
     let mut witness = Witness::start(cluster.places()).await;
@@ -75,7 +75,7 @@ async fn all_servers_are_killed_at_once_and_go_on_where_they_were() {
 }
 
 #[tokio::test]
-async fn each_server_in_turn_is_asked_to_end_and_hands_over() {
+async fn cluster_survives_a_graceful_rolling_restart() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
     witness.forget_gaps();
@@ -95,7 +95,7 @@ async fn each_server_in_turn_is_asked_to_end_and_hands_over() {
 }
 
 #[tokio::test]
-async fn two_of_three_are_killed_and_their_return_is_enough() {
+async fn cluster_recovers_when_one_of_two_killed_servers_restarts() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
     witness.forget_gaps();

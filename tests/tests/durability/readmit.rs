@@ -25,7 +25,7 @@ async fn readmit(server: &Server, id: u64) -> Finished {
 }
 
 #[tokio::test]
-async fn a_server_whose_folder_is_damaged_begins_anew_and_is_worth_as_much_as_before() {
+async fn readmit_resets_a_damaged_server_which_rejoins_as_a_voter() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
     let mut victim = cluster.leader().await;
@@ -94,7 +94,7 @@ fn damage(server: &Server) {
 }
 
 #[tokio::test]
-async fn a_sound_folder_is_left_alone() {
+async fn readmit_leaves_an_intact_data_directory_alone() {
     let mut server = Server::on_disk(LASTING);
     let folder = server.data_dir();
     let mut client = Client::new(&server).await;

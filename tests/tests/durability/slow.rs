@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::{LASTING, assert_says, rounds};
 
 #[tokio::test]
-async fn a_slow_disk_is_no_reason_to_stop() {
+async fn cluster_stays_available_with_one_slow_disk() {
     let cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
     for round in 0..rounds(6) {
@@ -46,7 +46,7 @@ async fn a_slow_disk_is_no_reason_to_stop() {
 
 /// Only two of three servers run, so every write waits for both disks.
 #[tokio::test]
-async fn the_slowest_disk_that_counts_sets_the_pace() {
+async fn slowest_disk_in_the_quorum_determines_write_latency() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
     cluster.kill9(2);
@@ -69,7 +69,7 @@ async fn the_slowest_disk_that_counts_sets_the_pace() {
 }
 
 #[tokio::test]
-async fn what_is_acknowledged_has_waited_for_the_disks_that_count() {
+async fn acknowledgement_waits_for_a_quorum_of_disks() {
     const DELAY: Duration = Duration::from_millis(700);
     let mut cluster = Cluster::on_disk(3, LASTING).await;
     let leader = cluster.leader().await;
@@ -104,7 +104,7 @@ async fn what_is_acknowledged_has_waited_for_the_disks_that_count() {
 }
 
 #[tokio::test]
-async fn a_disk_that_hangs_ends_the_server_and_the_others_go_on() {
+async fn hung_disk_stops_the_leader_and_the_cluster_stays_available() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut witness = Witness::start(cluster.places()).await;
     let leader = cluster.leader().await;
@@ -123,7 +123,7 @@ async fn a_disk_that_hangs_ends_the_server_and_the_others_go_on() {
 }
 
 #[tokio::test]
-async fn a_server_of_its_own_whose_disk_hangs_ends_and_has_promised_nothing() {
+async fn single_server_with_a_hung_disk_exits_without_acknowledging() {
     let mut server = Server::on_disk(LASTING);
     let place = Place { id: 1, address: server.address() };
     let witness = Witness::start(vec![place]).await;

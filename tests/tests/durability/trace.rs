@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::{LASTING, rounds};
 
 #[tokio::test]
-async fn a_server_answers_a_write_after_it_is_durable() {
+async fn single_server_responds_only_after_syncing_the_write() {
     let records = new_directory();
     let record = records.path().join("trace");
     let mut server = Server::on_disk(LASTING);
@@ -44,7 +44,7 @@ async fn a_server_answers_a_write_after_it_is_durable() {
 /// slower than the other, so that neither masks a missing wait. Intervals in which the system clock was adjusted
 /// are ignored.
 #[tokio::test]
-async fn both_servers_that_count_sync_before_the_client_hears_of_it() {
+async fn both_quorum_servers_sync_before_the_response() {
     let records = new_directory();
     let record = |id: u64| records.path().join(format!("trace-{id}"));
     let mut cluster = Cluster::on_disk(3, LASTING).await;
@@ -273,7 +273,7 @@ const CLOCK_SET_US: u64 = 5_000;
 const EMPTY_FRAME: usize = 24;
 
 #[test]
-fn a_reply_before_its_sync_is_found() {
+fn trace_checker_detects_a_response_before_its_sync() {
     let good = "\
 7 100.000001 pwrite64(13</d/journal-0000000001>, \"\\2\"..., 40, 96) = 40 <0.000010>
 7 100.000002 fdatasync(13</d/journal-0000000001> <unfinished ...>

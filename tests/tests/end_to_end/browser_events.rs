@@ -7,7 +7,7 @@ use rollcall_tests::{browser::Browser, server::Server, site::Site, wire::Client}
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn a_registration_that_is_taken_over_is_told() {
+async fn takeover_emits_sessionreplaced() {
     let server = Server::with_tokens(&[("open-sesame", "ann")], &[]);
     let page = Browser::open("replaced", &server.http()).await;
     let options = format!("servers: ['{}'], getToken: async () => 'open-sesame'", server.url());
@@ -25,7 +25,7 @@ async fn a_registration_that_is_taken_over_is_told() {
 }
 
 #[tokio::test]
-async fn a_lost_server_is_told_with_the_next_try_and_what_was_missed() {
+async fn server_restart_emits_state_with_retry_time_and_resync() {
     let mut server = Server::start();
     let page = Browser::open("events", &server.http()).await;
     page.value(&listening(&server, &format!("servers: ['{}']", server.url()))).await;
@@ -49,7 +49,7 @@ async fn a_lost_server_is_told_with_the_next_try_and_what_was_missed() {
 }
 
 #[tokio::test]
-async fn another_server_that_takes_over_is_told() {
+async fn switching_servers_emits_failover() {
     let mut servers = [Server::start(), Server::start()];
     let urls = servers.each_ref().map(Server::url);
     let (_site, page) = site(&servers).await;

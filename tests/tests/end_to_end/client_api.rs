@@ -41,7 +41,7 @@ async fn every_call_works_in_pages_and_workers_of_other_origins() {
 }
 
 #[tokio::test]
-async fn a_reload_keeps_the_session_and_does_not_blink() {
+async fn reload_keeps_the_session_and_causes_no_presence_event() {
     let server = Server::patient();
     let mut watcher = wire::Client::new(&server).await;
     let mut actor = wire::Client::new(&server).await;

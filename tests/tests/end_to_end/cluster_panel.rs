@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::console::Console;
 
 #[tokio::test]
-async fn the_panel_says_what_the_server_says_of_itself() {
+async fn panel_matches_the_servers_status() {
     let server = Server::patient();
     let mut client = Client::new(&server).await;
     client.register("ann", 4711).await;
@@ -53,7 +53,7 @@ async fn the_panel_says_what_the_server_says_of_itself() {
 }
 
 #[tokio::test]
-async fn the_top_bar_says_that_nothing_is_known_any_more_and_who_is_there_again() {
+async fn top_bar_shows_a_disconnect_and_the_new_cluster_id() {
     let mut server = Server::start();
     let console = Console::open("top-bar", &server).await;
     let page = &console.page;
@@ -74,7 +74,7 @@ async fn the_top_bar_says_that_nothing_is_known_any_more_and_who_is_there_again(
 }
 
 #[tokio::test]
-async fn a_cluster_of_several_servers_is_a_card_for_each() {
+async fn panel_shows_a_card_for_each_kind_of_member() {
     let server = Server::start();
     let console = Console::open("cards", &server).await;
     // Render a fake status in a separate panel, to show more kinds of card than a real cluster has at once.

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::{console::Console, people};
 
 #[tokio::test]
-async fn a_burst_among_thousands_is_as_much_work_as_what_is_seen() {
+async fn rendering_work_in_a_burst_is_bounded_by_the_visible_rows() {
     let (server, mut actor) = crowd(PEOPLE).await;
     let console = Console::open("burst", &server).await;
     let page = &console.page;
@@ -48,7 +48,7 @@ async fn a_burst_among_thousands_is_as_much_work_as_what_is_seen() {
 }
 
 #[tokio::test]
-async fn a_thousand_changes_at_once_are_drawn_once() {
+async fn changes_within_one_frame_are_rendered_once() {
     let (server, _actor) = crowd(PEOPLE / 10).await;
     let console = Console::open("at-once", &server).await;
     let page = &console.page;
@@ -106,7 +106,7 @@ async fn rows_never_move_under_the_pointer() {
 }
 
 #[tokio::test]
-async fn what_waits_for_the_pointer_is_said_and_a_click_takes_it_in() {
+async fn rows_held_back_by_the_pointer_are_counted_and_shown_on_click() {
     let (server, mut actor) = crowd(5).await;
     let console = Console::open("held", &server).await;
     let page = &console.page;
@@ -127,7 +127,7 @@ async fn what_waits_for_the_pointer_is_said_and_a_click_takes_it_in() {
 }
 
 #[tokio::test]
-async fn the_keyboard_reaches_everybody_and_their_details() {
+async fn keyboard_navigates_all_rows_and_their_details() {
     let (server, _actor) = crowd(60).await;
     let console = Console::open("keyboard", &server).await;
     let page = &console.page;

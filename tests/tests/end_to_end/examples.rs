@@ -40,7 +40,7 @@ async fn complain_of_lost_servers_only(pages: &[Browser]) {
 }
 
 #[tokio::test]
-async fn the_chat_loses_nothing_with_its_leader() {
+async fn chat_example_loses_no_message_when_the_leader_is_killed() {
     let (mut cluster, pages) = pages("chat").await;
     let [ann, bob] = &pages;
     for (page, name) in [(ann, "ann"), (bob, "bob")] {

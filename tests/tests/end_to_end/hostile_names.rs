@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::console::Console;
 
 #[tokio::test]
-async fn names_and_data_of_strangers_are_shown_as_they_are() {
+async fn markup_in_names_and_meta_is_escaped_and_lookalikes_are_flagged() {
     let server = Server::start();
     let markup = "<img/src=x/onerror=document.title='taken'>";
     let meta = "</pre><script>document.title = 'taken'</script><b>bold</b>\u{202e}\u{9b}31m";

@@ -11,7 +11,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn a_killed_leader_is_missing_until_it_is_back_and_another_one_leads() {
+async fn console_shows_a_killed_leader_its_successor_and_its_return() {
     let mut cluster = Cluster::start(3).await;
     let first = cluster.leader().await;
     let [primary, other] = cluster.others(first).try_into().expect("two others");
@@ -65,7 +65,7 @@ async fn a_killed_leader_is_missing_until_it_is_back_and_another_one_leads() {
 }
 
 #[tokio::test]
-async fn a_page_moves_on_when_its_server_is_killed() {
+async fn console_fails_over_when_its_server_is_killed() {
     let mut cluster = Cluster::start(3).await;
     // Serve the page from the leader, whose failure is the worst case.
     let primary = cluster.leader().await;
@@ -126,7 +126,7 @@ async fn a_page_moves_on_when_its_server_is_killed() {
 }
 
 #[tokio::test]
-async fn a_page_leaves_a_server_that_does_not_answer() {
+async fn console_fails_over_when_its_server_is_paused() {
     let mut cluster = Cluster::start(3).await;
     let console = Console::of("own-server-silent", &cluster, 1).await;
     let _ann = join(&cluster, 2, "ann").await;

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::life::Life;
 
 #[tokio::test]
-async fn a_hidden_page_with_slow_timers_loses_nothing() {
+async fn hidden_page_with_throttled_timers_misses_no_event() {
     // The heartbeat interval is shorter than the throttled timer period of one second.
     let server = Server::with(&["--heartbeat-ms", "900"]);
     let mut life = Life::begin("hidden", &server, &[server.url()]).await;
@@ -37,7 +37,7 @@ async fn a_hidden_page_with_slow_timers_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_hidden_page_with_slow_timers_leaves_a_server_that_is_killed() {
+async fn hidden_page_with_throttled_timers_fails_over() {
     let mut cluster = Cluster::start(3).await;
     let mut life = Life::of_cluster("hidden-killed", &cluster).await;
     life.page.hide().await;
@@ -53,7 +53,7 @@ async fn a_hidden_page_with_slow_timers_leaves_a_server_that_is_killed() {
 }
 
 #[tokio::test]
-async fn a_frozen_page_goes_on_without_a_gap_though_its_server_was_killed() {
+async fn frozen_page_resumes_without_a_gap_after_its_server_was_killed() {
     let mut cluster = Cluster::start(3).await;
     let mut life = Life::of_cluster("frozen", &cluster).await;
     let primary = primary(&life, &cluster).await;
@@ -92,7 +92,7 @@ async fn a_page_that_is_frozen_for_long_keeps_its_registration() {
 }
 
 #[tokio::test]
-async fn a_page_that_was_left_goes_on_when_somebody_comes_back() {
+async fn page_resumes_after_navigating_away_and_back() {
     let cluster = Cluster::start(3).await;
     let mut life = Life::of_cluster("left", &cluster).await;
     life.leave().await;
@@ -109,7 +109,7 @@ async fn a_page_that_was_left_goes_on_when_somebody_comes_back() {
 }
 
 #[tokio::test]
-async fn the_next_page_of_a_site_takes_over_the_session_of_the_one_that_was_left() {
+async fn next_page_of_a_site_takes_over_the_previous_pages_session() {
     let cluster = Cluster::start(3).await;
     let life = Life::of_cluster("turned", &cluster).await;
     let client = "return life.rollcall.welcome.client";

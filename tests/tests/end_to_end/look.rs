@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::console::Console;
 
 #[tokio::test]
-async fn everybody_can_read_and_use_it() {
+async fn console_is_accessible_in_every_view() {
     let mut server = Server::start();
     let console = Console::open("look", &server).await;
     let page = &console.page;
@@ -45,7 +45,7 @@ async fn everybody_can_read_and_use_it() {
 }
 
 #[tokio::test]
-async fn nothing_moves_for_who_wants_stillness() {
+async fn reduced_motion_disables_all_animations() {
     let server = Server::with(&["--session-grace-ms", "100"]);
     let console = Console::open("stillness", &server).await;
     console.page.run_before_pages(include_str!("scripts/motions.js")).await;

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::console::Console;
 
 #[tokio::test]
-async fn thousands_of_people_are_a_few_rows_that_keys_and_a_phone_reach() {
+async fn large_list_renders_few_rows_and_works_by_keyboard_and_on_a_phone() {
     let server = Server::patient();
     let mut client = Client::new(&server).await;
     for number in 0..PEOPLE {

@@ -8,7 +8,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn a_cached_page_leaves_and_is_back_after_back() {
+async fn cached_page_leaves_its_rooms_and_rejoins_on_back() {
     let server = Server::with(&SHORT_GRACE);
     let mut observer = Observer::new(&server).await;
     let (site, page) = open("cached", &server, "").await;

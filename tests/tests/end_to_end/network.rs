@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::life::Life;
 
 #[tokio::test]
-async fn a_page_is_back_as_soon_as_the_network_is() {
+async fn page_reconnects_on_the_online_event() {
     let (_network, proxy, server) = behind_a_proxy();
     let mut life = begin("offline", &proxy, &server).await;
     go_offline(&life, &proxy).await;
@@ -23,7 +23,7 @@ async fn a_page_is_back_as_soon_as_the_network_is() {
 }
 
 #[tokio::test]
-async fn a_hidden_page_is_back_as_soon_as_the_network_is() {
+async fn hidden_page_reconnects_on_the_online_event() {
     let (_network, proxy, server) = behind_a_proxy();
     let mut life = begin("offline-hidden", &proxy, &server).await;
     life.page.hide().await;

@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn two_of_three_stop_and_wake_up() {
+async fn console_shows_no_quorum_and_recovers_when_paused_servers_resume() {
     let (mut cluster, console, primary, lost, _ann) = begin("two-stopped").await;
     for id in lost {
         cluster.stop(id).await;
@@ -34,7 +34,7 @@ async fn two_of_three_stop_and_wake_up() {
 }
 
 #[tokio::test]
-async fn two_of_three_lose_their_memory_and_then_all_do() {
+async fn console_shows_blank_servers_and_then_a_cluster_reset() {
     let (mut cluster, console, primary, lost, _ann) = begin("two-killed").await;
     for id in lost {
         cluster.kill9(id);
@@ -75,7 +75,7 @@ async fn two_of_three_lose_their_memory_and_then_all_do() {
 }
 
 #[tokio::test]
-async fn a_page_that_comes_without_a_quorum_is_told_too() {
+async fn console_opened_without_a_quorum_shows_the_banner() {
     let (mut cluster, console, primary, lost, _ann) = begin("late").await;
     for id in lost {
         cluster.stop(id).await;
@@ -96,7 +96,7 @@ async fn a_page_that_comes_without_a_quorum_is_told_too() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_has_not_begun_says_for_whom_it_waits() {
+async fn console_of_a_starting_cluster_names_the_missing_servers() {
     let member = |id: u32| format!("{id}=ws://127.0.0.1:{id}/peer");
     let server = Server::with(&["--member", &member(2), "--member", &member(3)]);
     let page = Browser::open("not-begun", &server.http()).await;

@@ -22,7 +22,7 @@ use crate::{
 use trace::{Action, Registration, Step, Trace};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_page_that_watches_200_clients_is_right_in_the_end() {
+async fn console_matches_the_model_after_churn_of_200_clients() {
     let seed = seed();
     eprintln!("the seed is {seed}; once more: {SEED}={seed} cargo xtask test end_to_end");
     let trace = Trace::new(seed, CLIENTS, LENGTH);

@@ -4,7 +4,7 @@ use rollcall_tests::{browser::Browser, server::Server, site::Site};
 use serde_json::json;
 
 #[tokio::test]
-async fn the_recipe_for_rooms_talks_to_one_and_all() {
+async fn rooms_recipe_lists_members_and_receives_its_message() {
     let server = Server::patient();
     let (_site, page) = open("recipe-rooms", &server, recipe("## Rooms and messages")).await;
     page.wait_equal(
@@ -17,7 +17,7 @@ async fn the_recipe_for_rooms_talks_to_one_and_all() {
 }
 
 #[tokio::test]
-async fn the_recipe_for_one_order_hears_every_tab() {
+async fn ordering_recipe_receives_messages_from_every_tab() {
     let server = Server::patient();
     let recipe = recipe("### Ordering peer-to-peer messages");
     let (site, page) = open("recipe-order", &server, recipe).await;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
 #[tokio::test]
-async fn a_refused_certificate_is_among_the_causes() {
+async fn untrusted_certificate_gives_an_error_that_lists_likely_causes() {
     let server = Server::start();
     let tls = Tls::before(server.address()).await;
     let url = format!("wss://{}/ws", tls.address());
@@ -24,7 +24,7 @@ async fn a_refused_certificate_is_among_the_causes() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_has_the_same_causes() {
+async fn unreachable_server_gives_an_error_that_lists_likely_causes() {
     let mut server = Server::start();
     let other = Server::start();
     let (_site, page) = open("nobody", &other, &[server.url()]).await;
@@ -36,7 +36,7 @@ async fn a_server_that_is_not_there_has_the_same_causes() {
 
 /// Vite's development server serves symlinked packages under `/@fs/` and refuses files there that are not scripts.
 #[tokio::test]
-async fn a_package_that_is_a_link_says_how_to_install_it() {
+async fn symlinked_package_gives_an_error_with_install_advice() {
     let server = Server::start();
     let page = include_str!("pages/page.html").replace("MODULE", "./nothing.js");
     let mut files =
@@ -55,7 +55,7 @@ async fn a_package_that_is_a_link_says_how_to_install_it() {
 }
 
 #[tokio::test]
-async fn a_policy_that_forbids_a_server_is_named() {
+async fn csp_violation_is_named_in_the_error() {
     let (server, mut gone) = (Server::start(), Server::start());
     let _port = ends(&mut gone);
     let (_site, page) = open("policy", &server, &[gone.url()]).await;
@@ -69,7 +69,7 @@ async fn a_policy_that_forbids_a_server_is_named() {
 }
 
 #[tokio::test]
-async fn a_forbidden_server_is_given_up_at_once_each_time() {
+async fn each_connection_attempt_forbidden_by_the_csp_fails_immediately() {
     let server = Server::start();
     let (_site, page) = open("policy-tries", &server, &[]).await;
     // With an unresponsive server, only one or two attempts would fit into the call's timeout.
@@ -89,7 +89,7 @@ async fn a_forbidden_server_is_given_up_at_once_each_time() {
 }
 
 #[tokio::test]
-async fn an_insecure_server_of_a_secure_page_is_named() {
+async fn mixed_content_is_named_in_the_error() {
     let server = Server::start();
     let tls = Tls::before(server.address()).await;
     let page = Browser::open("mixed", &server.http()).await;

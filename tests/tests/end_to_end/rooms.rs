@@ -37,7 +37,7 @@ async fn complains_of_no_icon_only(page: &Browser) {
 }
 
 #[tokio::test]
-async fn without_tokens_a_name_is_of_one_tab() {
+async fn without_tokens_a_name_belongs_to_one_tab() {
     let server = Server::patient();
     let page = Browser::open("rooms", &empty(&server)).await;
     let ann = page.value(&join(&server, None, "ann")).await;

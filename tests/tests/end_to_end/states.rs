@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::{console::Console, look::is_for_everybody};
 
 #[tokio::test]
-async fn the_first_start_says_how_to_make_someone_appear() {
+async fn empty_console_suggests_a_working_command() {
     let server = Server::start();
     let console = Console::open("first-start", &server).await;
     let page = &console.page;
@@ -42,7 +42,7 @@ async fn the_first_start_says_how_to_make_someone_appear() {
 }
 
 #[tokio::test]
-async fn a_page_that_waits_for_its_first_answer_is_loading() {
+async fn console_shows_a_loading_state_until_it_connects() {
     let server = Server::start();
     let console = Console::open("loading", &server).await;
     let page = &console.page;
@@ -59,7 +59,7 @@ async fn a_page_that_waits_for_its_first_answer_is_loading() {
 }
 
 #[tokio::test]
-async fn a_page_that_is_cut_off_keeps_its_last_picture_greyed_and_counts_down() {
+async fn disconnected_console_greys_the_last_list_and_shows_a_countdown() {
     let mut server = Server::start();
     let console = Console::open("cut-off", &server).await;
     let page = &console.page;
@@ -85,7 +85,7 @@ async fn a_page_that_is_cut_off_keeps_its_last_picture_greyed_and_counts_down() 
 }
 
 #[tokio::test]
-async fn a_page_whose_token_does_not_allow_it_says_so() {
+async fn console_shows_access_denied_without_the_watch_permission() {
     let server = Server::start();
     let console = Console::open("forbidden", &server).await;
     let page = &console.page;
@@ -109,7 +109,7 @@ async fn a_page_whose_token_does_not_allow_it_says_so() {
 }
 
 #[tokio::test]
-async fn hundreds_who_come_at_once_are_one_line() {
+async fn burst_of_joins_is_collapsed_into_one_feed_line() {
     let server = Server::start();
     let console = Console::open("storm", &server).await;
     let page = &console.page;

@@ -11,7 +11,7 @@ use crate::life::{Life, registered};
 use crate::recipes;
 
 #[tokio::test]
-async fn a_duplicated_tab_is_a_session_of_its_own_and_reloads_keep_both() {
+async fn duplicated_tab_gets_its_own_session_and_reloads_keep_both() {
     let cluster = Cluster::start(3).await;
     let mut life = Life::of_cluster("duplicated", &cluster).await;
     let original = life.page.value(CLIENT).await;

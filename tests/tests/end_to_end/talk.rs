@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::console::Console;
 
 #[tokio::test]
-async fn a_room_shows_who_is_there_and_what_they_say() {
+async fn room_view_shows_members_and_messages() {
     let server = Server::patient();
     let mut bob = Client::new(&server).await;
     for name in ["general/bob", "general/below/carl", "dan"] {

@@ -29,7 +29,7 @@ use crate::panel::complains_of_lost_servers_only;
 const PAGES: [&str; 2] = ["page-ann", "page-bob"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_server_after_the_other_is_hurt() {
+async fn clients_and_pages_survive_every_fault_of_every_server() {
     let seed = setting("ROLLCALL_SEED", 7);
     let seconds = setting("ROLLCALL_SOAK_SECONDS", 0);
     let callers = setting("ROLLCALL_SOAK_CLIENTS", 60) as usize;

@@ -88,7 +88,7 @@ async fn the_next_user_of_a_tab_is_not_locked_out() {
 }
 
 #[tokio::test]
-async fn a_link_outlives_the_token_it_began_with() {
+async fn token_is_renewed_without_a_reconnect() {
     let issuer = Issuer::new("k");
     let files = [("keys.json", &*keys(&[&issuer]))];
     let server = Server::with_auth("[auth]\nkeys = \"keys.json\"\n", &files, &[]);

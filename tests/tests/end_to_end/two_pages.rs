@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::console::Console;
 
 #[tokio::test]
-async fn two_pages_see_each_other_come_and_go() {
+async fn console_shows_the_joins_updates_and_leaves_of_another() {
     let server = Server::with(&["--session-grace-ms", "1500"]);
     let (watching, acting) = tokio::join!(
         Console::open("two-pages-watching", &server),
@@ -52,7 +52,7 @@ async fn two_pages_see_each_other_come_and_go() {
 }
 
 #[tokio::test]
-async fn the_drawer_looks_up_and_takes_numbers() {
+async fn drawer_looks_up_users_and_requests_sequence_numbers() {
     let server = Server::start();
     let console = Console::open("drawer", &server).await;
     console.try_it().await;

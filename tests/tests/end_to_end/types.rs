@@ -96,7 +96,7 @@ fn end_of_braces(text: &str) -> usize {
 }
 
 #[test]
-fn what_differs_from_the_types_is_found() {
+fn checker_rejects_values_that_differ_from_the_types() {
     let types = "export interface A {\n  /** One: or two; */\n  n: number;\n  s?: \"x\" | null;\n  o: { a: string; b: { c: boolean } }[];\n}\n";
     let good = serde_json::json!({ "n": 1, "o": [{ "a": "", "b": { "c": true } }] });
     check(types, "A", &good);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{console::Console, states::digits};
 
 #[tokio::test]
-async fn every_state_of_the_cluster_has_its_words() {
+async fn every_cluster_state_has_the_expected_health_text() {
     let server = Server::start();
     let console = Console::open("verdicts", &server).await;
     let cases = members().into_iter().chain(memories()).chain(links()).chain(lost_links());

@@ -36,7 +36,7 @@ async fn gateways(keeper: &impl Keeper, keeps: Keeps) -> Cluster {
 }
 
 #[tokio::test]
-async fn etcd_loses_its_leader_and_one_that_stands_still() {
+async fn gateways_survive_a_killed_or_paused_etcd_leader() {
     let mut etcd = Etcd::start(3).await;
     let cluster = gateways(&etcd, Keeps::Memory).await;
     let mut witness = Witness::start(cluster.places()).await;
@@ -55,7 +55,7 @@ async fn etcd_loses_its_leader_and_one_that_stands_still() {
 }
 
 #[tokio::test]
-async fn all_of_etcd_is_killed_and_comes_back() {
+async fn gateways_recover_after_all_etcd_members_are_killed() {
     let mut etcd = Etcd::start(3).await;
     let cluster = gateways(&etcd, Keeps::Memory).await;
     let mut witness = Witness::start(cluster.places()).await;
@@ -102,7 +102,7 @@ async fn is_not_ready(server: &Server) {
 }
 
 #[tokio::test]
-async fn postgresql_crashes_and_comes_back() {
+async fn writes_resume_after_a_postgresql_crash() {
     let mut server = Postgres::start().await;
     let cluster = gateways(&server, Keeps::Memory).await;
     let mut witness = Witness::start(cluster.places()).await;
@@ -118,7 +118,7 @@ async fn postgresql_crashes_and_comes_back() {
 
 /// The old primary restarts after the failover without having been fenced.
 #[tokio::test]
-async fn postgresql_fails_over_to_its_copy() {
+async fn gateways_follow_a_postgresql_failover_to_the_standby() {
     let mut server = Postgres::start().await;
     let copy = server.copy().await;
     let both = format!("postgres://{},{}/postgres/it", server.members(), copy.members());
@@ -138,15 +138,15 @@ async fn postgresql_fails_over_to_its_copy() {
 }
 
 for_both! {
-    with_a_gateway_that_is_killed_only_its_own_users_end_and_once
-    a_gateway_that_was_paused_says_nothing_old_and_does_nothing_late
-    a_gateway_that_is_cut_off_says_so_and_comes_back_by_itself
-    all_gateways_are_killed_and_find_everybody_again
+    killed_gateway_expires_only_its_own_users_once
+    resumed_gateway_serves_no_stale_reads_and_applies_no_late_writes
+    partitioned_gateway_reports_not_ready_and_recovers
+    state_is_recovered_after_all_gateways_are_killed
 }
 
 /// A user connected only to the killed gateway expires once, after the grace period. A user with another connection
 /// stays online.
-async fn with_a_gateway_that_is_killed_only_its_own_users_end_and_once(keeper: &impl Keeper) {
+async fn killed_gateway_expires_only_its_own_users_once(keeper: &impl Keeper) {
     let mut cluster = gateways(keeper, Keeps::Memory).await;
     let mut witness = Witness::start(cluster.places()).await;
     let mut watcher = Client::new(cluster.server(1)).await;
@@ -174,7 +174,7 @@ async fn with_a_gateway_that_is_killed_only_its_own_users_end_and_once(keeper: &
 }
 
 /// The gateway is paused for longer than its lease, and the entries it has not read are trimmed meanwhile.
-async fn a_gateway_that_was_paused_says_nothing_old_and_does_nothing_late(keeper: &impl Keeper) {
+async fn resumed_gateway_serves_no_stale_reads_and_applies_no_late_writes(keeper: &impl Keeper) {
     let mut cluster = gateways(keeper, Keeps::Memory).await;
     let mut witness = Witness::start(cluster.places()).await;
     let mut sleeper = Client::new(cluster.server(3)).await;
@@ -203,7 +203,7 @@ async fn a_gateway_that_was_paused_says_nothing_old_and_does_nothing_late(keeper
     witness.finish(&ALL).await;
 }
 
-async fn a_gateway_that_is_cut_off_says_so_and_comes_back_by_itself(keeper: &impl Keeper) {
+async fn partitioned_gateway_reports_not_ready_and_recovers(keeper: &impl Keeper) {
     let network = Network::new();
     let way = network.open();
     way.lead_to(keeper.members().parse().expect("it is one"));
@@ -235,7 +235,7 @@ async fn a_gateway_that_is_cut_off_says_so_and_comes_back_by_itself(keeper: &imp
 /// The number of lookups that are refused before the gateway disconnects its clients.
 const LOOKUPS: u32 = 2;
 
-async fn all_gateways_are_killed_and_find_everybody_again(keeper: &impl Keeper) {
+async fn state_is_recovered_after_all_gateways_are_killed(keeper: &impl Keeper) {
     let mut cluster = gateways(keeper, Keeps::OnDisk).await;
     let mut witness = Witness::start(cluster.places()).await;
     witness.goes_on(&ALL).await;
@@ -250,7 +250,7 @@ async fn all_gateways_are_killed_and_find_everybody_again(keeper: &impl Keeper) 
 }
 
 #[tokio::test]
-async fn a_gateway_that_waits_for_its_place_ends_when_it_is_asked_to() {
+async fn gateway_waiting_for_its_lease_exits_on_sigterm() {
     let etcd = Etcd::start(1).await;
     let _first = gateways(&etcd, Keeps::Memory).await;
     // With a `NOSPACE` alarm, etcd refuses writes but serves reads.
@@ -263,7 +263,7 @@ async fn a_gateway_that_waits_for_its_place_ends_when_it_is_asked_to() {
 }
 
 #[tokio::test]
-async fn a_gateway_learns_from_its_file_where_the_log_is() {
+async fn gateway_reads_the_store_url_from_its_configuration_file() {
     let (etcd, folder) = (Etcd::start(1).await, new_directory());
     let text = format!("listen = '127.0.0.1:0'\n[gateway]\nlog = '{}'\n", etcd.address("it"));
     fs::write(folder.path().join("rollcall.toml"), text).expect("the folder is new");
@@ -276,7 +276,7 @@ async fn a_gateway_learns_from_its_file_where_the_log_is() {
 
 /// Gateways request snapshots on the client port, so `/peer` exists there and requires authentication.
 #[tokio::test]
-async fn a_gateway_with_an_address_inside_gives_its_state_to_others() {
+async fn gateway_with_listen_inside_keeps_the_peer_route_on_its_client_port() {
     let etcd = Etcd::start(1).await;
     let flags = [&format!("--log={}", etcd.address("it")), "--listen-inside", "127.0.0.1:0"];
     let mut server = Server::begin(1, flags.map(str::to_owned).to_vec());

@@ -62,7 +62,7 @@ async fn a_backup_moves_a_directory_to_an_etcd_and_back() {
 
 /// Before each restart the log is compacted, so the gateway depends on its own data directory.
 #[tokio::test]
-async fn a_newcomer_gets_a_copy_of_much_and_has_all_of_it_after_its_end() {
+async fn new_gateway_gets_a_snapshot_and_keeps_it_across_restarts() {
     let etcd = Etcd::start(1).await;
     let log = [etcd.address("it")];
     let first = Cluster::of_gateways(&log, Keeps::Memory).await;
@@ -88,7 +88,7 @@ async fn a_newcomer_gets_a_copy_of_much_and_has_all_of_it_after_its_end() {
 
 /// The restored state is not in the log, so a gateway that receives it from a peer must persist it.
 #[tokio::test]
-async fn who_got_the_state_from_another_gateway_needs_that_no_more() {
+async fn gateway_persists_a_snapshot_received_from_another_gateway() {
     let folder = new_directory();
     let folder = folder.path();
     let server = Server::patient();
@@ -115,7 +115,7 @@ async fn who_got_the_state_from_another_gateway_needs_that_no_more() {
 
 /// A backup that is newer than the restored store can be used instead of `rollcall resume`.
 #[tokio::test]
-async fn a_directory_outlives_an_etcd_that_is_put_back_to_an_older_copy() {
+async fn backup_recovers_a_directory_after_an_etcd_rollback() {
     let folder = new_directory();
     let folder = folder.path();
     let mut etcd = Etcd::start(1).await;

@@ -12,7 +12,7 @@ use crate::{
 
 /// To gateways, a PostgreSQL crash looks the same as the loss of all etcd members.
 #[tokio::test]
-async fn postgresql_crashes_and_comes_back() {
+async fn writes_resume_after_a_postgresql_crash() {
     let mut server = Postgres::start().await;
     let settings = settings(&server, "");
     under_load(settings, async |written, watcher| {
@@ -30,7 +30,7 @@ async fn postgresql_crashes_and_comes_back() {
 
 /// Simulates a failover to a lagging standby. The gateway must not continue as if it were the same log.
 #[tokio::test]
-async fn postgresql_that_has_lost_something_is_not_believed_again() {
+async fn gateway_halts_after_postgresql_loses_committed_entries() {
     let server = Postgres::start().await;
     let (mut ann, _) = Gateway::join(settings(&server, "it"), "ann").await;
     ann.append("one").await;
@@ -48,7 +48,7 @@ async fn postgresql_that_has_lost_something_is_not_believed_again() {
 
 /// Simulates restoring an etcd backup while gateways are running.
 #[tokio::test]
-async fn etcd_that_is_put_back_to_an_older_copy_is_not_believed_again() {
+async fn gateway_halts_after_etcd_is_restored_from_an_older_backup() {
     let mut etcd = Etcd::start(1).await;
     let (mut ann, _) = Gateway::join(settings(&etcd, "it"), "ann").await;
     ann.append("one").await;
@@ -72,7 +72,7 @@ fn has_lost(event: &Event) -> bool {
 }
 
 #[tokio::test]
-async fn members_of_etcd_are_stopped_killed_and_come_back() {
+async fn log_stays_consistent_while_etcd_members_are_paused_and_killed() {
     let mut etcd = Etcd::start(3).await;
     let settings = settings(&etcd, "");
     under_load(settings, async |written, watcher| {

@@ -21,7 +21,7 @@ async fn refused(settings: Settings) -> (OpenError, String) {
 }
 
 #[tokio::test]
-async fn an_address_where_nobody_is() {
+async fn opening_an_unreachable_store_fails_with_the_cause() {
     let address = format!("etcd://{}:{}", Ipv4Addr::LOCALHOST, free_port());
     let (why, text) = refused(Settings::new(address.parse().expect("it is an address"))).await;
     assert!(matches!(why, OpenError::Unreachable { .. }), "{text}");
@@ -52,7 +52,7 @@ pub(crate) async fn enable_authentication(etcd: &Etcd) {
 }
 
 #[tokio::test]
-async fn a_user_with_a_password() {
+async fn etcd_login_is_checked_and_repeated_after_a_restart() {
     let mut etcd = Etcd::start(1).await;
     enable_authentication(&etcd).await;
     let user = |name: &str, password: &str| Settings {
@@ -72,7 +72,7 @@ async fn a_user_with_a_password() {
 }
 
 #[tokio::test]
-async fn tls_with_certificates_on_both_sides() {
+async fn etcd_mutual_tls_works_and_misconfigurations_are_explained() {
     let folder = certificates();
     let (certificate, key) = (folder.path().join(CERTIFICATE), folder.path().join(KEY));
     let etcd = launch(1, &[], Some(folder.path()));
@@ -109,7 +109,7 @@ async fn tls_with_certificates_on_both_sides() {
 }
 
 #[tokio::test]
-async fn postgresql_with_tls_and_a_password() {
+async fn postgresql_tls_login_works_and_misconfigurations_are_explained() {
     let folder = certificates();
     let server = Postgres::guarded(folder.path(), PASSWORD).await;
     let address = |text: &str| text.parse().expect("it is an address");

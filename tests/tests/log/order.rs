@@ -17,12 +17,12 @@ pub(crate) fn settings(keeper: &impl Keeper, name: &str) -> Settings {
 }
 
 for_both! {
-    all_gateways_hear_the_same_in_one_order
-    a_place_ends_with_its_gateway_and_is_free_again
-    who_is_too_far_behind_is_told_so
+    all_gateways_receive_the_same_entries_in_the_same_order
+    lease_ends_with_its_gateway_and_frees_the_node_id
+    following_from_a_trimmed_position_reports_trimmed
 }
 
-async fn all_gateways_hear_the_same_in_one_order(keeper: &impl Keeper) {
+async fn all_gateways_receive_the_same_entries_in_the_same_order(keeper: &impl Keeper) {
     let (mut ann, first) = Gateway::join(settings(keeper, "a"), "ann").await;
     let (mut bob, second) = Gateway::join(settings(keeper, "a"), "bob").await;
     assert_eq!((first, second), (NodeId(1), NodeId(2)));
@@ -64,7 +64,7 @@ async fn all_gateways_hear_the_same_in_one_order(keeper: &impl Keeper) {
     }
 }
 
-async fn a_place_ends_with_its_gateway_and_is_free_again(keeper: &impl Keeper) {
+async fn lease_ends_with_its_gateway_and_frees_the_node_id(keeper: &impl Keeper) {
     let (mut ann, _) = Gateway::join(settings(keeper, ""), "ann").await;
     let (mut bob, second) = Gateway::join(settings(keeper, ""), "bob").await;
     let log = open(settings(keeper, ""), b"too late".to_vec()).await.expect("it is there");
@@ -98,7 +98,7 @@ async fn a_place_ends_with_its_gateway_and_is_free_again(keeper: &impl Keeper) {
     );
 }
 
-async fn who_is_too_far_behind_is_told_so(keeper: &impl Keeper) {
+async fn following_from_a_trimmed_position_reports_trimmed(keeper: &impl Keeper) {
     let (mut ann, _) = Gateway::join(settings(keeper, "x"), "ann").await;
     for text in ["one", "two", "three"] {
         ann.append(text).await;

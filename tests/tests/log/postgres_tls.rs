@@ -48,7 +48,7 @@ async fn each_sslmode_has_the_meaning_it_has_in_libpq() {
 }
 
 #[tokio::test]
-async fn a_self_signed_certificate_with_only_a_common_name() {
+async fn self_signed_certificate_is_verified_by_its_common_name() {
     let mut database = Database::start().await;
     self_sign(&database, "server", HOST, "rsa:2048");
     self_sign(&database, "namesake", HOST, EC);
@@ -60,7 +60,7 @@ async fn a_self_signed_certificate_with_only_a_common_name() {
 }
 
 #[tokio::test]
-async fn certificates_without_extensions_signed_by_a_ca() {
+async fn ca_signed_certificates_without_extensions_are_verified() {
     let mut database = Database::start().await;
     self_sign(&database, "root", "root", "rsa:2048");
     self_sign(&database, "namesake", "root", "rsa:2048");

@@ -10,7 +10,7 @@ use std::{
 use crate::database::{CREDENTIALS, Database, PASSWORD};
 
 #[tokio::test]
-async fn credentials_and_parameters_in_the_url() {
+async fn url_credentials_and_parameters_are_applied_or_refused() {
     let database = Database::start().await;
     for (user, query, expected) in [
         (CREDENTIALS, "sslmode=require&channel_binding=require", Ok(())),
@@ -28,7 +28,7 @@ async fn credentials_and_parameters_in_the_url() {
 }
 
 #[tokio::test]
-async fn unix_sockets_variables_and_pgpass() {
+async fn unix_sockets_pg_variables_and_pgpass_are_supported() {
     let database = Database::start().await;
     let (socket, port) = (database.path().to_str().unwrap(), database.port());
     let encoded = socket.replace('/', "%2F");

@@ -14,23 +14,23 @@ use tokio::{
 };
 
 #[tokio::test]
-async fn it_works_in_node() {
+async fn package_works_in_node() {
     works_in("node").await;
 }
 
 #[tokio::test]
-async fn it_works_in_deno() {
+async fn package_works_in_deno() {
     works_in("deno").await;
 }
 
 #[tokio::test]
-async fn it_works_in_bun() {
+async fn package_works_in_bun() {
     works_in("bun").await;
 }
 
 /// Node.js before version 22 has no `WebSocket`. The error suggests a fix, and that fix must work.
 #[tokio::test]
-async fn it_works_in_older_node_with_a_websocket_from_elsewhere() {
+async fn package_works_in_older_node_with_a_websocket_polyfill() {
     let bare = command("bare node").arg("ws://127.0.0.1:1/ws").output().await;
     let said = String::from_utf8(bare.expect("it starts").stderr).expect("it says UTF-8");
     assert!(said.contains("use Node.js 22 or newer, or set globalThis.WebSocket"), "{said}");

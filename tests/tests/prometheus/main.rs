@@ -14,7 +14,7 @@ use rollcall_tests::{
 use scene::Scene;
 
 #[test]
-fn the_files_are_what_prometheus_wants() {
+fn shipped_rules_and_configuration_pass_promtool() {
     check("rules", &shipped("prometheus/rules.yml"));
     check("config", &shipped("prometheus/prometheus.yml"));
 }
@@ -28,7 +28,7 @@ fn store_alerts_fire_only_for_lasting_failures() {
 }
 
 #[tokio::test]
-async fn each_alert_has_its_cause_and_each_panel_its_series() {
+async fn each_alert_fires_for_its_cause_and_each_panel_has_data() {
     let mut scene = Scene::new().await;
     let rules = fs::read_to_string(shipped("prometheus/rules.yml")).expect("it is there");
     let prometheus = Prometheus::start(&scene.jobs().await, &hurried(&rules)).await;

@@ -29,22 +29,22 @@ use tokio::{
 };
 
 #[tokio::test]
-async fn nothing_fails_while_each_server_is_restarted_gracefully() {
+async fn no_request_fails_during_a_rolling_restart() {
     each_in_turn(Fault::Restart).await;
 }
 
 #[tokio::test]
-async fn nothing_fails_while_each_server_is_killed() {
+async fn no_request_fails_while_each_server_is_killed() {
     each_in_turn(Fault::Kill).await;
 }
 
 #[tokio::test]
-async fn nothing_fails_while_each_server_is_stopped() {
+async fn no_request_fails_while_each_server_is_paused() {
     each_in_turn(Fault::Stop).await;
 }
 
 #[tokio::test]
-async fn nothing_fails_while_each_server_is_cut_off_from_the_others() {
+async fn no_request_fails_while_each_server_is_partitioned() {
     each_in_turn(Fault::Cut).await;
 }
 
@@ -74,7 +74,7 @@ async fn rooms_support_handlers_cancellation_and_many_members() {
 }
 
 #[tokio::test]
-async fn it_speaks_tls_with_whom_its_python_trusts() {
+async fn client_connects_over_tls_with_a_trusted_certificate() {
     let folder = tempfile::tempdir().expect("a folder can be made");
     let [cert, key] = ["cert.pem", "key.pem"].map(|name| folder.path().join(name));
     let CertifiedKey { cert: made, key_pair } =
@@ -88,7 +88,7 @@ async fn it_speaks_tls_with_whom_its_python_trusts() {
 }
 
 #[tokio::test]
-async fn the_chat_of_the_readme_talks() {
+async fn readme_chat_example_receives_its_message() {
     let server = Server::start();
     let readme = fs::read_to_string(client().join("README.md")).expect("it is there");
     let chat = readme.split("```").nth(1).and_then(|block| block.strip_prefix("python\n"));
@@ -102,7 +102,7 @@ async fn the_chat_of_the_readme_talks() {
 }
 
 #[tokio::test]
-async fn what_ended_with_the_cluster_is_renewed() {
+async fn registration_is_renewed_after_an_in_memory_cluster_restarts() {
     let mut cluster = Cluster::strict(3, &[]).await;
     let mut program = Program::start("outage.py", &crowd::urls(&cluster));
     let before = program.answers("before").await;
@@ -114,7 +114,7 @@ async fn what_ended_with_the_cluster_is_renewed() {
 }
 
 #[tokio::test]
-async fn a_cluster_on_disk_that_was_killed_whole_takes_nobody_with_it() {
+async fn registration_survives_killing_all_servers_of_a_durable_cluster() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut program = Program::start("outage.py", &crowd::urls(&cluster));
     let before = program.answers("before").await;
@@ -126,7 +126,7 @@ async fn a_cluster_on_disk_that_was_killed_whole_takes_nobody_with_it() {
 }
 
 #[tokio::test]
-async fn an_outage_shorter_than_the_grace_is_not_noticed() {
+async fn registration_survives_an_outage_shorter_than_the_grace_period() {
     let network = Network::new();
     let ways: Vec<_> = (0..3).map(|_| network.open()).collect();
     let urls: Vec<_> = ways.iter().map(|way| format!("ws://{}/ws", way.address())).collect();
@@ -153,7 +153,7 @@ async fn end_and_restart(cluster: &mut Cluster) {
 }
 
 #[tokio::test]
-async fn tokens_are_shown_renewed_and_make_one_user_of_several_devices() {
+async fn tokens_are_sent_renewed_and_group_devices_into_one_user() {
     const SECRET: &str = "that nobody else knows, of 32 bytes or more";
     let keys = tokens::keys(&[&Issuer::with_secret("python", SECRET.as_bytes())]);
     let server = Server::with_auth("[auth]\nkeys = \"keys.json\"\n", &[("keys.json", &keys)], &[]);

@@ -46,7 +46,7 @@ async fn assert_state(server: &Server, format: &str, file: &str) {
 }
 
 #[tokio::test]
-async fn data_directories_of_formats_2_and_3_open_whole() {
+async fn data_directories_of_formats_2_and_3_are_fully_recovered() {
     for format in ["2", "2-extended", "3"] {
         check_directories(format).await;
     }
@@ -98,7 +98,7 @@ async fn a_backup_of_format_4_is_restored_whole() {
 }
 
 #[tokio::test]
-async fn a_cluster_goes_on_with_folders_of_format_1() {
+async fn cluster_starts_from_data_directories_of_format_1() {
     let home = new_directory();
     let cluster = cluster_of("1", home.path(), &[]).await;
     for id in 1..=3 {

@@ -60,7 +60,7 @@ const NOT_RUN: [(&str, &str); 4] = [
 const LANGUAGES: [&str; 6] = ["js", "html", "sh", "toml", "python", "rust"];
 
 #[test]
-fn every_sample_is_run_or_says_why_not() {
+fn every_sample_is_run_or_marked_with_a_reason() {
     let samples: Vec<Sample> = PAGES.concat().into_iter().flat_map(page::samples).collect();
     for Sample { place, language, mark, .. } in &samples {
         let is_covered = LANGUAGES.contains(&language.as_str()) || !mark.is_empty();
@@ -85,7 +85,7 @@ fn samples(languages: &[&str]) -> Vec<Sample> {
 
 /// Ann opens each sample first and bob second. The documented output is what ann sees.
 #[tokio::test]
-async fn two_people_open_each_page() {
+async fn browser_samples_print_the_documented_output() {
     for sample in samples(&["js", "html"]) {
         let server = Server::patient();
         let (_site, ann) = open("ann", &server, &sample).await;
@@ -157,7 +157,7 @@ const ICON: &str = "<link rel=\"icon\" href=\"data:,\">\n";
 
 /// Runs all shell samples of a group of pages in one shell and one directory.
 #[tokio::test]
-async fn what_is_typed_in_a_terminal_works() {
+async fn shell_samples_succeed_with_the_documented_output() {
     let samples = samples(&["sh", "toml"]);
     for pages in PAGES {
         let of_pages =
@@ -183,7 +183,7 @@ async fn what_is_typed_in_a_terminal_works() {
 /// Many operator commands refer to other machines and cannot run here. This only checks that they parse, and that
 /// `serve` flags pass `check-config`.
 #[tokio::test]
-async fn whatever_operators_type_is_a_command() {
+async fn documented_operator_commands_parse() {
     let folder = new_directory();
     let run = async |place: &str, line: &str| {
         let mut shell = Command::new("bash");
@@ -246,7 +246,7 @@ fn with_servers_of(cluster: &Cluster, script: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_program_in_python_prints_what_is_said() {
+async fn python_samples_print_the_documented_output() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     for sample in samples(&["python"]) {
         let server = Server::start();
@@ -258,7 +258,7 @@ async fn the_program_in_python_prints_what_is_said() {
 }
 
 #[tokio::test]
-async fn the_program_in_rust_prints_what_is_said() {
+async fn rust_sample_prints_the_documented_output() {
     let server = Server::start();
     let mut program = Command::new(env!("CARGO_BIN_EXE_sample"));
     program.env("SERVER", server.url());

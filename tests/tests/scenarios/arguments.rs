@@ -11,7 +11,7 @@ use crate::{
 scenarios!(
     join_errors_name_the_argument,
     direct_message_is_never_broadcast,
-    one_username_is_one_name
+    single_username_string_is_not_split_into_characters
 );
 
 async fn join_errors_name_the_argument(language: Language) {
@@ -59,7 +59,7 @@ async fn direct_message_is_never_broadcast(language: Language) {
     assert_no_event(&mut observer).await;
 }
 
-async fn one_username_is_one_name(language: Language) {
+async fn single_username_string_is_not_split_into_characters(language: Language) {
     let server = Server::patient();
     let mut bob = bob(&server).await;
     bob.register("h", 1).await;

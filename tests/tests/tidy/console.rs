@@ -55,7 +55,7 @@ fn the_console_imports_only_the_entry_point_of_the_client() {
 }
 
 #[test]
-fn the_browser_client_is_built_on_what_was_agreed() {
+fn browser_client_depends_on_wasm_bindgen_web_sys_and_gloo_net() {
     let found = dependencies("client-wasm");
     for name in ["wasm-bindgen", "web-sys", "gloo-net"] {
         assert!(found.contains(&name.to_owned()), "client-wasm does not depend on {name}");

@@ -75,7 +75,7 @@ const EDGES: [(&str, &[&str]); 16] = [
 ];
 
 #[test]
-fn rust_files_open_with_their_purpose() {
+fn rust_files_start_with_a_module_comment() {
     check("must open with a `//!` header: what it owns, and what it does not", |file| {
         let opens = file.text.lines().next().is_some_and(|line| line.starts_with("//! "));
         if file.is("rs") && !opens { vec![1] } else { vec![] }
@@ -144,7 +144,7 @@ fn the_pure_crates_do_no_io_and_read_no_clock() {
 }
 
 #[test]
-fn our_crates_depend_one_way() {
+fn crates_have_only_the_allowed_workspace_dependencies() {
     for (folder, allowed) in EDGES {
         let found = dependencies(folder);
         for name in found.iter().filter(|name| name.starts_with("rollcall-")) {
@@ -177,7 +177,7 @@ fn the_pure_crates_pull_in_no_runtime() {
 }
 
 #[test]
-fn both_halves_of_wasm_bindgen_have_one_version() {
+fn wasm_bindgen_library_and_cli_have_the_same_version() {
     let version = |folder: &str, section: &str, name: &str| {
         let value = manifest(folder).get(section).and_then(|section| section.get(name)).cloned();
         value.unwrap_or_else(|| panic!("{folder}/Cargo.toml: [{section}] lacks {name}"))
@@ -189,7 +189,7 @@ fn both_halves_of_wasm_bindgen_have_one_version() {
 }
 
 #[test]
-fn the_console_has_nothing_inline() {
+fn console_has_no_inline_scripts_or_styles() {
     check("breaks the content security policy: scripts and styles go into files", |file| {
         if !(file.is("html") && file.within(&["web"])) {
             return vec![];
@@ -223,7 +223,7 @@ fn attribute(line: &str) -> bool {
 }
 
 #[test]
-fn the_console_evaluates_no_text() {
+fn console_uses_no_eval_or_inner_html() {
     let banned =
         ["eval(", "new Function(", "document.write(", "setAttribute(\"style\"", "innerHTML"];
     check("runs or renders text as code; build elements instead", |file| {
@@ -239,7 +239,7 @@ fn the_console_evaluates_no_text() {
 }
 
 #[test]
-fn files_name_no_machine_and_no_mirror() {
+fn files_contain_no_machine_paths_or_registry_hosts() {
     // Split each path in two, so that this file does not contain them.
     let folders = [["/ro", "ot/"], ["/ho", "me/"], ["/Us", "ers/"], ["/wo", "rk/"], ["/tm", "p/"]]
         .map(|halves| halves.concat());
@@ -262,7 +262,7 @@ fn files_name_no_machine_and_no_mirror() {
 }
 
 #[test]
-fn links_in_documents_lead_somewhere() {
+fn markdown_links_point_to_existing_files() {
     check("links to a file that does not exist", |file| {
         if !file.is("md") {
             return vec![];
@@ -310,7 +310,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn the_rules_find_what_they_look_for() {
+fn rule_helpers_detect_their_patterns() {
     assert!(attribute("<p onclick=\"x()\">") && attribute("<p style=\"x\">"));
     assert!(!attribute("<p class=\"on\" data-style=\"x\" data-once=\"y\">"));
     assert_eq!(link_targets("[a](b.md#c) [d](https://e.f) [g](#h)"), ["b.md"]);

@@ -95,7 +95,7 @@ fn forbidden_writes(path: &str, code: &str) -> Vec<&'static str> {
 }
 
 #[test]
-fn the_server_names_nothing_of_the_protocol() {
+fn server_uses_only_the_allowed_consensus_items() {
     for file in server_files() {
         let code = without_tests(&file.text);
         // `server/clippy.toml` does the same for the fields of a frame.
@@ -128,7 +128,7 @@ fn only_the_node_drives_the_replica() {
 
 /// A lease must expire while the machine is suspended (R20 in `docs/internals/replication.md`).
 #[test]
-fn what_drives_the_replica_reads_a_clock_that_counts_suspended_time() {
+fn replica_drivers_use_a_clock_that_counts_suspended_time() {
     let files = server_files();
     let text = |path: &str| {
         let file = files.iter().find(|file| file.path == std::path::Path::new(path));

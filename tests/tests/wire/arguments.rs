@@ -59,7 +59,7 @@ async fn a_username_is_visible_utf8_of_at_most_128_bytes() {
 }
 
 #[tokio::test]
-async fn a_device_follows_the_same_rules_with_64_bytes() {
+async fn a_device_name_is_visible_utf8_of_at_most_64_bytes() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     for name in bad_names(64) {
@@ -92,7 +92,7 @@ async fn names_compare_bytewise() {
 }
 
 #[tokio::test]
-async fn an_ip_is_a_literal_of_either_family() {
+async fn ip_must_be_an_ipv4_or_ipv6_literal() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let bad = [
@@ -131,7 +131,7 @@ async fn an_ip_is_a_literal_of_either_family() {
 }
 
 #[tokio::test]
-async fn an_observed_ip_is_the_one_the_server_sees() {
+async fn observed_ip_registers_the_connections_source_address() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     client.call("ConnectUser", connect_with("ip", json!("observed"))).await;
@@ -190,7 +190,7 @@ async fn meta_has_at_most_1024_bytes_in_compact_form() {
 }
 
 #[tokio::test]
-async fn white_space_between_tokens_of_meta_does_not_count() {
+async fn meta_size_limit_ignores_whitespace_between_json_tokens() {
     let server = Server::start();
     let mut client = Client::anonymous(&server).await;
     let meta = json!({ "k": "x".repeat(1024 - r#"{"k":""}"#.len()) }).to_string();
@@ -222,7 +222,7 @@ async fn a_count_is_an_integer_from_1_to_10000() {
 }
 
 #[tokio::test]
-async fn a_list_has_1_to_1000_names() {
+async fn usernames_list_has_1_to_1000_names() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let names = |count: usize| (0..count).map(|n| format!("user-{n}")).collect::<Vec<_>>();
@@ -240,7 +240,7 @@ async fn a_list_has_1_to_1000_names() {
 }
 
 #[tokio::test]
-async fn a_subscription_wants_exactly_one_filter() {
+async fn subscribe_requires_exactly_one_valid_filter() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let bad = [
@@ -272,7 +272,7 @@ async fn a_subscription_wants_exactly_one_filter() {
 }
 
 #[tokio::test]
-async fn unsubscribe_wants_a_number_that_stands() {
+async fn unsubscribe_requires_an_active_subscription_number() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     for payload in [json!({}), json!({ "subscription": "1" }), json!({ "subscription": -1 })] {
@@ -284,7 +284,7 @@ async fn unsubscribe_wants_a_number_that_stands() {
 }
 
 #[tokio::test]
-async fn hello_wants_version_1_among_the_versions() {
+async fn hello_requires_protocol_version_1() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     for versions in [json!([]), json!([2]), json!([0, 3]), json!("1"), json!(1), json!(["1"])] {
@@ -300,7 +300,7 @@ async fn hello_wants_version_1_among_the_versions() {
 }
 
 #[tokio::test]
-async fn a_payload_is_an_object() {
+async fn payload_must_be_an_object() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let kinds = [

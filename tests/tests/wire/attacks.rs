@@ -184,7 +184,7 @@ async fn unread_responses_take_little_kernel_memory() {
 }
 
 #[tokio::test]
-async fn who_begins_more_messages_than_there_is_memory_for_is_closed_and_counted() {
+async fn incomplete_messages_over_the_buffer_limit_close_a_connection() {
     // One address may use a quarter of the buffer limit, slightly more than the largest message.
     let server = Server::with(&["--trust-proxy=127.0.0.0/8", "--buffer-bytes=1048576"]);
     let begin = || send_incomplete_message(&server);

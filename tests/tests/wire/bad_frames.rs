@@ -57,7 +57,7 @@ async fn text_that_is_not_utf8_closes_with_1007() {
 }
 
 #[tokio::test]
-async fn a_message_may_have_256_kib_and_not_a_byte_more() {
+async fn message_over_256_kib_closes_with_1009() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     client.send_text(padded_ping(MESSAGE_BYTES_MAX)).await;
@@ -67,7 +67,7 @@ async fn a_message_may_have_256_kib_and_not_a_byte_more() {
 }
 
 #[tokio::test]
-async fn the_parts_of_a_message_count_together() {
+async fn size_limit_applies_to_the_sum_of_fragments() {
     let server = Server::start();
     let text = padded_ping(MESSAGE_BYTES_MAX + 1);
     let (head, tail) = text.as_bytes().split_at(200_000);
@@ -84,7 +84,7 @@ async fn the_parts_of_a_message_count_together() {
 }
 
 #[tokio::test]
-async fn a_message_of_nothing_does_not_go_on_for_ever() {
+async fn endless_empty_fragments_close_with_1009() {
     let server = Server::start();
     let mut link = RawLink::upgrade(&server).await;
     link.send_frame(TEXT, b"").await;
@@ -95,7 +95,7 @@ async fn a_message_of_nothing_does_not_go_on_for_ever() {
 }
 
 #[tokio::test]
-async fn a_length_alone_is_enough_to_refuse_a_frame() {
+async fn oversized_frame_is_refused_from_its_header() {
     let server = Server::start();
     let before = server.resident_kib();
     for length in [MESSAGE_BYTES_MAX as u64 + 1, 1 << 31, 1 << 40, i64::MAX as u64] {
@@ -116,7 +116,7 @@ async fn a_length_alone_is_enough_to_refuse_a_frame() {
 }
 
 #[tokio::test]
-async fn breaking_the_protocol_closes_with_1002() {
+async fn protocol_violation_closes_with_1002() {
     let server = Server::start();
     let unmasked = [frame_header(FINAL | TEXT, 0, 22), PING_TEXT.into()].concat();
     let in_the_middle = [encode_frame(TEXT, b"{"), encode_frame(FINAL | TEXT, b"}")].concat();
@@ -141,7 +141,7 @@ async fn breaking_the_protocol_closes_with_1002() {
 }
 
 #[tokio::test]
-async fn a_goodbye_is_answered_with_the_same_code() {
+async fn close_frame_is_echoed_with_the_same_code() {
     let server = Server::start();
     for code in [1000_u16, 1001, 3000, 4999] {
         let mut link = RawLink::upgrade(&server).await;
@@ -177,7 +177,7 @@ async fn fragments_with_pings_between_them_are_one_message() {
 }
 
 #[tokio::test]
-async fn frames_may_trickle_in_byte_by_byte_or_many_at_once() {
+async fn frames_are_parsed_byte_by_byte_and_in_bulk() {
     let server = Server::start();
     let mut link = RawLink::upgrade(&server).await;
     for byte in encode_frame(FINAL | TEXT, PING_TEXT.as_bytes()) {
@@ -197,7 +197,7 @@ async fn frames_may_trickle_in_byte_by_byte_or_many_at_once() {
 }
 
 #[tokio::test]
-async fn an_unasked_pong_is_ignored() {
+async fn unsolicited_pong_is_ignored() {
     let server = Server::start();
     let mut link = RawLink::upgrade(&server).await;
     link.send_frame(FINAL | PONG, b"nobody asked").await;
@@ -206,7 +206,7 @@ async fn an_unasked_pong_is_ignored() {
 }
 
 #[tokio::test]
-async fn links_cut_in_the_middle_of_anything_leave_nothing_behind() {
+async fn server_survives_disconnects_in_the_middle_of_a_frame() {
     let server = Server::start();
     let whole = encode_frame(FINAL | TEXT, padded_ping(70_000).as_bytes());
     for end in [1, 2, 3, 9, 13, 14, 15, 1000, 69_999] {

@@ -8,7 +8,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn deep_nesting_is_refused_without_harm() {
+async fn deeply_nested_json_is_malformed_and_the_connection_stays_open() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     for depth in [200, 20_000, 120_000] {
@@ -21,7 +21,7 @@ async fn deep_nesting_is_refused_without_harm() {
 }
 
 #[tokio::test]
-async fn deep_nesting_in_a_field_nobody_knows_is_ignored_or_refused() {
+async fn deep_nesting_in_an_unknown_field_is_ignored_or_refused() {
     let server = Server::start();
     let mut client = Client::anonymous(&server).await;
     for depth in [100, 60_000] {
@@ -35,7 +35,7 @@ async fn deep_nesting_in_a_field_nobody_knows_is_ignored_or_refused() {
 }
 
 #[tokio::test]
-async fn meta_can_not_be_so_deep_that_others_choke_on_it() {
+async fn deeply_nested_meta_does_not_break_subscribers() {
     let server = Server::start();
     let mut client = Client::anonymous(&server).await;
     let mut watcher = Client::new(&server).await;
@@ -58,7 +58,7 @@ async fn meta_can_not_be_so_deep_that_others_choke_on_it() {
 }
 
 #[tokio::test]
-async fn huge_numbers_are_faults_of_their_field() {
+async fn huge_number_is_an_invalid_argument_of_its_field() {
     let server = Server::start();
     let mut client = Client::anonymous(&server).await;
     let huge = ["1e308", "1e400", "-1e400", "123456789012345678901234567890", "0.1e-400"];
@@ -96,7 +96,7 @@ async fn user_input_in_errors_is_bounded_and_escaped() {
 }
 
 #[tokio::test]
-async fn repeated_fields_and_ids_get_some_answer() {
+async fn request_with_duplicate_fields_gets_a_response() {
     let server = Server::start();
     let mut client = Client::anonymous(&server).await;
     let texts = [
@@ -150,7 +150,7 @@ async fn barrage(server: &Server, rounds: u64) {
 }
 
 #[tokio::test]
-async fn a_barrage_of_bad_input_costs_no_memory_and_nobody_notices() {
+async fn flood_of_bad_input_leaks_no_memory_and_affects_no_other_client() {
     let server = Server::patient();
     let mut watcher = Client::new(&server).await;
     let all = watcher.call("Subscribe", json!({ "all": true })).await["subscription"].take();

@@ -46,7 +46,7 @@ async fn burst(link: &mut RawLink, request: impl Fn(u64) -> serde_json::Value) {
 }
 
 #[tokio::test]
-async fn requests_that_arrive_together_are_one_batch_and_leave_together() {
+async fn pipelined_requests_and_their_responses_are_batched() {
     let server = Server::start();
     let mut link = RawLink::upgrade(&server).await;
     let before = work(&server).await;
@@ -57,7 +57,7 @@ async fn requests_that_arrive_together_are_one_batch_and_leave_together() {
 }
 
 #[tokio::test]
-async fn changes_of_one_batch_leave_a_subscriber_s_socket_together() {
+async fn events_of_one_batch_share_socket_writes() {
     let server = Server::start();
     let mut watcher = Client::new(&server).await;
     let subscription =

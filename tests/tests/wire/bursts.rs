@@ -22,7 +22,7 @@ async fn register_many(client: &mut Client, count: usize) -> u64 {
 }
 
 #[tokio::test]
-async fn the_end_of_a_large_session_makes_no_reader_slow() {
+async fn expiry_of_a_large_session_does_not_close_readers_as_slow() {
     // Together these events exceed a connection's send queue.
     const USERS: usize = 500;
     const SUBSCRIPTIONS: usize = 24;
@@ -46,7 +46,7 @@ async fn the_end_of_a_large_session_makes_no_reader_slow() {
 }
 
 #[tokio::test]
-async fn what_begins_within_a_burst_has_no_gap() {
+async fn subscription_started_during_a_burst_has_no_gap() {
     const USERS: usize = 3000;
     let server = Server::with(&["--session-grace-ms", "100"]);
     let mut holder = Client::new(&server).await;
@@ -92,7 +92,7 @@ async fn what_begins_within_a_burst_has_no_gap() {
 }
 
 #[tokio::test]
-async fn resumes_that_take_many_turns_complete() {
+async fn resumes_that_scan_a_long_history_complete() {
     const USERS: usize = 4000;
     const SUBSCRIPTIONS: u64 = 50;
     let server = Server::with(&["--threads", "1"]);
@@ -111,7 +111,7 @@ async fn resumes_that_take_many_turns_complete() {
 }
 
 #[tokio::test]
-async fn clients_that_come_at_once_are_heard_though_the_server_is_busy() {
+async fn listen_backlog_holds_a_burst_of_connections() {
     // More connections than a typical listen backlog holds.
     const CLIENTS: usize = 400;
     let server = Server::start();

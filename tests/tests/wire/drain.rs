@@ -21,7 +21,7 @@ async fn drain(server: &Server, over: &str, token: &str) -> http::Response {
 }
 
 #[tokio::test]
-async fn only_an_operator_has_a_server_drained_and_says_over_how_long() {
+async fn drain_requires_an_operator_and_a_valid_duration() {
     let server = Server::with_auth(&config(), &[], &[]);
     assert_eq!(request(&server, "POST", "/drain?over_ms=0", "").await.status, 401);
     assert_eq!(drain(&server, "?over_ms=0", "ann").await.status, 401);
@@ -36,7 +36,7 @@ async fn only_an_operator_has_a_server_drained_and_says_over_how_long() {
 }
 
 #[tokio::test]
-async fn it_takes_nobody_any_more_and_serves_who_is_there_until_it_is_their_turn() {
+async fn draining_server_refuses_new_connections_and_serves_existing_ones() {
     let mut server = Server::with_auth(&config(), &[], &[]);
     let mut ann = Client::new(&server).await;
     ann.call("Hello", json!({ "token": "ann" })).await;

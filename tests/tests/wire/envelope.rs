@@ -7,7 +7,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn a_reply_names_the_request_and_the_server() {
+async fn response_carries_the_request_id_and_the_server_origin() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let reply = client.request_as(42, "GetSequenceNumber", json!({})).await;
@@ -43,7 +43,7 @@ async fn unknown_fields_are_ignored_everywhere() {
 }
 
 #[tokio::test]
-async fn the_payload_may_be_left_out_where_it_would_be_empty() {
+async fn empty_payload_may_be_omitted() {
     let server = Server::start();
     let mut client = Client::anonymous(&server).await;
     let kinds = ["Hello", "GetSequenceNumber", "GetStatus", "Ping"];
@@ -59,7 +59,7 @@ async fn the_payload_may_be_left_out_where_it_would_be_empty() {
 }
 
 #[tokio::test]
-async fn the_order_of_fields_and_white_space_do_not_matter() {
+async fn field_order_and_whitespace_are_ignored() {
     let server = Server::start();
     let mut client = Client::anonymous(&server).await;
     client
@@ -87,7 +87,7 @@ async fn an_unknown_type_is_an_error_with_the_id_if_there_is_one() {
 }
 
 #[tokio::test]
-async fn what_only_servers_say_is_an_unknown_type_from_a_client() {
+async fn server_message_type_from_a_client_is_an_unknown_type() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let replies = [
@@ -115,7 +115,7 @@ async fn what_only_servers_say_is_an_unknown_type_from_a_client() {
 }
 
 #[tokio::test]
-async fn what_is_not_an_object_with_a_type_is_malformed() {
+async fn message_that_is_not_an_object_with_a_type_is_malformed() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let texts = [
@@ -150,7 +150,7 @@ async fn what_is_not_an_object_with_a_type_is_malformed() {
 }
 
 #[tokio::test]
-async fn a_readable_id_is_named_even_without_a_type() {
+async fn error_carries_the_request_id_even_without_a_type() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     client.send_text(r#"{"id":5,"payload":{}}"#).await;
@@ -189,7 +189,7 @@ async fn a_request_without_an_integer_id_is_malformed_and_not_executed() {
 }
 
 #[tokio::test]
-async fn ids_reach_from_one_to_the_largest_exact_integer() {
+async fn request_ids_range_from_one_to_the_largest_safe_integer() {
     let server = Server::start();
     for id in [1, 9_007_199_254_740_991] {
         let mut client = Client::new(&server).await;
@@ -240,7 +240,7 @@ async fn client_ids_use_the_whole_alphabet_up_to_64_characters() {
 }
 
 #[tokio::test]
-async fn a_link_belongs_to_the_client_of_its_first_message() {
+async fn connection_is_bound_to_the_client_id_of_its_first_message() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     client.register("ann", 1).await;
@@ -259,7 +259,7 @@ async fn a_link_belongs_to_the_client_of_its_first_message() {
 }
 
 #[tokio::test]
-async fn a_client_without_an_origin_gets_an_id_for_that_link() {
+async fn client_without_an_origin_is_assigned_an_id() {
     let server = Server::start();
     let mut first = Client::anonymous(&server).await;
     let mut second = Client::anonymous(&server).await;
@@ -276,7 +276,7 @@ async fn a_client_without_an_origin_gets_an_id_for_that_link() {
 }
 
 #[tokio::test]
-async fn an_id_from_the_server_is_the_links_and_may_be_said() {
+async fn assigned_client_id_is_the_only_valid_origin() {
     let server = Server::start();
     let mut client = Client::anonymous(&server).await;
     let welcome = client.call("Hello", json!({})).await;
@@ -296,7 +296,7 @@ async fn an_id_from_the_server_is_the_links_and_may_be_said() {
 }
 
 #[tokio::test]
-async fn requests_sent_at_once_are_all_answered_and_writes_keep_their_order() {
+async fn pipelined_writes_are_all_answered_in_order() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let mut ids = Vec::new();

@@ -61,7 +61,7 @@ async fn only_the_last_part_of_a_snapshot_has_an_id() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_with_its_token_which_is_never_logged() {
+async fn stream_closes_when_its_token_expires_and_the_token_is_not_logged() {
     let issuer = Issuer::new("key");
     let files = [("keys.json", &*keys(&[&issuer]))];
     let server = Server::with_auth("log = \"debug\"\n[auth]\nkeys = \"keys.json\"\n", &files, &[]);

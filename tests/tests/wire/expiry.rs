@@ -28,7 +28,7 @@ async fn drop_marker(server: &Server, watcher: &mut Client, username: &str) {
 }
 
 #[tokio::test]
-async fn registrations_outlive_the_last_link_by_the_grace_period() {
+async fn registrations_outlive_the_last_connection_by_the_grace_period() {
     let server = Server::with(&["--session-grace-ms", "400"]);
     let mut watcher = watcher(&server).await;
     let mut client = Client::new(&server).await;
@@ -50,7 +50,7 @@ async fn registrations_outlive_the_last_link_by_the_grace_period() {
 }
 
 #[tokio::test]
-async fn closing_the_link_with_whatever_code_does_not_disconnect() {
+async fn no_close_code_removes_registrations_before_the_grace_period() {
     let server = Server::with(&["--session-grace-ms", "300"]);
     let mut watcher = watcher(&server).await;
     for (port, code) in (1..).zip([1000, 1001, 3000, 4000, 4100]) {
@@ -66,7 +66,7 @@ async fn closing_the_link_with_whatever_code_does_not_disconnect() {
 }
 
 #[tokio::test]
-async fn disconnecting_ends_a_registration_at_once() {
+async fn disconnect_user_removes_a_registration_immediately() {
     let server = Server::start();
     let mut watcher = watcher(&server).await;
     let mut client = Client::new(&server).await;
@@ -79,7 +79,7 @@ async fn disconnecting_ends_a_registration_at_once() {
 }
 
 #[tokio::test]
-async fn coming_back_in_time_keeps_everything() {
+async fn reconnect_within_the_grace_period_resumes_the_session() {
     let server = Server::with(&["--session-grace-ms", "1000"]);
     let mut watcher = watcher(&server).await;
     let id = random_client_id();
@@ -98,7 +98,7 @@ async fn coming_back_in_time_keeps_everything() {
 }
 
 #[tokio::test]
-async fn any_link_of_the_client_keeps_its_session_alive() {
+async fn any_connection_of_a_client_keeps_its_session_alive() {
     let server = Server::with(&["--session-grace-ms", "1000"]);
     let mut watcher = watcher(&server).await;
     let id = random_client_id();
@@ -119,7 +119,7 @@ async fn any_link_of_the_client_keeps_its_session_alive() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_late_begins_a_new_session() {
+async fn reconnect_after_the_grace_period_starts_a_new_session() {
     let server = Server::with(&["--session-grace-ms", "100"]);
     let mut watcher = watcher(&server).await;
     let id = random_client_id();
@@ -140,7 +140,7 @@ async fn a_client_that_is_late_begins_a_new_session() {
 }
 
 #[tokio::test]
-async fn one_expiry_ends_all_registrations_each_at_its_own_revision() {
+async fn expiry_removes_each_registration_at_its_own_revision() {
     let server = Server::with(&["--session-grace-ms", "100"]);
     let mut watcher = watcher(&server).await;
     let mut client = Client::new(&server).await;
@@ -188,7 +188,7 @@ async fn a_client_without_origin_expires_like_any_other() {
 }
 
 #[tokio::test]
-async fn a_link_that_answers_no_ping_is_gone() {
+async fn connection_that_answers_no_ping_is_closed_with_4003() {
     let server = Server::with(&["--session-grace-ms", "100", "--heartbeat-ms", "200"]);
     let mut watcher = watcher(&server).await;
     let mut dead = RawLink::upgrade(&server).await;
@@ -217,7 +217,7 @@ async fn a_link_that_answers_no_ping_is_gone() {
 }
 
 #[tokio::test]
-async fn a_link_that_answers_pings_lives_however_quiet_it_is() {
+async fn idle_connection_that_answers_pings_stays_open() {
     let server = Server::with(&["--session-grace-ms", "100", "--heartbeat-ms", "200"]);
     let mut watcher = watcher(&server).await;
     let mut quiet = RawLink::upgrade(&server).await;

@@ -131,7 +131,7 @@ async fn status_is_complete_on_an_open_loopback_server_and_for_legacy_tokens() {
 }
 
 #[tokio::test]
-async fn status_counts_are_confidential_elsewhere() {
+async fn status_counts_are_redacted_on_exposed_or_authenticated_servers() {
     let is_redacted =
         |status: &Value| STATUS_FIELDS.iter().all(|field| status.get(field).is_none());
     for server in [

@@ -22,7 +22,7 @@ fn revisions(pushes: &[Value]) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn since_gives_exactly_the_changes_after_it() {
+async fn since_replays_exactly_the_later_changes() {
     let server = Server::start();
     let mut actor = Client::new(&server).await;
     let mut written = vec![actor.register("ann", 1).await];
@@ -45,7 +45,7 @@ async fn since_gives_exactly_the_changes_after_it() {
 }
 
 #[tokio::test]
-async fn a_recovered_push_says_what_it_said_the_first_time() {
+async fn replayed_event_equals_the_original() {
     let server = Server::with(&["--session-grace-ms", "50"]);
     let mut watcher = Client::new(&server).await;
     let start = watcher.call("Subscribe", json!({ "all": true })).await;
@@ -98,7 +98,7 @@ async fn only_matching_changes_are_recovered() {
 }
 
 #[tokio::test]
-async fn what_follows_a_recovery_is_pushed_as_it_happens() {
+async fn resumed_subscription_continues_with_live_events() {
     let server = Server::start();
     let mut actor = Client::new(&server).await;
     let since = actor.register("ann", 1).await;
@@ -111,7 +111,7 @@ async fn what_follows_a_recovery_is_pushed_as_it_happens() {
 }
 
 #[tokio::test]
-async fn changes_beyond_the_count_kept_are_answered_with_the_full_set() {
+async fn resume_beyond_history_changes_returns_a_snapshot() {
     let server = Server::with(&["--history-changes", "10"]);
     let mut actor = Client::new(&server).await;
     let mut written = Vec::new();
@@ -139,7 +139,7 @@ async fn changes_beyond_the_count_kept_are_answered_with_the_full_set() {
 }
 
 #[tokio::test]
-async fn changes_beyond_the_bytes_kept_are_answered_with_the_full_set() {
+async fn resume_beyond_history_bytes_returns_a_snapshot() {
     let server = Server::with(&["--history-bytes", "20000"]);
     let mut actor = Client::new(&server).await;
     let mut written = Vec::new();
@@ -156,7 +156,7 @@ async fn changes_beyond_the_bytes_kept_are_answered_with_the_full_set() {
 }
 
 #[tokio::test]
-async fn a_revision_of_the_future_or_of_another_life_recovers_nothing() {
+async fn resume_from_a_future_revision_or_old_incarnation_returns_a_snapshot() {
     let mut server = Server::start();
     let mut actor = Client::new(&server).await;
     let written = actor.register("ann", 1).await;

@@ -24,7 +24,7 @@ fn sources(response: &Response, directive: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn the_console_comes_with_a_strict_policy() {
+async fn console_is_served_with_a_strict_csp() {
     let server = Server::start();
     let page = get(&server, "/").await;
     assert_eq!(page.status, 200);
@@ -46,7 +46,7 @@ async fn the_console_comes_with_a_strict_policy() {
 }
 
 #[tokio::test]
-async fn the_policy_lets_the_console_connect_to_every_member() {
+async fn csp_lets_the_console_connect_to_advertised_urls() {
     for (url, source) in [
         ("wss://rollcall.example.org/ws", "wss://rollcall.example.org"),
         ("ws://192.0.2.7:7101/ws", "ws://192.0.2.7:7101"),
@@ -60,7 +60,7 @@ async fn the_policy_lets_the_console_connect_to_every_member() {
 }
 
 #[tokio::test]
-async fn the_host_of_a_request_adds_nothing_to_the_policy_but_itself() {
+async fn host_header_cannot_inject_into_the_csp() {
     let server = Server::start();
     let expected: Vec<_> = policy(&get(&server, "/").await).into_iter().map(|it| it.0).collect();
     for host in ["x;script-src-elem", "x;report-uri", "a;sandbox;b", "*", "x,y", "'self'"] {
@@ -76,7 +76,7 @@ async fn the_host_of_a_request_adds_nothing_to_the_policy_but_itself() {
 }
 
 #[tokio::test]
-async fn what_the_console_loads_is_there() {
+async fn all_console_assets_are_served() {
     let server = Server::start();
     let page = get(&server, "/").await.text();
     let mut loaded = 0;
@@ -113,7 +113,7 @@ async fn the_browser_client_is_readable_from_any_origin() {
 }
 
 #[tokio::test]
-async fn health_and_readiness_are_good_on_a_working_server() {
+async fn healthy_server_passes_health_and_readiness_checks() {
     let server = Server::start();
     for path in ["/healthz", "/readyz"] {
         assert_eq!(get(&server, path).await.status, 200, "{path}");
@@ -123,7 +123,7 @@ async fn health_and_readiness_are_good_on_a_working_server() {
 }
 
 #[tokio::test]
-async fn nobody_is_looked_up_where_no_leader_is_heard() {
+async fn http_lookup_without_a_leader_returns_503() {
     let server = Server::with(&["--member", "2=ws://127.0.0.1:2/peer"]);
     let answer = get(&server, "/v1/users/ann").await;
     assert_eq!(answer.status, 503);
@@ -131,7 +131,7 @@ async fn nobody_is_looked_up_where_no_leader_is_heard() {
 }
 
 #[tokio::test]
-async fn metrics_are_prometheus_text_and_move() {
+async fn metrics_are_valid_prometheus_text_without_usernames() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     client.call("Subscribe", json!({ "all": true })).await;
@@ -200,7 +200,7 @@ async fn other_methods_and_paths_are_refused() {
 }
 
 #[tokio::test]
-async fn broken_http_is_answered_with_400_or_not_at_all() {
+async fn malformed_http_gets_a_4xx_or_a_closed_connection() {
     let server = Server::start();
     let long = format!("GET / HTTP/1.1\r\nHost: x\r\nX: {}\r\n\r\n", "x".repeat(2_000_000));
     let many = format!("GET / HTTP/1.1\r\nHost: x\r\n{}\r\n", "X: y\r\n".repeat(100_000));

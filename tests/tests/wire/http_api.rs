@@ -72,7 +72,7 @@ async fn rooms_members_and_sequence_numbers_are_served() {
 }
 
 #[tokio::test]
-async fn a_key_applies_once_across_servers_and_a_failover() {
+async fn idempotency_key_applies_once_across_servers_and_a_failover() {
     let mut cluster = Cluster::start(3).await;
     for id in cluster.running() {
         cluster.takes_part(id).await;

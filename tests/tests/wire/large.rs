@@ -76,7 +76,7 @@ async fn collect_rest(
 }
 
 #[tokio::test]
-async fn a_large_subscription_comes_in_parts_and_is_complete() {
+async fn large_snapshot_arrives_complete_in_parts() {
     let server = Server::start();
     let (_holder, model) = fill(&server).await;
     let mut client = Client::new(&server).await;
@@ -90,7 +90,7 @@ async fn a_large_subscription_comes_in_parts_and_is_complete() {
 }
 
 #[tokio::test]
-async fn a_large_lookup_comes_in_parts_and_is_complete() {
+async fn large_lookup_arrives_complete_in_parts() {
     let server = Server::start();
     let (_holder, model) = fill(&server).await;
     let mut client = Client::new(&server).await;
@@ -107,7 +107,7 @@ async fn a_large_lookup_comes_in_parts_and_is_complete() {
 }
 
 #[tokio::test]
-async fn unknown_names_alone_can_need_parts() {
+async fn large_lookup_of_only_unknown_names_is_complete() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     // 1000 names of 128 bytes fit into a request, and their escaped form must not exceed the response size limit.
@@ -120,7 +120,7 @@ async fn unknown_names_alone_can_need_parts() {
 }
 
 #[tokio::test]
-async fn changes_during_a_large_subscription_are_pushed_once_after_it() {
+async fn changes_during_a_large_snapshot_arrive_once_after_it() {
     let server = Server::start();
     let (mut holder, _) = fill(&server).await;
     let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
@@ -162,7 +162,7 @@ async fn changes_during_a_large_subscription_are_pushed_once_after_it() {
 }
 
 #[tokio::test]
-async fn unsubscribing_in_the_middle_ends_the_pushes_and_not_the_answer() {
+async fn unsubscribe_during_a_snapshot_stops_events_but_not_the_snapshot() {
     let server = Server::start();
     let (mut holder, model) = fill(&server).await;
     let mut client = Client::with_small_buffer(&server).await;
@@ -184,7 +184,7 @@ async fn directory(mut client: Client) -> Directory {
 }
 
 #[tokio::test]
-async fn other_replies_pass_between_the_parts() {
+async fn other_responses_interleave_with_snapshot_parts() {
     let server = Server::start();
     let (_holder, model) = fill(&server).await;
     let mut client = Client::new(&server).await;
@@ -202,7 +202,7 @@ async fn other_replies_pass_between_the_parts() {
 }
 
 #[tokio::test]
-async fn a_large_answer_is_not_slow_reading() {
+async fn unread_large_responses_are_not_buffered_and_do_not_close_the_client() {
     // The responses total twenty times the send queue, and the client reads none until all are pending.
     let server = Server::start();
     let (mut holder, model) = fill(&server).await;

@@ -20,7 +20,7 @@ async fn was_met_once(server: &Server, limit: &str) {
 }
 
 #[tokio::test]
-async fn a_full_directory_refuses_more_until_there_is_room() {
+async fn full_directory_refuses_registrations_until_one_is_removed() {
     let server = Server::with(&["--max-registrations", "3"]);
     let mut client = Client::new(&server).await;
     for name in ["a", "b", "c"] {
@@ -40,7 +40,7 @@ async fn a_full_directory_refuses_more_until_there_is_room() {
 }
 
 #[tokio::test]
-async fn a_link_has_at_most_so_many_subscriptions_as_it_was_told() {
+async fn subscriptions_per_connection_are_limited_as_announced() {
     let server = Server::with(&["--link-subscriptions", "20"]);
     let mut client = Client::new(&server).await;
     let welcome = client.call("Hello", json!({})).await;
@@ -58,7 +58,7 @@ async fn a_link_has_at_most_so_many_subscriptions_as_it_was_told() {
 }
 
 #[tokio::test]
-async fn the_subscriptions_of_a_link_name_a_bounded_number_of_users() {
+async fn subscribed_usernames_per_connection_are_limited() {
     let server = Server::with(&["--link-usernames", "5500"]);
     let mut client = Client::new(&server).await;
     let names = |n: usize| json!({ "usernames": (0..1000).map(|m| format!("{n}-{m}")).collect::<Vec<_>>() });
@@ -77,7 +77,7 @@ async fn the_subscriptions_of_a_link_name_a_bounded_number_of_users() {
 }
 
 #[tokio::test]
-async fn one_user_with_the_most_devices_is_answered_in_parts() {
+async fn lookup_of_a_user_at_the_device_limit_arrives_in_parts() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let welcome = client.call("Hello", json!({})).await;
@@ -113,7 +113,7 @@ async fn one_user_with_the_most_devices_is_answered_in_parts() {
 }
 
 #[tokio::test]
-async fn an_idle_link_costs_little_memory() {
+async fn idle_connection_uses_little_memory() {
     let server = Server::start();
     let mut links = vec![Client::new(&server).await];
     links[0].call("Hello", json!({})).await;

@@ -22,7 +22,7 @@ fn sorted(names: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn an_empty_directory_knows_nobody() {
+async fn lookup_in_an_empty_directory_lists_all_names_as_unknown() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let answer = client.lookup(&["ann", "bob"]).await;
@@ -56,7 +56,7 @@ async fn a_user_is_listed_with_every_device() {
 }
 
 #[tokio::test]
-async fn who_listens_nowhere_has_no_address_and_all_say_since_when_they_are_there() {
+async fn address_is_optional_and_connected_at_ms_survives_updates() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let before = unix_us() / 1000;
@@ -79,7 +79,7 @@ async fn who_listens_nowhere_has_no_address_and_all_say_since_when_they_are_ther
 }
 
 #[tokio::test]
-async fn a_name_given_twice_is_answered_once() {
+async fn duplicate_names_are_returned_once() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     client.register("ann", 1).await;
@@ -89,7 +89,7 @@ async fn a_name_given_twice_is_answered_once() {
 }
 
 #[tokio::test]
-async fn a_thousand_names_are_answered_at_once() {
+async fn lookup_of_1000_names_fits_one_response() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     for n in (0..1000).step_by(10) {
@@ -103,7 +103,7 @@ async fn a_thousand_names_are_answered_at_once() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_seen_on_every_link() {
+async fn acknowledged_write_is_visible_on_other_connections() {
     let server = Server::start();
     let mut writer = Client::new(&server).await;
     let mut reader = Client::new(&server).await;
@@ -118,7 +118,7 @@ async fn what_was_acknowledged_is_seen_on_every_link() {
 }
 
 #[tokio::test]
-async fn the_revision_stands_still_while_nothing_changes() {
+async fn revision_is_unchanged_by_requests_that_change_no_registration() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     client.register("ann", 1).await;
@@ -130,7 +130,7 @@ async fn the_revision_stands_still_while_nothing_changes() {
 }
 
 #[tokio::test]
-async fn all_names_of_an_answer_are_true_at_its_revision() {
+async fn lookup_is_a_consistent_snapshot_at_its_revision() {
     let server = Server::start();
     let mut writer = Client::new(&server).await;
     writer.register("first", 1).await;
@@ -179,7 +179,7 @@ async fn get(server: &Server, path: &str) -> (u16, Value) {
 }
 
 #[tokio::test]
-async fn http_gives_the_same_answer_as_a_link() {
+async fn http_lookup_matches_websocket_lookup() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let phone = json!({ "username": "general/ann", "device": "phone", "meta": { "a": [1] } });
@@ -210,7 +210,7 @@ async fn http_gives_the_same_answer_as_a_link() {
 }
 
 #[tokio::test]
-async fn http_tells_of_a_user_with_very_many_devices() {
+async fn http_lookup_returns_all_500_devices_of_a_user() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let meta = json!({ "k": "x".repeat(1000) });

@@ -30,7 +30,7 @@ async fn next(client: &mut Client) -> (Value, Value) {
 }
 
 #[tokio::test]
-async fn a_room_hears_what_is_said_in_one_order_with_who_comes_and_goes() {
+async fn room_messages_are_ordered_with_presence_events() {
     let server = Server::start();
     let (mut ann, mut bob) = (Client::new(&server).await, Client::new(&server).await);
     let here = ann.register("general/ann", 1).await;
@@ -67,7 +67,7 @@ async fn a_room_hears_what_is_said_in_one_order_with_who_comes_and_goes() {
 }
 
 #[tokio::test]
-async fn what_is_said_to_one_is_heard_by_whom_it_was_meant_for() {
+async fn direct_message_reaches_only_the_names_owner_at_send_time() {
     let server = Server::start();
     let (mut ann, mut bob, mut eve) =
         (Client::new(&server).await, Client::new(&server).await, Client::new(&server).await);
@@ -97,7 +97,7 @@ async fn what_is_said_to_one_is_heard_by_whom_it_was_meant_for() {
 }
 
 #[tokio::test]
-async fn who_comes_later_gets_the_last_ones_and_who_comes_back_what_he_missed() {
+async fn new_subscriber_gets_recent_messages_and_resume_gets_missed_ones() {
     let server = Server::start();
     let mut ann = Client::new(&server).await;
     ann.register("general/ann", 1).await;
@@ -122,7 +122,7 @@ async fn who_comes_later_gets_the_last_ones_and_who_comes_back_what_he_missed() 
 }
 
 #[tokio::test]
-async fn a_loud_room_keeps_a_mebibyte_and_says_what_is_lost() {
+async fn busy_room_retains_one_mib_and_reports_lost_messages() {
     let server = Server::start();
     let mut ann = Client::new(&server).await;
     let since = ann.register("loud/ann", 1).await;
@@ -152,7 +152,7 @@ async fn a_loud_room_keeps_a_mebibyte_and_says_what_is_lost() {
 }
 
 #[tokio::test]
-async fn who_reads_slowly_gets_it_later_as_long_as_it_is_kept() {
+async fn slow_reader_catches_up_from_retained_messages() {
     let server = Server::start();
     let mut slow = Client::with_small_buffer(&server).await;
     slow.call("Subscribe", json!({ "prefix": "loud/", "messages": 0 })).await;
@@ -170,7 +170,7 @@ async fn who_reads_slowly_gets_it_later_as_long_as_it_is_kept() {
 }
 
 #[tokio::test]
-async fn what_can_not_be_said_is_refused_and_nothing_is_heard() {
+async fn invalid_or_rate_limited_messages_are_refused_and_not_delivered() {
     let server = Server::with(&["--session-messages-s", "10"]);
     let (mut ann, mut bob) = (Client::new(&server).await, Client::new(&server).await);
     ann.register("ann", 1).await;
@@ -227,7 +227,7 @@ async fn what_can_not_be_said_is_refused_and_nothing_is_heard() {
 }
 
 #[tokio::test]
-async fn many_subscriptions_that_fall_behind_get_all_of_it_once_and_in_order() {
+async fn lagging_subscriptions_receive_every_event_once_and_in_order() {
     let server = Server::start();
     let mut listener = Client::anonymous(&server).await;
     let mut numbers = Vec::new();
@@ -261,7 +261,7 @@ async fn many_subscriptions_that_fall_behind_get_all_of_it_once_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_session_says_as_much_on_several_links_as_on_one() {
+async fn message_rate_limit_is_shared_by_a_sessions_connections() {
     // A low rate, so that sequential requests exhaust the burst on a slow machine too.
     let server = Server::with(&["--session-messages-s", "3"]);
     let mut one = Client::new(&server).await;
@@ -283,7 +283,7 @@ async fn a_session_says_as_much_on_several_links_as_on_one() {
 }
 
 #[tokio::test]
-async fn what_is_old_is_forgotten_though_nothing_happens_and_other_rooms_lack_nothing() {
+async fn old_messages_expire_when_idle_without_a_gap_in_other_rooms() {
     let server = Server::with(&["--message-age-s", "1"]);
     let mut ann = Client::new(&server).await;
     let since = ann.register("ann", 1).await;
@@ -303,7 +303,7 @@ async fn what_is_old_is_forgotten_though_nothing_happens_and_other_rooms_lack_no
 }
 
 #[tokio::test]
-async fn the_newest_are_kept_that_have_room() {
+async fn message_bytes_limit_evicts_the_oldest_messages() {
     let server = Server::with(&["--message-bytes", "8192"]);
     let mut ann = Client::new(&server).await;
     ann.register("ann", 1).await;

@@ -48,7 +48,7 @@ async fn requests_are_counted_by_type_and_outcome_and_timed() {
 }
 
 #[tokio::test]
-async fn the_directory_and_its_audience_are_measured() {
+async fn metrics_count_registrations_subscriptions_and_events() {
     let server = Server::start();
     let mut watcher = Client::new(&server).await;
     let mut actor = Client::new(&server).await;
@@ -79,7 +79,7 @@ async fn the_directory_and_its_audience_are_measured() {
 }
 
 #[tokio::test]
-async fn a_link_that_ends_is_not_counted_any_more() {
+async fn closed_connection_is_removed_from_the_gauges() {
     let server = Server::start();
     let mut stays = Client::new(&server).await;
     let mut leaves = Client::new(&server).await;
@@ -97,7 +97,7 @@ async fn a_link_that_ends_is_not_counted_any_more() {
 }
 
 #[tokio::test]
-async fn limits_and_what_the_process_takes_are_told() {
+async fn metrics_report_limits_and_process_resources() {
     let server = Server::with(&["--max-connections=7", "--max-registrations=9"]);
     let mut client = Client::new(&server).await;
     client.register("ann", 1).await;

@@ -23,7 +23,7 @@ async fn shown(server: &Server, path: &str, token: &str) -> u16 {
 }
 
 #[tokio::test]
-async fn with_tokens_only_operators_read_what_is_theirs() {
+async fn operator_endpoints_require_an_admin_token() {
     let server = Server::with_auth(&admins(), &[], &[]);
     for path in ["/metrics", "/backup"] {
         let refused = get(&server, path).await;
@@ -44,7 +44,7 @@ async fn with_tokens_only_operators_read_what_is_theirs() {
 
 /// Neither `--open-to-all` nor a loopback address grants operator access.
 #[tokio::test]
-async fn who_lets_everybody_in_keeps_what_is_an_operators() {
+async fn open_server_still_protects_operator_endpoints() {
     for server in [Server::on_all_interfaces(&["--open-to-all"]), Server::start()] {
         let refused = get(&server, "/metrics").await;
         assert_eq!(refused.status, 401);
@@ -67,7 +67,7 @@ async fn who_lets_everybody_in_keeps_what_is_an_operators() {
 
 /// DNS rebinding lets a web page point its own host name at this machine.
 #[tokio::test]
-async fn a_page_under_a_name_of_its_own_reads_nothing() {
+async fn request_with_a_foreign_host_header_is_refused() {
     let inside: SocketAddr = ([127, 0, 0, 1], free_port()).into();
     let flags = ["--listen-inside", &inside.to_string()];
     let server = Server::advertised("wss://rollcall.example/ws", &flags);
@@ -94,7 +94,7 @@ async fn a_page_under_a_name_of_its_own_reads_nothing() {
 }
 
 #[tokio::test]
-async fn other_servers_and_operators_can_have_an_address_of_their_own() {
+async fn listen_inside_serves_peers_and_metrics_on_a_separate_address() {
     let inside = free_port();
     let server = Server::with(&["--listen-inside", &format!("127.0.0.1:{inside}")]);
     let ask = async |port: u16, path: &str| {
@@ -109,7 +109,7 @@ async fn other_servers_and_operators_can_have_an_address_of_their_own() {
 }
 
 #[tokio::test]
-async fn an_operator_ends_a_session_for_good() {
+async fn end_session_closes_the_connection_and_removes_registrations() {
     let server = Server::with_auth(&admins(), &[], &[]);
     let sign_in = async |token: &str| {
         let mut client = Client::new(&server).await;
@@ -131,7 +131,7 @@ async fn an_operator_ends_a_session_for_good() {
 }
 
 #[tokio::test]
-async fn the_log_says_who_did_something_as_an_operator_and_who_could_not() {
+async fn operator_actions_and_refusals_are_logged_with_the_caller() {
     let server = Server::with_auth(&admins(), &[], &["--trust-proxy", "127.0.0.0/8"]);
     let through_proxy = "X-Forwarded-For: 203.0.113.7\r\n";
     let shown = format!("{through_proxy}Authorization: Bearer ops\r\n");
@@ -144,7 +144,7 @@ async fn the_log_says_who_did_something_as_an_operator_and_who_could_not() {
 }
 
 #[tokio::test]
-async fn whoever_runs_a_server_has_its_key() {
+async fn operator_key_in_the_data_directory_grants_admin() {
     let server = Server::keeping(Keeps::OnDisk, &[]);
     let file = server.data_dir().join("operator-key");
     let key = std::fs::read_to_string(&file).expect("it is there from the start");

@@ -18,7 +18,7 @@ async fn signed_in(server: &Server, token: &str) -> Client {
 }
 
 #[tokio::test]
-async fn a_held_name_is_refused_to_others_also_within_the_grace() {
+async fn registered_name_stays_taken_during_the_grace_period() {
     let server = Server::with(&["--session-grace-ms", "800"]);
     let mut owner = Client::new(&server).await;
     let mut other = Client::new(&server).await;
@@ -39,7 +39,7 @@ async fn a_held_name_is_refused_to_others_also_within_the_grace() {
 }
 
 #[tokio::test]
-async fn what_is_not_yours_you_cannot_end() {
+async fn only_the_owner_can_remove_a_registration() {
     let server = Server::start();
     let mut owner = Client::new(&server).await;
     let mut other = Client::new(&server).await;
@@ -105,7 +105,7 @@ async fn the_same_principal_takes_over_at_once() {
 }
 
 #[tokio::test]
-async fn a_takeover_of_an_equal_address_is_a_change_nevertheless() {
+async fn takeover_with_an_identical_address_is_still_an_update() {
     let server = Server::with_tokens(TOKENS, &["--session-grace-ms", "100"]);
     let mut watcher = signed_in(&server, "bob-secret").await;
     watcher.call("Subscribe", json!({ "all": true })).await;
@@ -127,7 +127,7 @@ async fn a_takeover_of_an_equal_address_is_a_change_nevertheless() {
 }
 
 #[tokio::test]
-async fn every_link_of_the_old_session_hears_of_a_takeover_and_nobody_else() {
+async fn takeover_notifies_exactly_the_old_sessions_connections() {
     let server = Server::with_tokens(TOKENS, &[]);
     let id = random_client_id();
     let mut old = [Client::with_id(&server, &id).await, Client::with_id(&server, &id).await];
@@ -172,7 +172,7 @@ async fn a_client_id_belongs_to_the_principal_that_used_it_first() {
 }
 
 #[tokio::test]
-async fn without_tokens_no_takeover_arises() {
+async fn takeover_is_impossible_without_tokens() {
     let server = Server::start();
     let mut first = Client::anonymous(&server).await;
     let mut second = Client::anonymous(&server).await;

@@ -21,7 +21,7 @@ fn connect(port: u16, meta: Option<Value>) -> Value {
 }
 
 #[tokio::test]
-async fn a_push_has_all_the_fields_of_the_contract_and_no_id() {
+async fn presence_event_has_the_documented_fields_and_no_id() {
     let server = Server::start();
     let (mut watcher, subscription) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
@@ -55,7 +55,7 @@ async fn a_push_has_all_the_fields_of_the_contract_and_no_id() {
 }
 
 #[tokio::test]
-async fn replies_to_writes_name_user_device_and_revision() {
+async fn write_response_has_username_device_and_revision() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let connected = client.call("ConnectUser", connect(1, None)).await;
@@ -69,7 +69,7 @@ async fn replies_to_writes_name_user_device_and_revision() {
 }
 
 #[tokio::test]
-async fn an_equal_registration_changes_nothing_and_pushes_nothing() {
+async fn identical_registration_causes_no_event() {
     let server = Server::start();
     let (mut watcher, subscription) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
@@ -87,7 +87,7 @@ async fn an_equal_registration_changes_nothing_and_pushes_nothing() {
 }
 
 #[tokio::test]
-async fn an_address_is_the_same_however_it_is_spelt() {
+async fn equivalent_ipv6_spellings_cause_no_update() {
     let server = Server::start();
     let (mut watcher, subscription) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
@@ -103,7 +103,7 @@ async fn an_address_is_the_same_however_it_is_spelt() {
 }
 
 #[tokio::test]
-async fn each_part_of_a_registration_can_be_what_changed() {
+async fn changing_any_registration_field_causes_an_update() {
     let server = Server::start();
     let (mut watcher, _) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
@@ -133,7 +133,7 @@ async fn each_part_of_a_registration_can_be_what_changed() {
 }
 
 #[tokio::test]
-async fn online_tells_whether_another_device_is_left() {
+async fn online_field_shows_whether_another_device_remains() {
     let server = Server::start();
     let (mut watcher, _) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
@@ -151,7 +151,7 @@ async fn online_tells_whether_another_device_is_left() {
 }
 
 #[tokio::test]
-async fn refused_writes_push_nothing() {
+async fn refused_writes_cause_no_event() {
     let server = Server::start();
     let (mut watcher, subscription) = watch_all(&server).await;
     let mut actor = Client::new(&server).await;
@@ -166,7 +166,7 @@ async fn refused_writes_push_nothing() {
 }
 
 #[tokio::test]
-async fn whoever_acts_sees_its_own_changes_too() {
+async fn subscriber_receives_its_own_changes() {
     let server = Server::start();
     let (mut client, _) = watch_all(&server).await;
     let written = client.register("ann", 1).await;
@@ -174,7 +174,7 @@ async fn whoever_acts_sees_its_own_changes_too() {
 }
 
 #[tokio::test]
-async fn pushes_keep_the_order_of_revisions_and_replies_agree_with_them() {
+async fn events_arrive_in_revision_order_and_match_the_responses() {
     let server = Server::start();
     let (mut watcher, _) = watch_all(&server).await;
     let mut writers = Vec::new();

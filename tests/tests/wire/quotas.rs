@@ -31,7 +31,7 @@ pub(crate) async fn ask(link: &mut RawLink, id: u64, kind: &str, payload: Value)
 }
 
 #[tokio::test]
-async fn a_trusted_proxy_says_who_connects_and_nobody_else_does() {
+async fn x_forwarded_for_is_honoured_only_from_a_trusted_proxy() {
     let (trusting, other) = (Server::with(&TRUST), Server::start());
     for (server, seen) in [(&trusting, "203.0.113.7"), (&other, "127.0.0.1")] {
         let mut link = link(server, "198.51.100.1, 203.0.113.7").await;
@@ -41,7 +41,7 @@ async fn a_trusted_proxy_says_who_connects_and_nobody_else_does() {
 }
 
 #[tokio::test]
-async fn one_address_leaves_links_for_others() {
+async fn connections_are_limited_per_address() {
     let server = Server::with(&[&TRUST[..], &["--address-connections", "3"]].concat());
     let mut links = Vec::new();
     for _ in 0..3 {
@@ -57,7 +57,7 @@ async fn one_address_leaves_links_for_others() {
 
 /// A client in a trusted proxy network is limited like any other unless it forwards for a remote address.
 #[tokio::test]
-async fn a_client_among_the_trusted_proxies_is_counted_too() {
+async fn direct_client_in_a_trusted_proxy_network_is_limited() {
     let flags = ["--open-to-all", "--trust-proxy=0.0.0.0/0", "--address-connections=1"];
     let server = Server::on_all_interfaces(&[&flags[..], &["--first-message-ms=500"]].concat());
     // Use a non-loopback address, because loopback is exempt from limits.
@@ -79,7 +79,7 @@ fn own_address() -> IpAddr {
 }
 
 #[tokio::test]
-async fn who_asks_too_much_is_told_when_to_ask_again() {
+async fn rate_limited_request_succeeds_after_retry_after_ms() {
     let server = Server::with(&[&TRUST[..], &["--link-requests-s", "10"]].concat());
     let mut greedy = link(&server, "203.0.113.7").await;
     let (mut served, mut refused) = (0, None);
@@ -118,7 +118,7 @@ async fn pings_count_as_requests() {
 }
 
 #[tokio::test]
-async fn fragments_with_nothing_in_them_count_by_their_size() {
+async fn empty_fragments_count_towards_the_rate_limit_by_size() {
     // The burst allowance is 50 KiB, for complete messages and for one endless message alike.
     let whole = fragmented(r#"{"type":"Ping","id":1}"#, 1_500).repeat(10);
     let endless =
@@ -137,7 +137,7 @@ async fn fragments_with_nothing_in_them_count_by_their_size() {
 }
 
 #[tokio::test]
-async fn who_asks_too_much_over_http_is_told_too() {
+async fn http_rate_limit_returns_429_with_retry_after() {
     let server = Server::with(&[&TRUST[..], &["--address-requests-s", "1"]].concat());
     let get =
         async |path: &str, address: &str| http::request(&server, "GET", path, &of(address)).await;
@@ -166,7 +166,7 @@ async fn who_asks_too_much_over_http_is_told_too() {
 }
 
 #[tokio::test]
-async fn one_address_leaves_registrations_for_others() {
+async fn one_address_cannot_fill_the_directory() {
     let server = Server::with(&[&TRUST[..], &["--max-registrations", "100"]].concat());
     let connect = |name: u64| json!({ "username": format!("user-{name}"), "ip": "::1", "port": 1 });
     let mut greedy = link(&server, "203.0.113.7").await;
@@ -188,7 +188,7 @@ async fn one_address_leaves_registrations_for_others() {
 
 /// The limit applies across all sessions of a subject.
 #[tokio::test]
-async fn one_subject_leaves_registrations_for_others() {
+async fn registrations_are_limited_per_subject() {
     let config = format!("[auth]\n{}", table(&[("a", "ann"), ("b", "bob")]));
     let server = Server::with_auth(&config, &[], &["--subject-registrations", "3"]);
     let connect = |device: u64| json!({ "username": "ann", "device": device.to_string(), "ip": "::1", "port": 1 });
@@ -206,7 +206,7 @@ async fn one_subject_leaves_registrations_for_others() {
 }
 
 #[tokio::test]
-async fn guesses_are_looked_at_only_so_often() {
+async fn failed_authentication_is_rate_limited_per_address() {
     let issuer = Issuer::new("k");
     let config = format!("[auth]\nkeys = \"keys.json\"\n{}", table(&[("t", "ann")]));
     let flags = [&TRUST[..], &["--refused-tokens-s", "2"]].concat();

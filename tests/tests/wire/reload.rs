@@ -15,7 +15,7 @@ fn config(keys: &str, origin: &str, log: &str) -> String {
 }
 
 #[tokio::test]
-async fn keys_origins_and_the_log_level_are_read_again_and_links_go_on() {
+async fn reload_applies_keys_origins_and_log_level_and_keeps_connections() {
     let [old, new] = ["old", "new"].map(Issuer::new);
     let files = [("old.json", keys(&[&old])), ("both.json", keys(&[&old, &new]))];
     let files = files.each_ref().map(|(name, text)| (*name, text.as_str()));

@@ -19,7 +19,7 @@ async fn next_number(server: &Server) -> u64 {
 }
 
 #[tokio::test]
-async fn a_retry_on_the_same_link_gets_the_first_outcome() {
+async fn retry_on_the_same_connection_returns_the_first_result() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let kinds = [
@@ -39,7 +39,7 @@ async fn a_retry_on_the_same_link_gets_the_first_outcome() {
 }
 
 #[tokio::test]
-async fn copies_sent_at_once_are_applied_once() {
+async fn pipelined_duplicates_are_applied_once() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     for _ in 0..20 {
@@ -53,7 +53,7 @@ async fn copies_sent_at_once_are_applied_once() {
 }
 
 #[tokio::test]
-async fn a_retry_on_another_link_gets_the_first_outcome() {
+async fn retry_on_another_connection_returns_the_first_result() {
     let server = Server::start();
     let id = random_client_id();
     let mut first = Client::with_id(&server, &id).await;
@@ -69,7 +69,7 @@ async fn a_retry_on_another_link_gets_the_first_outcome() {
 }
 
 #[tokio::test]
-async fn copies_on_two_links_at_once_are_applied_once() {
+async fn concurrent_duplicates_on_two_connections_are_applied_once() {
     let server = Server::start();
     let id = random_client_id();
     let mut first = Client::with_id(&server, &id).await;
@@ -84,7 +84,7 @@ async fn copies_on_two_links_at_once_are_applied_once() {
 }
 
 #[tokio::test]
-async fn the_first_outcome_stands_whatever_happened_since() {
+async fn retry_returns_the_first_result_despite_later_writes() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let connected = client.call_as(1, "ConnectUser", connect("ann", 1)).await;
@@ -98,7 +98,7 @@ async fn the_first_outcome_stands_whatever_happened_since() {
 }
 
 #[tokio::test]
-async fn refusals_are_outcomes_too() {
+async fn retry_of_a_refused_write_returns_the_same_error() {
     let server = Server::start();
     let mut holder = Client::new(&server).await;
     let mut client = Client::new(&server).await;
@@ -121,7 +121,7 @@ async fn refusals_are_outcomes_too() {
 }
 
 #[tokio::test]
-async fn an_outcome_is_repeated_after_the_session_ended() {
+async fn retry_returns_the_first_result_after_the_session_expired() {
     let server = Server::with(&["--session-grace-ms", "100"]);
     let mut watcher = Client::new(&server).await;
     watcher.call("Subscribe", json!({ "all": true })).await;
@@ -206,7 +206,7 @@ async fn writes_within_the_window_may_arrive_out_of_order() {
 }
 
 #[tokio::test]
-async fn sessions_do_not_share_their_ids() {
+async fn request_ids_are_scoped_to_their_session() {
     let server = Server::start();
     let mut first = Client::new(&server).await;
     let mut second = Client::new(&server).await;

@@ -24,7 +24,7 @@ fn connect(username: &str) -> Value {
 }
 
 #[tokio::test]
-async fn who_has_no_other_rights_is_himself_and_sees_rooms() {
+async fn default_permissions_allow_own_name_lookups_and_room_subscriptions() {
     let server = Server::with_auth(&table(""), &[], &[]);
     let (mut ann, rights) = signed_in(&server).await;
     let expected = json!({ "register": ["{sub}", "*/{sub}"], "look_up": ["*"], "watch": ["*/*"],
@@ -49,7 +49,7 @@ async fn who_has_no_other_rights_is_himself_and_sees_rooms() {
 }
 
 #[tokio::test]
-async fn rights_are_as_narrow_as_they_are_written() {
+async fn explicit_permissions_replace_the_defaults() {
     let rights = r#", rights = { register = [], look_up = ["team-*"], watch = ["team-*"], numbers = false }"#;
     let server = Server::with_auth(&table(rights), &[], &[]);
     let (mut ann, _) = signed_in(&server).await;
@@ -63,7 +63,7 @@ async fn rights_are_as_narrow_as_they_are_written() {
 }
 
 #[tokio::test]
-async fn who_speaks_and_who_listens_needs_a_right_to_those_names() {
+async fn sending_and_receiving_messages_require_permission_for_the_names() {
     let rights =
         r#", rights = { register = ["a/ann"], look_up = ["a/*", "b/*"], watch = ["a/*"] }"#;
     let server = Server::with_auth(&table(rights), &[], &[]);
@@ -84,7 +84,7 @@ async fn who_speaks_and_who_listens_needs_a_right_to_those_names() {
 }
 
 #[tokio::test]
-async fn a_lookup_over_http_needs_the_same_token_and_right() {
+async fn http_lookup_requires_a_token_with_look_up_permission() {
     let rights = r#", rights = { look_up = ["team-*"] }"#;
     let server = Server::with_auth(&table(rights), &[], &[]);
     let (mut ann, _) = signed_in(&server).await;
@@ -104,7 +104,7 @@ async fn a_lookup_over_http_needs_the_same_token_and_right() {
 }
 
 #[tokio::test]
-async fn a_subscription_that_loses_its_right_ends_its_link() {
+async fn subscription_that_loses_its_permission_closes_with_4004() {
     let server = Server::with_auth(&table(", rights = { watch = [\"*\"] }"), &[], &[]);
     let (mut watcher, _) = signed_in(&server).await;
     let (mut other, _) = signed_in(&server).await;
@@ -117,7 +117,7 @@ async fn a_subscription_that_loses_its_right_ends_its_link() {
 }
 
 #[tokio::test]
-async fn who_needs_no_token_may_all_but_what_is_an_operators() {
+async fn open_server_grants_every_permission_except_admin() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let rights = client.call("Hello", json!({})).await["rights"].clone();
@@ -132,7 +132,7 @@ async fn who_needs_no_token_may_all_but_what_is_an_operators() {
 }
 
 #[tokio::test]
-async fn a_name_has_no_hidden_characters() {
+async fn name_with_invisible_characters_is_refused() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     for hidden in ["an\u{200b}n", "\u{202e}nna", "ann\u{ad}", "an\u{200d}n", "ann\u{fe0f}"] {

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 use rollcall_tests::{http::get, schema::check_answer, server::Server, wire::Client};
 
 #[test]
-fn the_files_are_made_from_the_table_of_messages() {
+fn schema_files_match_the_message_definitions() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/schema");
     for (name, content) in rollcall_shared::documents::all() {
         let found = fs::read_to_string(folder.join(name)).unwrap_or_default();
@@ -16,7 +16,7 @@ fn the_files_are_made_from_the_table_of_messages() {
 }
 
 #[tokio::test]
-async fn what_is_said_over_http_is_as_described() {
+async fn http_responses_match_their_schemas() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     client.register("ann", 1).await;

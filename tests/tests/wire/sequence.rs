@@ -12,7 +12,7 @@ async fn take(client: &mut Client, count: u64) -> u64 {
 }
 
 #[tokio::test]
-async fn they_start_at_one_and_leave_no_gap() {
+async fn numbers_start_at_one_and_have_no_gaps() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     assert_eq!(
@@ -28,7 +28,7 @@ async fn they_start_at_one_and_leave_no_gap() {
 }
 
 #[tokio::test]
-async fn they_are_one_order_for_all_clients() {
+async fn all_clients_share_one_sequence() {
     let server = Server::start();
     let mut first = Client::new(&server).await;
     let mut second = Client::anonymous(&server).await;
@@ -39,7 +39,7 @@ async fn they_are_one_order_for_all_clients() {
 }
 
 #[tokio::test]
-async fn concurrent_clients_share_them_without_overlap_or_gap() {
+async fn concurrent_clients_get_numbers_without_overlap_or_gap() {
     let server = Server::start();
     let mut clients = Vec::new();
     for _ in 0..8 {

@@ -4,7 +4,7 @@ use rollcall_tests::{random_client_id, server::Server, wire::Client};
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn welcome_says_everything_a_client_needs() {
+async fn welcome_has_all_fields_with_their_defaults() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let welcome = client.call("Hello", json!({})).await;
@@ -25,7 +25,7 @@ async fn welcome_says_everything_a_client_needs() {
 }
 
 #[tokio::test]
-async fn welcome_states_what_was_configured() {
+async fn welcome_reports_the_configured_settings() {
     let url = "wss://rollcall.example.org/ws";
     let server = Server::advertised(url, &["--session-grace-ms", "4321", "--heartbeat-ms", "1234"]);
     let mut client = Client::new(&server).await;
@@ -56,7 +56,7 @@ async fn status_describes_the_server_and_the_cluster() {
 }
 
 #[tokio::test]
-async fn a_server_is_what_its_id_says() {
+async fn server_reports_its_configured_id() {
     let server = Server::numbered(7);
     // The test client checks that every message has the origin `server/7`.
     let mut client = Client::new(&server).await;
@@ -84,7 +84,7 @@ async fn hello_is_optional_and_may_be_repeated() {
 }
 
 #[tokio::test]
-async fn a_session_is_resumed_by_its_name() {
+async fn hello_with_the_session_number_resumes_the_session() {
     let server = Server::start();
     let id = random_client_id();
     let mut client = Client::with_id(&server, &id).await;
@@ -103,7 +103,7 @@ async fn a_session_is_resumed_by_its_name() {
 }
 
 #[tokio::test]
-async fn without_its_name_a_session_is_not_resumed_but_stands() {
+async fn hello_without_the_session_number_keeps_registrations_unresumed() {
     let server = Server::start();
     let id = random_client_id();
     let mut client = Client::with_id(&server, &id).await;
@@ -122,7 +122,7 @@ async fn without_its_name_a_session_is_not_resumed_but_stands() {
 }
 
 #[tokio::test]
-async fn a_restarted_server_is_another_cluster_and_resumes_nothing() {
+async fn restarted_in_memory_server_has_a_new_cluster_id_and_no_sessions() {
     let mut server = Server::start();
     let id = random_client_id();
     let mut client = Client::with_id(&server, &id).await;
@@ -140,7 +140,7 @@ async fn a_restarted_server_is_another_cluster_and_resumes_nothing() {
 }
 
 #[tokio::test]
-async fn links_of_one_client_share_its_registrations() {
+async fn connections_of_one_client_share_its_registrations() {
     let server = Server::start();
     let id = random_client_id();
     let mut first = Client::with_id(&server, &id).await;
@@ -153,7 +153,7 @@ async fn links_of_one_client_share_its_registrations() {
 }
 
 #[tokio::test]
-async fn a_session_number_is_as_opaque_as_it_came() {
+async fn session_numbers_ids_and_revisions_are_safe_javascript_integers() {
     let server = Server::start();
     let mut client = Client::new(&server).await;
     let welcome = client.call("Hello", json!({})).await;

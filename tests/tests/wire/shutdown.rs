@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
 #[tokio::test]
-async fn every_link_hears_that_the_server_goes_away() {
+async fn shutdown_sends_going_away_on_every_connection() {
     let mut server = Server::start();
     let mut busy = Client::new(&server).await;
     busy.register("ann", 1).await;
@@ -30,7 +30,7 @@ async fn every_link_hears_that_the_server_goes_away() {
 }
 
 #[tokio::test]
-async fn a_link_in_the_middle_of_work_hears_it_too() {
+async fn shutdown_sends_going_away_despite_requests_in_flight() {
     let mut server = Server::start();
     let mut client = Client::new(&server).await;
     client.call("Subscribe", json!({ "all": true })).await;
@@ -50,7 +50,7 @@ async fn a_link_in_the_middle_of_work_hears_it_too() {
 }
 
 #[tokio::test]
-async fn clients_that_do_not_take_part_do_not_hold_it_up() {
+async fn unresponsive_clients_do_not_block_shutdown() {
     let mut server = Server::start();
     let _half = RawLink::connect(&server).await;
     let mut deaf = RawLink::upgrade(&server).await;
@@ -68,7 +68,7 @@ async fn clients_that_do_not_take_part_do_not_hold_it_up() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_asked_to_end_is_not_ready_and_serves_on_for_a_moment() {
+async fn server_is_not_ready_but_keeps_serving_during_the_shutdown_notice() {
     let server = Server::with(&["--shutdown-notice-ms", "600000"]);
     let mut client = Client::new(&server).await;
     client.call("Ping", json!({})).await;
@@ -84,7 +84,7 @@ async fn a_server_that_is_asked_to_end_is_not_ready_and_serves_on_for_a_moment()
 }
 
 #[tokio::test]
-async fn a_killed_server_is_back_on_its_port_at_once() {
+async fn killed_server_restarts_on_the_same_port_immediately() {
     let mut server = Server::start();
     let mut clients = Vec::new();
     for _ in 0..5 {

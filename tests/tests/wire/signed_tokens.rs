@@ -37,7 +37,7 @@ async fn hello(server: &Server, token: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_token_is_good_as_it_should_be() {
+async fn valid_tokens_are_accepted() {
     let issuer = Issuer::new("k1");
     let server = server(&issuer);
     for changes in [
@@ -56,7 +56,7 @@ async fn a_token_is_good_as_it_should_be() {
 
 /// Keycloak publishes an encryption key, and other providers publish keys with unsupported curves or algorithms.
 #[tokio::test]
-async fn keys_for_other_purposes_stand_in_nobodys_way() {
+async fn unsupported_keys_in_the_key_set_are_ignored() {
     let issuer = Issuer::new("k1");
     let all = [
         issuer.public(),
@@ -70,7 +70,7 @@ async fn keys_for_other_purposes_stand_in_nobodys_way() {
 }
 
 #[tokio::test]
-async fn whatever_is_wrong_with_a_token_it_opens_nothing() {
+async fn invalid_tokens_are_refused_and_not_logged() {
     let issuer = Issuer::new("k1");
     let server = server(&issuer);
     let good = issuer.sign(&claims());
@@ -135,7 +135,7 @@ async fn whatever_is_wrong_with_a_token_it_opens_nothing() {
 }
 
 #[tokio::test]
-async fn a_copied_client_id_opens_nothing() {
+async fn client_id_of_another_subject_is_forbidden() {
     let issuer = Issuer::new("k1");
     let server = server(&issuer);
     let mut ann = Client::new(&server).await;
@@ -149,7 +149,7 @@ async fn a_copied_client_id_opens_nothing() {
 }
 
 #[tokio::test]
-async fn a_link_ends_with_its_token_unless_that_is_renewed() {
+async fn connection_closes_when_its_token_expires_unless_renewed() {
     let issuer = Issuer::new("k1");
     let server = server(&issuer);
     let token = |seconds: u64| issuer.sign(&with(json!({ "exp": now() + seconds })));
@@ -167,7 +167,7 @@ async fn a_link_ends_with_its_token_unless_that_is_renewed() {
 }
 
 #[tokio::test]
-async fn keys_are_followed_and_whose_key_is_gone_has_to_go() {
+async fn key_file_change_closes_connections_whose_key_was_removed() {
     let (old, new) = (Issuer::new("old"), Issuer::new("new"));
     let server = server(&old);
     let mut client = Client::new(&server).await;
@@ -186,7 +186,7 @@ async fn keys_are_followed_and_whose_key_is_gone_has_to_go() {
 }
 
 #[tokio::test]
-async fn sighup_ends_only_links_whose_token_was_taken_back() {
+async fn reload_closes_only_connections_whose_token_was_removed() {
     let server = Server::with_tokens(&[("one", "ann"), ("two", "bob")], &[]);
     let (mut ann, mut bob) = (Client::new(&server).await, Client::new(&server).await);
     ann.call("Hello", json!({ "token": "one" })).await;

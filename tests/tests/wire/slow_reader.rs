@@ -30,7 +30,7 @@ async fn sluggish(server: &Server) -> Client {
 }
 
 #[tokio::test]
-async fn a_slow_reader_is_closed_and_others_notice_nothing() {
+async fn slow_reader_is_closed_without_affecting_other_clients() {
     let server = Server::start();
     let mut slow = sluggish(&server).await;
     let mut writer = Client::new(&server).await;
@@ -70,7 +70,7 @@ async fn a_slow_reader_is_closed_and_others_notice_nothing() {
 }
 
 #[tokio::test]
-async fn a_link_that_never_reads_again_is_dropped_all_the_same() {
+async fn connection_that_never_reads_again_is_dropped() {
     let server = Server::with(&["--session-grace-ms", "100"]);
     let slow = sluggish(&server).await;
     let mut writer = Client::new(&server).await;
@@ -86,7 +86,7 @@ async fn a_link_that_never_reads_again_is_dropped_all_the_same() {
 
 /// Waiting for the client to read a close frame would hold memory that other clients need.
 #[tokio::test]
-async fn a_link_that_does_not_read_is_dropped_at_once_where_memory_is_short() {
+async fn slow_reader_is_dropped_immediately_under_memory_pressure() {
     let server = Server::with(&["--buffer-bytes=1048576", "--link-queue-bytes=16777216"]);
     let mut slow = sluggish(&server).await;
     let mut writer = Client::new(&server).await;
@@ -100,7 +100,7 @@ async fn a_link_that_does_not_read_is_dropped_at_once_where_memory_is_short() {
 }
 
 #[tokio::test]
-async fn asking_without_reading_is_bounded_too() {
+async fn requests_with_unread_responses_use_bounded_memory() {
     let server = Server::start();
     let mut other = Client::new(&server).await;
     other.register("ann", 1).await;

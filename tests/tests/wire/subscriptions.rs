@@ -22,7 +22,7 @@ fn pushed(pushes: &[Value]) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn each_filter_selects_its_users_in_snapshot_and_pushes() {
+async fn each_filter_selects_the_same_users_in_snapshot_and_events() {
     let server = Server::start();
     let mut actor = Client::new(&server).await;
     for (port, name) in (1..).zip(["team-a", "team-b", "tea", "ann", "Team-c"]) {
@@ -108,7 +108,7 @@ async fn a_prefix_compares_bytewise() {
 }
 
 #[tokio::test]
-async fn subscriptions_are_numbered_within_their_link() {
+async fn subscriptions_are_numbered_per_connection() {
     let server = Server::start();
     let mut first = Client::new(&server).await;
     let mut second = Client::with_id(&server, first.id()).await;
@@ -125,7 +125,7 @@ async fn subscriptions_are_numbered_within_their_link() {
 }
 
 #[tokio::test]
-async fn overlapping_subscriptions_each_get_the_push() {
+async fn overlapping_subscriptions_each_receive_the_event() {
     let server = Server::start();
     let mut watcher = Client::new(&server).await;
     let filters = [
@@ -168,7 +168,7 @@ async fn nothing_is_pushed_after_unsubscribed() {
 }
 
 #[tokio::test]
-async fn unsubscribe_amid_changes_is_a_clean_cut() {
+async fn no_event_follows_unsubscribed_during_concurrent_writes() {
     let server = Server::start();
     let mut actor = Client::new(&server).await;
     let mut watcher = Client::new(&server).await;
@@ -197,7 +197,7 @@ async fn unsubscribe_amid_changes_is_a_clean_cut() {
 }
 
 #[tokio::test]
-async fn a_subscription_belongs_to_its_link() {
+async fn subscription_belongs_to_its_connection() {
     let server = Server::start();
     let mut watcher = Client::new(&server).await;
     let mut second = Client::with_id(&server, watcher.id()).await;
@@ -211,7 +211,7 @@ async fn a_subscription_belongs_to_its_link() {
 }
 
 #[tokio::test]
-async fn links_on_every_thread_see_the_very_first_changes() {
+async fn subscribers_on_every_thread_receive_the_first_changes() {
     // Use more threads than cores, so that some start late.
     for _ in 0..5 {
         let server = Server::with(&["--threads", "16"]);
@@ -235,7 +235,7 @@ async fn links_on_every_thread_see_the_very_first_changes() {
 }
 
 #[tokio::test]
-async fn snapshot_and_pushes_give_the_whole_picture_whenever_one_joins() {
+async fn snapshot_plus_events_equal_the_directory_under_concurrent_writes() {
     let server = Server::start();
     let mut writers = Vec::new();
     for writer in 0..4 {

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::tls::Certificate;
 
 #[tokio::test]
-async fn one_thread_can_do_it_all() {
+async fn server_works_with_a_single_thread() {
     let server = Server::with(&["--threads=1"]);
     let (mut ann, mut bob) = (Client::new(&server).await, Client::new(&server).await);
     bob.call("Subscribe", json!({ "all": true })).await;
@@ -22,7 +22,7 @@ async fn one_thread_can_do_it_all() {
 
 /// Waking a thread costs more than processing a write.
 #[tokio::test]
-async fn a_write_wakes_only_who_must_hear_of_it() {
+async fn write_does_not_wake_shards_without_subscribers() {
     const WRITES: u16 = 300;
     let server = Server::with(&["--threads=4"]);
     let mut ann = Client::new(&server).await;
@@ -44,7 +44,7 @@ fn worked(server: &Server) -> (Duration, Duration) {
 
 /// A TLS handshake takes longer than many writes and must not delay peer heartbeats.
 #[tokio::test]
-async fn tls_handshakes_are_not_done_where_the_cluster_is_kept_together() {
+async fn tls_handshakes_run_off_the_node_thread() {
     let certificate = Certificate::new();
     let server = certificate.server();
     let shake_hands = async || {
@@ -64,7 +64,7 @@ async fn tls_handshakes_are_not_done_where_the_cluster_is_kept_together() {
 
 /// A subscription to all users has a large snapshot, which is expensive to encode.
 #[tokio::test]
-async fn large_answers_are_not_made_where_the_cluster_is_kept_together() {
+async fn large_responses_are_encoded_off_the_node_thread() {
     const USERS: u16 = 2_000;
     let server = Server::with(&["--threads=2"]);
     // The first clients are served by the shard on the node thread.

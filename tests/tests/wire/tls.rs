@@ -53,7 +53,7 @@ impl Certificate {
 }
 
 #[tokio::test]
-async fn the_native_client_speaks_it_with_whom_it_trusts() {
+async fn rust_client_connects_only_to_a_trusted_certificate() {
     let certificate = Certificate::new();
     let server = certificate.server();
     let client = certificate.connect(&server).await.expect("it is trusted");
@@ -65,7 +65,7 @@ async fn the_native_client_speaks_it_with_whom_it_trusts() {
 }
 
 #[tokio::test]
-async fn another_certificate_takes_effect_and_links_go_on() {
+async fn renewed_certificate_takes_effect_and_keeps_connections() {
     let certificate = Certificate::new();
     let server = certificate.server();
     let before = certificate.connect(&server).await.expect("it is trusted");
@@ -79,7 +79,7 @@ async fn another_certificate_takes_effect_and_links_go_on() {
 }
 
 #[tokio::test]
-async fn a_signal_makes_it_take_effect_at_once() {
+async fn sighup_reloads_the_certificate_immediately() {
     let certificate = Certificate::new();
     let server = certificate.server();
     let before = certificate.connect(&server).await.expect("it is trusted");
@@ -90,7 +90,7 @@ async fn a_signal_makes_it_take_effect_at_once() {
 }
 
 #[tokio::test]
-async fn who_comes_without_is_told_where_to_go() {
+async fn plaintext_request_is_redirected_to_https() {
     let certificate = Certificate::new();
     let server = certificate.server();
     let page = get(&server, "/").await;

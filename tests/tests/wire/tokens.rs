@@ -10,7 +10,7 @@ use serde_json::json;
 const TOKENS: &[(&str, &str)] = &[("open-sesame", "ann")];
 
 #[tokio::test]
-async fn a_good_token_opens_the_session() {
+async fn valid_token_opens_a_session() {
     let server = Server::with_tokens(TOKENS, &[]);
     let mut client = Client::new(&server).await;
     let welcome = client.call("Hello", json!({ "token": "open-sesame" })).await;
@@ -20,7 +20,7 @@ async fn a_good_token_opens_the_session() {
 }
 
 #[tokio::test]
-async fn a_bad_or_missing_token_is_answered_and_the_link_closed() {
+async fn invalid_or_missing_token_is_refused_and_closes_with_4100() {
     let server = Server::with_tokens(TOKENS, &[]);
     let bad = [
         json!({}),
@@ -72,7 +72,7 @@ async fn a_refused_request_may_be_sent_again_after_hello() {
 }
 
 #[tokio::test]
-async fn a_link_stays_with_the_principal_of_its_first_good_hello() {
+async fn connection_cannot_change_its_principal() {
     let tokens = [("open-sesame", "ann"), ("open-barley", "bob"), ("again", "ann")];
     let server = Server::with_tokens(&tokens, &[]);
     let mut client = Client::new(&server).await;
@@ -97,7 +97,7 @@ async fn status_and_ping_need_no_token() {
 }
 
 #[tokio::test]
-async fn a_link_without_a_good_hello_is_closed_at_the_deadline() {
+async fn unauthenticated_connection_is_closed_at_the_deadline() {
     let server = Server::with_tokens(TOKENS, &["--first-message-ms", "300"]);
     let mut client = Client::new(&server).await;
     client.call("Ping", json!({})).await;
@@ -106,7 +106,7 @@ async fn a_link_without_a_good_hello_is_closed_at_the_deadline() {
 }
 
 #[tokio::test]
-async fn a_refused_hello_of_a_stranger_touches_no_session() {
+async fn unauthenticated_connection_does_not_keep_a_session_alive() {
     let server = Server::with_tokens(TOKENS, &["--session-grace-ms", "100"]);
     let mut watcher = Client::new(&server).await;
     watcher.call("Hello", json!({ "token": "open-sesame" })).await;

@@ -26,7 +26,7 @@ async fn the_subprotocol_is_chosen_if_it_is_offered() {
 }
 
 #[tokio::test]
-async fn without_an_offer_there_is_no_subprotocol_in_the_answer() {
+async fn no_subprotocol_is_chosen_if_none_is_offered() {
     let server = Server::start();
     let response = http::upgrade(&server, "").await;
     assert_eq!(response.status, 101);
@@ -35,7 +35,7 @@ async fn without_an_offer_there_is_no_subprotocol_in_the_answer() {
 }
 
 #[tokio::test]
-async fn only_foreign_subprotocols_are_refused() {
+async fn offer_of_only_unknown_subprotocols_is_refused() {
     let server = Server::start();
     for offer in ["chat", "rollcall.v2.json, chat", "ROLLCALL.V1.JSON", "rollcall.v1.json2"] {
         let header = format!("Sec-WebSocket-Protocol: {offer}\r\n");
@@ -77,7 +77,7 @@ async fn the_consoles_of_the_other_members_may_connect() {
 }
 
 #[tokio::test]
-async fn pages_of_other_origins_may_not() {
+async fn non_loopback_origins_are_refused_and_logged_once() {
     let server = Server::start();
     let origins = [
         "http://example.org",
@@ -106,7 +106,7 @@ async fn pages_of_other_origins_may_not() {
 }
 
 #[tokio::test]
-async fn a_server_for_other_machines_accepts_no_page_that_is_not_configured() {
+async fn public_server_accepts_only_configured_origins_and_its_own() {
     let flags = ["--allow-origin", "https://app.example.org", "--open-to-all"];
     let server = Server::on_all_interfaces(&flags);
     for (origin, status) in [
@@ -154,7 +154,7 @@ async fn with_tokens_only_configured_origins_may_connect() {
 }
 
 #[tokio::test]
-async fn what_is_no_proper_upgrade_is_answered_by_http() {
+async fn invalid_upgrade_request_gets_a_4xx() {
     let server = Server::start();
     let good = upgrade_request("");
     let cases = [
@@ -178,7 +178,7 @@ async fn what_is_no_proper_upgrade_is_answered_by_http() {
 }
 
 #[tokio::test]
-async fn a_link_without_a_message_is_closed() {
+async fn connection_without_a_first_message_is_closed_with_4003() {
     let server = Server::with(&["--first-message-ms", "300"]);
     let mut link = RawLink::upgrade(&server).await;
     let began = Instant::now();
@@ -189,7 +189,7 @@ async fn a_link_without_a_message_is_closed() {
 }
 
 #[tokio::test]
-async fn one_message_is_enough_to_stay() {
+async fn first_message_cancels_the_deadline() {
     let server = Server::with(&["--first-message-ms", "300"]);
     let mut link = Client::new(&server).await;
     link.call("Ping", json!({})).await;
@@ -200,7 +200,7 @@ async fn one_message_is_enough_to_stay() {
 }
 
 #[tokio::test]
-async fn half_a_handshake_is_given_up() {
+async fn incomplete_handshake_times_out() {
     let server = Server::with(&["--first-message-ms", "300"]);
     let upgrade = upgrade_request("");
     for beginning in ["", "GET /ws HT", &upgrade[..upgrade.len() - 2]] {
@@ -223,7 +223,7 @@ async fn extensions_are_declined() {
 }
 
 #[tokio::test]
-async fn a_message_may_come_together_with_the_handshake() {
+async fn message_sent_together_with_the_handshake_is_processed() {
     let server = Server::start();
     let mut link = RawLink::connect(&server).await;
     let mut bytes = upgrade_request("").into_bytes();
@@ -234,7 +234,7 @@ async fn a_message_may_come_together_with_the_handshake() {
 }
 
 #[tokio::test]
-async fn links_over_the_bound_are_refused_while_operators_are_served() {
+async fn connections_over_the_limit_are_refused_while_operators_are_served() {
     let server = Server::with(&["--max-connections", "2"]);
     let mut first = Client::new(&server).await;
     let mut second = Client::new(&server).await;

@@ -61,18 +61,18 @@ pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 18] = [
     ("upgrade::", BEFORE_THE_LOG),
     ("drain::the_lead_goes_first", "none leads"),
     ("failover::nothing_fails_while_each_server_is_cut_off", "they have no links to one another"),
-    ("first_release::status_counts_are_confidential_elsewhere", WANTS_A_SECRET),
+    ("first_release::status_counts_are_redacted_on_exposed_or_authenticated_servers", WANTS_A_SECRET),
     ("first_release::storage_metrics_are_exported", "gateways have no journal"),
-    ("http::nobody_is_looked_up_where_no_leader_is_heard", "they are told of no other members"),
-    ("metrics::limits_and_what_the_process_takes_are_told", "those of tests have a folder"),
+    ("http::http_lookup_without_a_leader_returns_503", "they are told of no other members"),
+    ("metrics::metrics_report_limits_and_process_resources", "those of tests have a folder"),
     (
-        "operators::other_servers_and_operators_can_have_an_address_of_their_own",
+        "operators::listen_inside_serves_peers_and_metrics_on_a_separate_address",
         "they ask where clients do",
     ),
-    ("operators::who_lets_everybody_in_keeps_what_is_an_operators", WANTS_A_SECRET),
+    ("operators::open_server_still_protects_operator_endpoints", WANTS_A_SECRET),
     ("outages::what_ended_with_the_cluster", "the directory is there as long as its log"),
-    ("quotas::a_client_among_the_trusted_proxies_is_counted_too", WANTS_A_SECRET),
-    ("sessions::a_server_is_what_its_id_says", "the log gives the number"),
+    ("quotas::direct_client_in_a_trusted_proxy_network_is_limited", WANTS_A_SECRET),
+    ("sessions::server_reports_its_configured_id", "the log gives the number"),
 ];
 
 const BEFORE_THE_LOG: &str = "all of it is done before a request gets that far";
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_out_on_gateways_is_there() {
+    fn tests_skipped_on_gateways_exist() {
         let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests");
         let left_out = NOT_ON_GATEWAYS.map(|(name, _)| name);
         for name in left_out.into_iter().chain(ON_ETCD_ONLY) {

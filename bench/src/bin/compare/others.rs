@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_is_told_apart() {
+    fn cpu_ticks_are_parsed_for_the_machine_and_a_process_group() {
         assert_eq!(busy("cpu  100 20 3 5000 600 7 8 90 0 0\ncpu0 1 1 1 1"), 100 + 20 + 3 + 7 + 8);
         let stat = "42 (a) b) S 1 40 40 0 -1 0 0 0 0 0 10 20 3 4 20 0 1";
         assert_eq!(ticks_of(stat, "40"), Some(37));

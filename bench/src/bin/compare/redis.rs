@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replies_are_as_long_as_they_are() {
+    fn reply_length_is_known_only_for_complete_replies() {
         for (came, length) in [
             ("", None),
             ("+OK\r", None),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn one_wait_answers_all_writes_before_it() {
+    fn one_wait_confirms_all_earlier_writes() {
         let mut redis = Redis::new(Operation::Write, 2, 0..2);
         let mut said = Vec::new();
         assert!(redis.request(1, &mut said) && redis.request(2, &mut said));

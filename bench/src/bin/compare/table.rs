@@ -229,7 +229,7 @@ mod tests {
     use crate::rows::ROWS;
 
     #[test]
-    fn numbers_are_short() {
+    fn values_are_rounded_to_three_digits() {
         for (value, text) in [
             (0.123, "0.12"),
             (9.99, "9.99"),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn medians_lie_in_the_middle() {
+    fn median_handles_odd_even_and_empty_input() {
         assert_eq!(median([3.0, 1.0, 2.0].into_iter()), Some(2.0));
         assert_eq!(median([4.0, 1.0, 2.0, 3.0].into_iter()), Some(2.5));
         assert_eq!(median(std::iter::empty()), None);

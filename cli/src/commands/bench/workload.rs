@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn preloading_links_share_the_users_among_them() {
+    fn preload_registers_each_user_on_exactly_one_connection() {
         let plan = plan(Workload::Lookup);
         let mut all: Vec<String> =
             (0..3).flat_map(|link| kinds(Source::preload(&plan, link), 99)).collect();
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn users_come_before_they_go() {
+    fn connect_workload_registers_users_before_unregistering_them() {
         let kinds = kinds(Source::new(&plan(Workload::Connect), 1), 5);
         assert_eq!(
             kinds,
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mix_has_its_shares() {
+    fn mixed_workload_has_the_documented_proportions() {
         let kinds = kinds(Source::new(&plan(Workload::Mixed), 0), 10_000);
         let share = |kind: &str| kinds.iter().filter(|one| one.contains(kind)).count();
         assert!((700..=1300).contains(&share("GetSequenceNumber")));
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_told_from_pushes() {
+    fn responses_are_distinguished_from_pushes() {
         let mut source = Source::new(&plan(Workload::Fanout), 0);
         let mut hear = |text: &str| {
             source.hear(text.as_bytes(), &mut Vec::new()).map(|heard| heard.expect("it is whole").1)

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_again_is_left_out() {
+    fn a_reopened_watch_skips_delivered_changes() {
         let mut progress = Progress::after(7);
         assert_eq!(told(&mut progress, &[(1, 7), (2, 7), (3, 8), (4, 9)]), [(8, 3), (9, 4)]);
         // The previous watch ended in the middle of a position.

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_known_again() {
+    fn read_parses_only_the_log_and_gateway_keys_of_its_directory() {
         let keys = Keys::new("eu");
         assert_eq!(keys.read(&keys.gateway(NodeId(12))), Some(Key::Gateway(NodeId(12))));
         assert_eq!(keys.read(&keys.log()), Some(Key::Log));

@@ -98,7 +98,7 @@ mod tests {
     use crate::consensus::ids::Epoch;
 
     #[test]
-    fn a_boot_counts_from_its_admission_to_the_next() {
+    fn a_boot_id_is_valid_until_the_next_admission() {
         let node = NodeId(2);
         let mut table = Admissions::default();
         for (index, boot) in [(1, 10), (5, 20), (9, 30)] {

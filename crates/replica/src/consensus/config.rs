@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_differ_in_what_is_unsafe_only() {
+    fn settings_hash_covers_members_and_timings_only() {
         let (timings, bounds) = (Timings::default(), Bounds::default());
         let usual = settings(3, timings, bounds);
         let grace = Duration::ZERO;

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_part_after_the_last_equal_epoch() {
+    fn logs_diverge_after_the_last_entry_with_equal_epoch() {
         let outline = |epochs: &[u64]| log(epochs).outline();
         let common = |a: &[u64], b: &[u64]| outline(a).common(&outline(b));
         assert_eq!(common(&[], &[]), Some(Index(0)));

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_halves_the_one_with_the_leader_of_the_newest_epoch() {
+    fn a_tie_goes_to_the_half_with_the_newest_leader() {
         let four = members(4);
         assert!(elects(&four, Epoch(1), &set(&[(4, 0, &[]), (1, 0, &[])])));
         assert!(!elects(&four, Epoch(1), &set(&[(3, 0, &[]), (2, 0, &[])])));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_to_someone_elsewhere_forbids_the_tie() {
+    fn a_promise_to_an_absent_candidate_blocks_a_tie() {
         let four = members(4);
         assert!(!elects(&four, Epoch(4), &set(&[(4, 0, &[1, 4]), (1, 0, &[4])])));
         assert!(elects(&four, Epoch(4), &set(&[(4, 0, &[1, 4]), (3, 0, &[4])])));
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn without_those_that_are_lost_a_majority_goes_on_and_of_two_the_last_leader() {
+    fn a_majority_or_the_leader_of_two_survives_lost_servers() {
         let of = |node| Stored { voter: true, ..Stored::empty(NodeId(node)) };
         let goes_on = |size, stored: &Stored, lost: &[u32]| {
             let lost: Vec<_> = lost.iter().copied().map(NodeId).collect();

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timers_come_in_order_and_once() {
+    fn timers_fire_once_in_deadline_order() {
         let mut timers = Timers::default();
         timers.set(Timer::Retry, Instant::from_millis(2));
         timers.set(Timer::Beat, Instant::from_millis(3));

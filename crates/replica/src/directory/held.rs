@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_and_many_are_the_same_set() {
+    fn vector_and_tree_forms_match_a_reference_set() {
         let (mut held, mut model) = (Held::default(), BTreeSet::new());
         // Cross the `FEW` threshold in both directions, using each name twice.
         let steps = (0..24).chain((4..20).rev()).chain(0..24);

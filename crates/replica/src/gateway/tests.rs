@@ -219,7 +219,7 @@ impl World {
 }
 
 #[test]
-fn what_one_gateway_writes_all_have_and_do_once() {
+fn write_reaches_all_gateways_and_is_applied_once() {
     let mut world = World::new(3);
     world.link(1, 1, "ann");
     let first = world.connect(1, 1, 1, "ann");
@@ -234,7 +234,7 @@ fn what_one_gateway_writes_all_have_and_do_once() {
 }
 
 #[test]
-fn a_session_ends_when_no_gateway_has_had_a_link_of_it_for_its_grace() {
+fn session_expires_one_grace_period_after_its_last_connection() {
     let mut world = World::new(2);
     for gateway in [1, 2] {
         world.link(gateway, gateway as u64, "ann");
@@ -255,7 +255,7 @@ fn a_session_ends_when_no_gateway_has_had_a_link_of_it_for_its_grace() {
 }
 
 #[test]
-fn the_sessions_of_a_gateway_that_is_gone_end_after_their_grace_and_it_is_not_heard_any_more() {
+fn departed_gateway_is_ignored_and_its_sessions_expire() {
     let mut world = World::new(3);
     for gateway in [1, 2] {
         world.link(gateway, gateway as u64, &format!("client-{gateway}"));
@@ -287,7 +287,7 @@ fn the_sessions_of_a_gateway_that_is_gone_end_after_their_grace_and_it_is_not_he
 }
 
 #[test]
-fn a_short_absence_costs_no_session() {
+fn sessions_survive_a_prompt_rejoin() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
@@ -300,7 +300,7 @@ fn a_short_absence_costs_no_session() {
 }
 
 #[test]
-fn whoever_waits_for_a_batch_is_answered_when_another_state_comes_in_its_midst() {
+fn snapshot_install_mid_batch_answers_all_waiters() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
@@ -351,7 +351,7 @@ fn answered(output: &ClientOutput) -> Option<(u64, Option<Refused>)> {
 }
 
 #[test]
-fn nobody_is_told_that_a_write_was_not_done_which_another_state_may_have() {
+fn write_that_a_snapshot_may_contain_has_an_unknown_outcome() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
@@ -368,7 +368,7 @@ fn nobody_is_told_that_a_write_was_not_done_which_another_state_may_have() {
 }
 
 #[test]
-fn an_older_state_takes_no_newer_ones_place() {
+fn install_rejects_an_older_snapshot() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
     world.gateways[1].hears = false;
@@ -381,7 +381,7 @@ fn an_older_state_takes_no_newer_ones_place() {
 }
 
 #[test]
-fn a_keeper_that_gets_another_state_ends_the_sessions_that_are_alone_in_it() {
+fn coordinator_expires_unattached_sessions_after_an_install() {
     let mut world = World::new(2);
     world.link(2, 1, "ann");
     world.connect(2, 1, 1, "ann");
@@ -394,7 +394,7 @@ fn a_keeper_that_gets_another_state_ends_the_sessions_that_are_alone_in_it() {
 }
 
 #[test]
-fn a_gateway_that_is_gone_before_it_hears_that_it_has_joined_joins_anew() {
+fn gateway_rejoins_if_it_departs_before_its_join_is_confirmed() {
     let mut world = World::new(2);
     let place = world.enter(NodeId(1));
     world.write(Entry::Gone { node: NodeId(1) });
@@ -416,7 +416,7 @@ fn a_gateway_that_is_gone_before_it_hears_that_it_has_joined_joins_anew() {
 }
 
 #[test]
-fn who_came_back_for_a_moment_has_all_of_the_grace_again_though_the_keeper_did_not_know() {
+fn brief_reconnect_restarts_grace_despite_a_lagging_coordinator() {
     let mut world = World::new(2);
     world.link(2, 1, "ann");
     world.connect(2, 1, 1, "ann");
@@ -434,7 +434,7 @@ fn who_came_back_for_a_moment_has_all_of_the_grace_again_though_the_keeper_did_n
 }
 
 #[test]
-fn sessions_end_also_where_the_keeper_hears_of_everything_late() {
+fn sessions_expire_while_the_coordinator_keeps_lagging() {
     let mut world = World::new(2);
     world.link(2, 1, "ann");
     world.connect(2, 1, 1, "ann");
@@ -450,7 +450,7 @@ fn sessions_end_also_where_the_keeper_hears_of_everything_late() {
 }
 
 #[test]
-fn the_log_keeps_what_no_gateway_has_said_to_have() {
+fn log_is_trimmed_only_up_to_what_all_gateways_saved() {
     let mut world = World::new(1);
     (0..20).for_each(|_| _ = world.write(Entry::Gone { node: NodeId(9) }));
     world.join(2);
@@ -465,7 +465,7 @@ fn the_log_keeps_what_no_gateway_has_said_to_have() {
 }
 
 #[test]
-fn a_long_log_keeps_nothing_for_who_never_had_a_state() {
+fn large_log_is_trimmed_despite_a_gateway_that_never_saved() {
     let mut world = World::new(2);
     for reader in &mut world.gateways {
         let config = &mut reader.gateway.config;
@@ -481,7 +481,7 @@ fn a_long_log_keeps_nothing_for_who_never_had_a_state() {
 }
 
 #[test]
-fn what_a_state_has_is_not_taken_in_again() {
+fn redelivered_entries_are_not_applied_again() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
@@ -494,7 +494,7 @@ fn what_a_state_has_is_not_taken_in_again() {
 }
 
 #[test]
-fn who_waits_for_a_state_keeps_its_place() {
+fn gateway_keeps_its_lease_while_waiting_for_a_snapshot() {
     let mut world = World::new(2);
     world.gateways[1].hears = false;
     world.gateways[1].gateway.hearing.loads(world.now);
@@ -507,7 +507,7 @@ fn who_waits_for_a_state_keeps_its_place() {
 }
 
 #[test]
-fn a_gateway_says_once_what_it_has_kept() {
+fn gateway_reports_a_saved_position_once() {
     let mut world = World::new(1);
     world.gateways[0].hears = false;
     world.pass(Duration::from_secs(1));
@@ -518,7 +518,7 @@ fn a_gateway_says_once_what_it_has_kept() {
 }
 
 #[test]
-fn what_the_log_does_not_take_piles_up_for_a_while_only() {
+fn queue_is_dropped_when_the_log_accepts_no_batches() {
     let mut world = World::new(1);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
@@ -545,7 +545,7 @@ fn what_the_log_does_not_take_piles_up_for_a_while_only() {
 }
 
 #[test]
-fn the_links_of_an_earlier_log_hold_nobody_in_a_directory_that_was_restored() {
+fn attachments_from_an_old_log_keep_no_restored_session_alive() {
     let mut world = World::new(1);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
@@ -564,7 +564,7 @@ fn the_links_of_an_earlier_log_hold_nobody_in_a_directory_that_was_restored() {
 }
 
 #[test]
-fn a_gateway_whose_state_is_another_one_answers_nobody_until_it_has_a_right_one() {
+fn diverged_gateway_answers_no_reads_until_it_installs_a_snapshot() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
     // Simulate a bug that would make this gateway issue different sequence numbers.

@@ -55,7 +55,7 @@ fn longest_entry() -> Arc<Entry> {
 }
 
 #[test]
-fn what_comes_after_a_frame_is_refused() {
+fn decode_rejects_trailing_truncated_and_oversized_frames() {
     let mut bytes = encode(Format::NEWEST, &Frame { number: 7, message: Message::Alive }).unwrap();
     assert!(decode(Format::NEWEST, &bytes).is_ok());
     bytes.push(0);
@@ -93,7 +93,7 @@ fn no_message_is_too_long_for_a_frame() {
 
 #[test]
 #[should_panic(expected = "too long")]
-fn a_message_too_long_for_a_frame_is_a_bug() {
+fn encoding_an_oversized_message_panics() {
     let attach = |at| Attach {
         link: LinkId(at),
         client: longest(limits::CLIENT_ID_BYTES),

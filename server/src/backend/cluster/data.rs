@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sequence_goes_on_far_enough_ahead() {
+    fn the_sequence_resumes_with_a_margin_for_elapsed_time() {
         assert_eq!(ahead(8, 0), Some(1_000_000_008));
         assert_eq!(ahead(8, 3_600_000), Some(3_601_000_000_008));
         assert_eq!(ahead(NUMBERS_END, 0), None);

@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_says_what_its_replica_is() {
+    fn the_published_status_matches_the_replica() {
         let (published, replica) = published(&[]);
         let alone = published.cluster();
         assert_eq!(alone.epoch, replica.consensus().epoch().0);
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_says_where_another_one_says_it_is_reached() {
+    fn client_urls_are_taken_from_peer_reports() {
         let (published, _) = published(&[2, 3]);
         let url = Some("ws://two.example/ws".to_owned());
         let of_others = [(1, "ws://one"), (2, "ws://no-more"), (3, "ws://three"), (4, "ws://four")];

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_survives_the_way_and_grows_without_harm() {
+    fn a_report_round_trips_and_ignores_unknown_fields() {
         let lags = vec![(NodeId(2), 7)];
         let urls = vec![(NodeId(3), "ws://three/ws".to_owned())];
         let further = urls.clone();

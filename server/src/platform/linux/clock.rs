@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_runs_as_nobody_corrects_it_and_on_while_the_machine_is_suspended() {
+    fn the_clock_ignores_slewing_and_counts_suspended_time() {
         let clock = Clock::new();
         let show = |boot, monotonic, raw| clock.at(boot, monotonic, raw).as_micros();
         assert_eq!(show(5_000_000, 5_000_000, 5_000_000), 5_000_000);

@@ -76,14 +76,14 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_encoded_once_whoever_gets_it() {
+    fn a_change_is_encoded_once_for_all_shards() {
         let announcement = Announcement::new(change());
         let other_shard = announcement.clone();
         assert_eq!(encode(&announcement).1.as_ptr(), encode(&other_shard).1.as_ptr());
     }
 
     #[test]
-    fn the_frame_is_the_message_of_the_contract() {
+    fn an_event_frame_decodes_as_a_protocol_message() {
         let frame = frame(&Announcement::new(change()), "server/3", SubscriptionId(12));
         let message = Incoming::decode(&frame).unwrap();
         assert_eq!(message.r#type, "UserDisconnected");

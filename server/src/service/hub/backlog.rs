@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_come_in_order_and_each_state_after_its_own() {
+    fn steps_are_popped_in_order_before_their_state() {
         let mut work = Work::default();
         work.push(installed(2), state(2), 10);
         work.push(Vec::new(), state(2), 10);
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_steps_become_one_to_the_newest_state() {
+    fn an_overflow_collapses_into_one_install_step() {
         let mut work = Work::default();
         work.push(installed(6), state(6), 10);
         work.pop_step();

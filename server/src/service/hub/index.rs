@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_costs_as_much_as_it_has_subscribers() {
+    fn a_lookup_examines_only_matching_subscriptions() {
         let links = links::<1>();
         let mut index = Index::default();
         let mut insert = |number: u64, filter| {
@@ -266,7 +266,7 @@ mod tests {
     proptest! {
         /// The index finds exactly the subscriptions whose filter matches, and is empty once all are removed.
         #[test]
-        fn finds_who_must_hear(
+        fn finds_exactly_the_matching_subscriptions(
             steps in proptest::collection::vec((filter(), 0_usize..3, any::<bool>()), 1..40),
             name in "[abé]{1,4}|[abé](/[ab]){1,2}",
         ) {

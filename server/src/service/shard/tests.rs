@@ -86,7 +86,7 @@ fn a_lookup_waits_for_no_write() {
 
 /// Older versions accepted names with invisible characters, and backups contain them.
 #[test]
-fn a_name_with_hidden_characters_that_is_there_is_found_and_can_leave() {
+fn an_existing_name_with_invisible_characters_is_found_and_can_leave() {
     let (backend, shard, link) = shard(true);
     let name = "an\u{200b}n";
     backend.connect(name);
@@ -106,7 +106,7 @@ fn a_name_with_hidden_characters_that_is_there_is_found_and_can_leave() {
 }
 
 #[tokio::test]
-async fn nothing_is_behind_what_is_published() {
+async fn reads_are_never_older_than_the_published_state() {
     let (backend, shard, link) = shard(true);
     // The state is published before it is delivered, and in between another shard may already have answered from
     // it.
@@ -150,7 +150,7 @@ fn answers(backend: &InMemory, outputs: Vec<ClientOutput>) -> Delivery {
 }
 
 #[tokio::test]
-async fn what_the_server_may_not_answer_by_itself_waits_for_one_read_of_all_that_came_together() {
+async fn reads_without_a_lease_share_one_read_point_per_batch() {
     let (backend, shard, link) = shard(false);
     shard.handle_text(&link, LOOKUP, 1);
     shard.handle_text(&link, SUBSCRIBE, 1);
@@ -178,7 +178,7 @@ async fn what_the_server_may_not_answer_by_itself_waits_for_one_read_of_all_that
 }
 
 #[tokio::test]
-async fn a_link_that_ended_meanwhile_is_answered_nothing() {
+async fn a_closed_connection_gets_no_response_to_a_pending_read() {
     let (backend, shard, link) = shard(false);
     shard.handle_text(&link, SUBSCRIBE, 1);
     let reads = take_reads(&shard);
@@ -213,7 +213,7 @@ async fn a_dropped_subscribe_request_does_not_delay_the_close() {
 }
 
 #[tokio::test]
-async fn clients_of_a_server_that_is_cut_off_are_told_to_move() {
+async fn a_partitioned_server_closes_connections_with_sessions() {
     let (backend, shard, idle) = shard(false);
     let of_session = shard.links.open(idle.peer, idle.way, Rc::new(Native::new(shard.context())));
     shard.handle_text(&of_session, r#"{"type":"Hello","id":1,"origin":"client/c"}"#, 1);
@@ -225,7 +225,7 @@ async fn clients_of_a_server_that_is_cut_off_are_told_to_move() {
 }
 
 #[tokio::test]
-async fn a_gap_ends_the_links_with_subscriptions_and_begins_the_history_anew() {
+async fn a_gap_closes_subscribers_and_resets_the_history() {
     let (backend, shard, subscriber) = shard(true);
     let other =
         shard.links.open(subscriber.peer, subscriber.way, Rc::new(Native::new(shard.context())));
@@ -242,7 +242,7 @@ async fn a_gap_ends_the_links_with_subscriptions_and_begins_the_history_anew() {
 }
 
 #[tokio::test]
-async fn when_the_backend_has_ended_nobody_waits_for_it() {
+async fn a_stopped_backend_clears_pending_requests() {
     let (backend, shard, link) = shard(false);
     shard.handle_text(&link, r#"{"type":"GetSequenceNumber","id":1,"origin":"client/c"}"#, 1);
     assert_eq!(link.state().pending.len(), 1);
@@ -253,7 +253,7 @@ async fn when_the_backend_has_ended_nobody_waits_for_it() {
 }
 
 #[test]
-fn nothing_is_kept_for_a_link_that_has_ended() {
+fn unlinking_discards_queued_output() {
     let (_, shard, link) = shard(true);
     link.send("what its client has not read");
     shard.unlink(&link);

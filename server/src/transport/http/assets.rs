@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_is_there_unless_said_otherwise() {
+    fn the_client_is_embedded_unless_marked_missing() {
         assert_eq!(find("client/rollcall.js").is_none(), CLIENT_MISSING);
         assert!(CLIENT_MISSING_MESSAGE.contains("cargo xtask web"));
     }

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_trusted_proxies_are_believed() {
+    fn only_trusted_proxies_can_set_the_client_address() {
         let trusted = ["10.0.0.0/8", "127.0.0.1/32"].map(|net| net.parse().unwrap());
         let client = |peer: &str, told: &str| {
             let headers = HeaderMap::from_iter([(

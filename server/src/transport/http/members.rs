@@ -97,7 +97,7 @@ mod tests {
     use crate::context::Context;
 
     #[tokio::test]
-    async fn where_nobody_is_a_member_nothing_is_changed() {
+    async fn a_backend_without_membership_refuses_changes() {
         let context = Arc::new(Context::new(Config::default(), Vec::new()).unwrap());
         let service = Service::new(context, InMemory::new(true));
         let reply = apply(&"/members?remove=1".parse().unwrap(), "ann", &service).await;
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_read_or_refused() {
+    fn membership_queries_are_parsed_or_rejected() {
         let url = "ws://10.0.0.4:7101/peer";
         let (id, at) = (NodeId(4), || url.to_owned());
         assert_eq!(read(&format!("add=4={url}")), Some(MemberChange::Add(id, at())));

@@ -131,7 +131,7 @@ mod tests {
     use crate::context::Context;
 
     #[test]
-    fn a_name_that_a_page_may_have_made_is_not_ours() {
+    fn unknown_public_host_names_are_rejected() {
         let allow_origins = vec!["https://app.example".into()];
         let config = Config { allow_origins, ..Config::default() };
         let context = Context::new(config, vec!["wss://rollcall.example/ws".into()]).unwrap();

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_stands_in_a_path_as_it_is_or_encoded() {
+    fn names_in_paths_are_percent_decoded_strictly() {
         for (path, name) in [
             ("general/ann", "general/ann"),
             ("general%2Fann", "general/ann"),

@@ -185,7 +185,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn what_other_servers_say_opens_no_door() {
+    fn urls_reported_by_peers_are_not_allowed_origins() {
         let context = Arc::new(Context::new(Config::default(), Vec::new()).unwrap());
         let service = Service::new(context, InMemory::new(true));
         assert_eq!(service.backend.cluster().members[0].urls, [SAID]);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn requests_in_flight_go_again_in_order_before_anything_newer() {
+fn in_flight_requests_are_resent_in_order_before_newer_ones() {
     let mut rig = Rig::connected();
     rig.sequence();
     rig.lookup("ann");
@@ -52,7 +52,7 @@ fn retryable_errors_are_retried_under_the_same_id() {
 }
 
 #[test]
-fn a_call_that_is_only_refused_ends_with_the_refusal() {
+fn call_that_is_always_refused_fails_with_the_last_error() {
     let mut rig = Rig::connected();
     rig.sequence();
     rig.drain();
@@ -70,7 +70,7 @@ fn a_call_that_is_only_refused_ends_with_the_refusal() {
 }
 
 #[test]
-fn a_sent_write_is_settled_after_its_call_gave_up() {
+fn sent_write_is_retried_after_its_call_timed_out() {
     let mut rig = Rig::connected();
     rig.sequence();
     rig.drain();
@@ -98,7 +98,7 @@ fn a_sent_write_is_settled_after_its_call_gave_up() {
 }
 
 #[test]
-fn a_read_is_forgotten_when_its_call_gave_up() {
+fn read_is_not_retried_after_its_call_timed_out() {
     let mut rig = Rig::connected();
     rig.lookup("ann");
     rig.pass(4000);
@@ -130,7 +130,7 @@ fn without_a_server_calls_are_unreachable() {
 }
 
 #[test]
-fn the_window_holds_writes_back_but_no_reads() {
+fn full_window_blocks_writes_but_not_reads() {
     let mut rig = Rig::connected();
     for _ in 0..limits::WINDOW + 2 {
         rig.sequence();
@@ -163,7 +163,7 @@ fn calls_are_bounded() {
 }
 
 #[test]
-fn a_request_too_large_for_a_message_is_refused_here() {
+fn oversized_request_is_rejected_locally() {
     let mut rig = Rig::connected();
     let usernames =
         (0..3000).map(|at| Username::new(&format!("{at:0>128}")).unwrap()).collect::<Vec<_>>();
@@ -174,7 +174,7 @@ fn a_request_too_large_for_a_message_is_refused_here() {
 }
 
 #[test]
-fn a_large_answer_comes_in_parts() {
+fn large_response_comes_in_parts() {
     let mut rig = Rig::connected();
     rig.lookup("ann");
     rig.drain();
@@ -200,7 +200,7 @@ fn a_large_answer_comes_in_parts() {
 }
 
 #[test]
-fn an_answer_of_another_type_is_a_fault_of_the_server() {
+fn response_of_the_wrong_type_is_an_internal_error() {
     let mut rig = Rig::connected();
     rig.sequence();
     rig.lookup("a");
@@ -216,7 +216,7 @@ fn an_answer_of_another_type_is_a_fault_of_the_server() {
 
 #[test]
 #[should_panic(expected = "the session sends this request itself")]
-fn the_session_keeps_its_own_requests() {
+fn calling_hello_directly_panics() {
     let mut rig = Rig::connected();
     rig.session.call(rig.now(), Request::Hello(crate::wire::Hello::default()));
 }

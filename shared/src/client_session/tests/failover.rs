@@ -38,7 +38,7 @@ fn sent(rig: &mut Rig, kind: &str) -> (u64, u64) {
 }
 
 #[test]
-fn what_is_late_is_asked_elsewhere_under_the_same_id() {
+fn late_request_is_sent_to_another_server_with_the_same_id() {
     let mut rig = Rig::cluster(3);
     rig.sequence();
     rig.expect(&[&format!("1< GetSequenceNumber#4{COUNT}")]);
@@ -75,7 +75,7 @@ fn silence_after_one_late_response_causes_a_failover() {
 }
 
 #[test]
-fn what_is_late_is_measured_by_what_is_usual() {
+fn response_timeout_adapts_to_a_slow_server() {
     let mut rig = quick(2);
     rig.lookup("ann");
     rig.pass(249);
@@ -103,7 +103,7 @@ fn what_is_late_is_measured_by_what_is_usual() {
 }
 
 #[test]
-fn a_primary_that_is_late_twice_is_left_with_all_that_waits_there() {
+fn two_late_responses_fail_over_all_pending_requests() {
     let mut rig = quick(2);
     rig.sequence();
     rig.pass(200);
@@ -138,7 +138,7 @@ fn a_primary_that_is_late_twice_is_left_with_all_that_waits_there() {
 }
 
 #[test]
-fn an_answer_in_between_forgives() {
+fn response_resets_the_count_of_late_responses() {
     let mut rig = quick(2);
     for id in 0..10 {
         rig.lookup("ann");
@@ -151,7 +151,7 @@ fn an_answer_in_between_forgives() {
 }
 
 #[test]
-fn a_demoted_server_is_one_again_after_its_pong() {
+fn demoted_server_is_healthy_again_after_its_pong() {
     let mut rig = quick(2);
     freeze_primary(&mut rig);
     assert_eq!(rig.primary(), Some(2));
@@ -212,7 +212,7 @@ fn the_last_server_is_waited_for() {
 }
 
 #[test]
-fn without_a_quorum_each_server_is_asked_at_once_then_comes_a_pause() {
+fn no_quorum_tries_each_server_and_then_backs_off() {
     let mut rig = Rig::cluster(3);
     rig.sequence();
     rig.drain();
@@ -243,7 +243,7 @@ fn without_a_quorum_each_server_is_asked_at_once_then_comes_a_pause() {
 }
 
 #[test]
-fn another_refusal_is_not_asked_about_elsewhere() {
+fn other_errors_are_retried_on_the_same_server() {
     let mut rig = Rig::cluster(2);
     rig.sequence();
     rig.drain();
@@ -256,7 +256,7 @@ fn another_refusal_is_not_asked_about_elsewhere() {
 }
 
 #[test]
-fn of_two_copies_both_may_be_refused() {
+fn retry_waits_until_both_attempts_are_refused() {
     let mut rig = quick(2);
     rig.sequence();
     rig.pass(250);
@@ -278,7 +278,7 @@ fn of_two_copies_both_may_be_refused() {
 }
 
 #[test]
-fn what_was_under_way_on_a_lost_link_moves_at_once() {
+fn requests_of_a_lost_connection_are_resent_immediately() {
     for goes_away in [false, true] {
         let mut rig = quick(2);
         rig.sequence();
@@ -311,7 +311,7 @@ fn what_was_under_way_on_a_lost_link_moves_at_once() {
 }
 
 #[test]
-fn a_lost_copy_that_was_the_only_one_left_is_sent_again() {
+fn request_is_resent_when_its_last_attempt_is_lost() {
     let mut rig = quick(2);
     rig.sequence();
     rig.pass(250);
@@ -322,7 +322,7 @@ fn a_lost_copy_that_was_the_only_one_left_is_sent_again() {
 }
 
 #[test]
-fn the_loss_of_another_link_moves_nothing_else() {
+fn losing_an_unused_connection_resends_nothing() {
     let mut rig = quick(3);
     rig.lookup("ann");
     rig.lookup("bob");
@@ -334,7 +334,7 @@ fn the_loss_of_another_link_moves_nothing_else() {
 }
 
 #[test]
-fn a_ping_of_the_application_is_a_request_as_any_other() {
+fn application_ping_is_retried_like_any_request() {
     let mut rig = quick(2);
     rig.session.call(rig.now(), Request::Ping);
     rig.pass(250);
@@ -361,7 +361,7 @@ fn expect_users(rig: &mut Rig, names: &[&str]) {
 }
 
 #[test]
-fn parts_of_two_answers_are_not_mixed() {
+fn parts_of_two_responses_are_not_mixed() {
     let mut rig = quick(2);
     rig.lookup("x");
     rig.pass(250);
@@ -382,7 +382,7 @@ fn parts_of_two_answers_are_not_mixed() {
 }
 
 #[test]
-fn a_large_answer_is_not_late_as_long_as_it_comes() {
+fn large_response_is_not_late_while_parts_arrive() {
     let mut rig = quick(2);
     rig.lookup("x");
     rig.drain();
@@ -399,7 +399,7 @@ fn a_large_answer_is_not_late_as_long_as_it_comes() {
 }
 
 #[test]
-fn an_answer_that_breaks_off_is_asked_for_again() {
+fn interrupted_response_is_requested_again() {
     let mut rig = quick(2);
     rig.lookup("x");
     rig.pass(250);
@@ -416,7 +416,7 @@ fn an_answer_that_breaks_off_is_asked_for_again() {
 }
 
 #[test]
-fn a_refusal_says_nothing_of_a_copy_that_was_lost() {
+fn write_with_a_lost_attempt_times_out_despite_refusals() {
     let mut rig = quick(2);
     rig.sequence();
     rig.lose(1, 1006);
@@ -433,7 +433,7 @@ fn a_refusal_says_nothing_of_a_copy_that_was_lost() {
 }
 
 #[test]
-fn a_write_that_gave_up_goes_on_at_all_that_may_have_it() {
+fn timed_out_write_is_retried_until_its_outcome_is_known() {
     let mut rig = quick(2);
     rig.connect("ann", 7);
     rig.pass(4000);

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_session_bears_anything() {
+fn session_survives_random_input() {
     for seed in 0..1000 {
         let mut world = Garbage::new(seed);
         for step in 0..120 {

@@ -4,7 +4,7 @@ use super::*;
 use crate::close::CloseCode;
 
 #[test]
-fn says_hello_and_waits_for_the_welcome() {
+fn sends_hello_and_holds_calls_until_the_welcome() {
     let mut rig = Rig::new("ws://a");
     rig.expect(&["open 1 ws://a"]);
     rig.sequence();
@@ -57,7 +57,7 @@ fn tries_servers_in_turn_then_members() {
 }
 
 #[test]
-fn seeds_are_tried_a_little_apart_until_one_serves() {
+fn seeds_are_tried_staggered_until_one_connects() {
     let mut rig = Rig::new("ws://a ws://b ws://a ws://c");
     rig.expect(&["open 1 ws://c"]);
     rig.pass(249);
@@ -76,7 +76,7 @@ fn seeds_are_tried_a_little_apart_until_one_serves() {
 }
 
 #[test]
-fn a_server_that_says_nothing_is_given_up() {
+fn unresponsive_server_times_out_during_the_handshake() {
     let mut rig = Rig::new("ws://a ws://b");
     rig.drain();
     rig.pass(250);
@@ -101,7 +101,7 @@ fn a_server_that_says_nothing_is_given_up() {
 }
 
 #[test]
-fn a_refused_hello_is_final_and_a_hindered_one_is_not() {
+fn hello_is_retried_only_after_a_temporary_error() {
     let mut rig = Rig::with("ws://a ws://b", Token::Fixed("t".into()));
     rig.open(1);
     rig.expect(&["open 1 ws://a", r#"1< Hello#1 {"members":true,"token":"t","versions":[1]}"#]);
@@ -118,7 +118,7 @@ fn a_refused_hello_is_final_and_a_hindered_one_is_not() {
 }
 
 #[test]
-fn a_key_is_shown_to_the_server_that_was_named_and_to_no_other() {
+fn operator_key_is_sent_only_to_the_configured_server() {
     let mut rig = Rig::with("ws://a", Token::Key("k".into()));
     rig.open(1);
     rig.expect(&["open 1 ws://a", r#"1< Hello#1 {"members":true,"token":"k","versions":[1]}"#]);
@@ -129,7 +129,7 @@ fn a_key_is_shown_to_the_server_that_was_named_and_to_no_other() {
 }
 
 #[test]
-fn close_codes_say_whether_to_come_back() {
+fn final_close_code_ends_the_session() {
     for (code, error) in [(4100, "unauthenticated"), (1009, "closed")] {
         let mut rig = Rig::connected();
         let watch = rig.watch("a");
@@ -143,7 +143,7 @@ fn close_codes_say_whether_to_come_back() {
 }
 
 #[test]
-fn a_token_is_asked_for_before_each_link() {
+fn token_is_requested_before_each_reconnect() {
     let mut rig = Rig::with("ws://a", Token::Ask);
     rig.expect(&["token 1"]);
     rig.session.handle_token(rig.now(), LinkId(1), Ok(Some("one".into())));
@@ -168,7 +168,7 @@ fn a_token_is_asked_for_before_each_link() {
 }
 
 #[test]
-fn moves_at_once_when_a_server_goes_away() {
+fn going_away_moves_to_another_server_immediately() {
     let mut rig = Rig::connected();
     rig.push(1, "GoingAway", r#"{"reason":"shutdown"}"#);
     rig.expect(&["close 1 1000", "open 2 ws://b", "state connecting"]);
@@ -184,7 +184,7 @@ fn moves_at_once_when_a_server_goes_away() {
 }
 
 #[test]
-fn keeps_away_for_as_long_as_it_was_told() {
+fn going_away_delays_the_reconnect_by_retry_after() {
     let mut rig = Rig::new("ws://a");
     rig.open(1);
     rig.welcome(1, "");
@@ -197,7 +197,7 @@ fn keeps_away_for_as_long_as_it_was_told() {
 }
 
 #[test]
-fn silence_is_asked_about_and_ends_the_link() {
+fn silence_triggers_a_ping_and_then_closes_the_connection() {
     let mut rig = Rig::connected();
     rig.pass(4999);
     rig.expect(&[]);
@@ -216,7 +216,7 @@ fn silence_is_asked_about_and_ends_the_link() {
 }
 
 #[test]
-fn a_late_timer_is_a_wake_up_and_no_failure() {
+fn late_timer_is_a_wake_up_and_not_a_failure() {
     let mut rig = Rig::connected();
     rig.lookup("ann");
     rig.drain();
@@ -231,7 +231,7 @@ fn a_late_timer_is_a_wake_up_and_no_failure() {
 }
 
 #[test]
-fn the_grace_after_a_wake_up_ends() {
+fn unanswered_wake_up_ping_closes_the_connection() {
     let mut rig = Rig::connected();
     rig.lookup("ann");
     rig.drain();
@@ -244,7 +244,7 @@ fn the_grace_after_a_wake_up_ends() {
 }
 
 #[test]
-fn a_page_that_always_sleeps_gives_up_too() {
+fn throttled_page_still_detects_a_dead_connection() {
     let mut rig = Rig::connected();
     rig.lookup("ann");
     rig.drain();
@@ -257,7 +257,7 @@ fn a_page_that_always_sleeps_gives_up_too() {
 }
 
 #[test]
-fn a_hint_ends_the_wait_and_probes_the_link() {
+fn network_change_skips_the_backoff_and_pings() {
     let mut rig = Rig::connected();
     rig.session.handle_wake(rig.now());
     rig.expect(&[]);
@@ -278,7 +278,7 @@ fn a_hint_ends_the_wait_and_probes_the_link() {
 }
 
 #[test]
-fn bad_messages_cost_the_link_only() {
+fn malformed_message_closes_only_the_connection() {
     for text in ["", "{", "[]", r#"{"type":5}"#] {
         let mut rig = Rig::connected();
         rig.text(1, text);
@@ -292,7 +292,7 @@ fn bad_messages_cost_the_link_only() {
 }
 
 #[test]
-fn closing_says_goodbye_and_ends() {
+fn close_ends_connections_and_fails_calls() {
     let mut rig = Rig::connected();
     rig.session.close(rig.now());
     rig.expect(&["close 1 1000", "state closed"]);
@@ -309,7 +309,7 @@ fn closing_says_goodbye_and_ends() {
 }
 
 #[test]
-fn no_server_is_an_error_and_no_loop() {
+fn empty_server_list_closes_the_session_with_an_error() {
     let mut rig = Rig::new("");
     assert!(rig.session.is_closed());
     rig.expect(&["state closed"]);
@@ -332,7 +332,7 @@ fn the_status_needs_no_welcome() {
 }
 
 #[test]
-fn a_status_that_a_link_took_along_is_asked_for_on_the_next() {
+fn status_request_is_resent_on_the_next_connection() {
     let mut rig = Rig::new("ws://a ws://b");
     rig.open(1);
     rig.session.call(rig.now(), Request::GetStatus);
@@ -347,7 +347,7 @@ fn a_status_that_a_link_took_along_is_asked_for_on_the_next() {
 }
 
 #[test]
-fn why_nobody_welcomes_is_what_waiting_calls_are_told() {
+fn waiting_calls_fail_with_the_error_of_the_hello() {
     let mut rig = Rig::new("ws://a");
     rig.lookup("ann");
     rig.open(1);
@@ -365,7 +365,7 @@ fn why_nobody_welcomes_is_what_waiting_calls_are_told() {
 
 /// The status from such a server can explain the outage, for example that there is no quorum.
 #[test]
-fn the_status_is_asked_of_who_waits_for_a_welcome_where_the_others_are_silent() {
+fn status_prefers_a_handshaking_connection_to_a_silent_one() {
     let mut rig = Rig::cluster(2);
     rig.lose(2, 1006);
     rig.pass(100);
@@ -397,7 +397,7 @@ fn the_status_is_asked_of_who_waits_for_a_welcome_where_the_others_are_silent() 
 }
 
 #[test]
-fn another_token_is_asked_for_before_one_runs_out() {
+fn token_is_renewed_before_it_expires() {
     let mut rig = Rig::with("ws://a", Token::Ask);
     let token = |text: &str| Ok(Some(text.to_owned()));
     rig.session.handle_token(rig.now(), LinkId(1), token("t1"));
@@ -425,7 +425,7 @@ fn another_token_is_asked_for_before_one_runs_out() {
 }
 
 #[test]
-fn who_finds_a_client_id_of_somebody_else_takes_another() {
+fn client_id_of_another_principal_is_replaced() {
     let mut rig = Rig::new("ws://a");
     rig.session.config.renames = true;
     rig.open(1);
@@ -443,7 +443,7 @@ fn who_finds_a_client_id_of_somebody_else_takes_another() {
 }
 
 #[test]
-fn a_session_that_an_operator_ended_does_not_go_on_elsewhere() {
+fn session_ended_by_an_operator_does_not_fail_over() {
     let mut rig = Rig::cluster(3);
     rig.lose(1, CloseCode::Ended.code());
     rig.expect(&["close 2 1000", "close 3 1000", "state closed"]);

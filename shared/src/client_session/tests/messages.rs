@@ -38,7 +38,7 @@ pub(super) fn say(rig: &mut Rig, text: &str) {
 }
 
 #[test]
-fn messages_have_their_place_among_changes() {
+fn messages_are_ordered_with_presence_events() {
     let mut rig = holding(&["ann"]);
     watch(&mut rig);
     rig.expect(&[r#"1< Subscribe#3 {"inbox":"ann","messages":5,"prefix":"a"}"#]);
@@ -111,7 +111,7 @@ fn an_inbox_waits_until_its_name_is_registered_again() {
 }
 
 #[test]
-fn who_is_to_be_registered_again_speaks_after_that() {
+fn message_waits_until_its_sender_is_registered_again() {
     let mut rig = holding(&["ann"]);
     rig.lose(1, 1006);
     say(&mut rig, "1");
@@ -129,7 +129,7 @@ fn who_is_to_be_registered_again_speaks_after_that() {
 }
 
 #[test]
-fn what_may_have_been_said_is_not_said_again_in_another_session() {
+fn unacknowledged_message_is_not_resent_in_a_new_session() {
     let mut rig = holding(&["ann"]);
     say(&mut rig, "1");
     rig.drain();
@@ -143,7 +143,7 @@ fn what_may_have_been_said_is_not_said_again_in_another_session() {
 }
 
 #[test]
-fn a_message_is_not_said_after_its_time() {
+fn message_is_not_resent_after_its_timeout() {
     let mut rig = holding(&["ann"]);
     say(&mut rig, "1");
     rig.drain();
@@ -155,7 +155,7 @@ fn a_message_is_not_said_after_its_time() {
 }
 
 #[test]
-fn who_leaves_while_nobody_can_be_told_is_taken_back_later() {
+fn leave_while_offline_is_sent_after_reconnecting() {
     let mut rig = holding(&["ann"]);
     rig.lose(1, 1006);
     say(&mut rig, "1");
@@ -171,7 +171,7 @@ fn who_leaves_while_nobody_can_be_told_is_taken_back_later() {
 }
 
 #[test]
-fn an_inbox_is_heard_again_with_its_name() {
+fn inbox_is_resubscribed_when_its_name_registers_again() {
     let mut rig = holding(&["ann"]);
     watch(&mut rig);
     rig.reply(1, 3, "Subscribed", r#"{"subscription":9,"revision":5,"users":[]}"#);

@@ -16,7 +16,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
-    fn everything_agrees_in_the_end(seed in any::<u64>()) {
+    fn client_and_cluster_converge_after_faults(seed in any::<u64>()) {
         World::new(seed, Trouble::Everywhere).run();
     }
 

@@ -35,7 +35,7 @@ fn a_resumed_session_registers_nothing_again() {
 }
 
 #[test]
-fn a_new_life_registers_again_under_new_ids() {
+fn new_session_registers_again_with_new_request_ids() {
     let mut rig = holding(&["ann", "bob"]);
     rig.disconnect("bob");
     rig.reply(1, 4, "Disconnected", "{}");
@@ -66,7 +66,7 @@ fn an_unanswered_registration_is_retried_then_made_again() {
 }
 
 #[test]
-fn a_refused_restoration_is_told_and_forgotten() {
+fn refused_restoration_is_reported_and_not_retried() {
     let mut rig = holding(&["ann"]);
     reconnect(&mut rig, 1, OTHER_SESSION);
     rig.drain();
@@ -77,7 +77,7 @@ fn a_refused_restoration_is_told_and_forgotten() {
 }
 
 #[test]
-fn what_was_taken_over_is_not_held() {
+fn registration_taken_over_is_not_restored() {
     let mut rig = holding(&["ann"]);
     rig.push(1, "SessionReplaced", r#"{"username":"ann","device":"default"}"#);
     rig.expect(&["replaced ann"]);
@@ -86,7 +86,7 @@ fn what_was_taken_over_is_not_held() {
 }
 
 #[test]
-fn writes_about_one_device_wait_for_each_other() {
+fn writes_for_one_device_are_sent_one_at_a_time() {
     let mut rig = Rig::connected();
     rig.connect("ann", 7);
     rig.connect("ann", 8);
@@ -108,7 +108,7 @@ fn writes_about_one_device_wait_for_each_other() {
 }
 
 #[test]
-fn a_late_success_nobody_waits_for_is_undone() {
+fn registration_that_succeeds_after_its_timeout_is_removed() {
     let mut rig = Rig::connected();
     rig.connect("ann", 7);
     rig.drain();
@@ -124,7 +124,7 @@ fn a_late_success_nobody_waits_for_is_undone() {
 }
 
 #[test]
-fn a_late_success_is_left_to_a_newer_call() {
+fn late_registration_is_overwritten_by_a_newer_call() {
     let mut rig = Rig::connected();
     rig.connect("ann", 7);
     rig.drain();
@@ -140,7 +140,7 @@ fn a_late_success_is_left_to_a_newer_call() {
 }
 
 #[test]
-fn closing_takes_back_what_is_held() {
+fn close_removes_all_registrations() {
     let mut rig = holding(&["ann"]);
     rig.connect("bob", 8);
     rig.drain();

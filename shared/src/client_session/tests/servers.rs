@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn there_is_a_link_to_every_member() {
+fn session_connects_to_every_member() {
     let mut rig = Rig::new("ws://a");
     rig.size = 3;
     rig.open(1);
@@ -26,7 +26,7 @@ fn there_is_a_link_to_every_member() {
 }
 
 #[test]
-fn servers_that_join_are_linked_and_those_that_leave_are_left() {
+fn membership_change_opens_and_closes_connections() {
     let mut rig = Rig::cluster(3);
     rig.drain();
     let member = |(node, url): (u32, &str)| format!(r#"{{"node":{node},"url":"ws://{url}"}}"#);
@@ -38,7 +38,7 @@ fn servers_that_join_are_linked_and_those_that_leave_are_left() {
 }
 
 #[test]
-fn seeds_nobody_knows_are_tried_where_a_member_fails() {
+fn unidentified_seeds_are_tried_when_a_member_fails() {
     let mut rig = Rig::new("ws://a ws://proxy");
     rig.size = 2;
     rig.open(1);
@@ -65,7 +65,7 @@ fn seeds_nobody_knows_are_tried_where_a_member_fails() {
 }
 
 #[test]
-fn a_member_that_cannot_be_reached_does_no_harm() {
+fn unreachable_member_does_not_affect_the_session() {
     let mut rig = Rig::cluster(3);
     rig.lose(3, 1006);
     let mut tries = 0;
@@ -86,7 +86,7 @@ fn a_member_that_cannot_be_reached_does_no_harm() {
 }
 
 #[test]
-fn two_names_of_one_server_make_one_link() {
+fn two_urls_of_one_server_share_one_connection() {
     let mut rig = Rig::new("ws://localhost ws://127.0.0.1");
     rig.pass(250);
     rig.expect(&["open 1 ws://localhost", "open 2 ws://127.0.0.1"]);
@@ -108,7 +108,7 @@ fn two_names_of_one_server_make_one_link() {
 }
 
 #[test]
-fn the_link_that_serves_is_kept_of_two_to_one_server() {
+fn ready_connection_is_kept_and_its_duplicate_closed() {
     let mut rig = Rig::new("ws://a ws://proxy");
     rig.pass(250);
     rig.open(2);
@@ -128,7 +128,7 @@ fn the_link_that_serves_is_kept_of_two_to_one_server() {
 }
 
 #[test]
-fn a_second_link_to_one_server_tells_of_a_new_life_too() {
+fn duplicate_connection_can_reveal_a_new_session() {
     let mut rig = Rig::new("ws://a ws://proxy");
     rig.pass(250);
     rig.open(1);
@@ -145,7 +145,7 @@ fn a_second_link_to_one_server_tells_of_a_new_life_too() {
 
 /// All servers advertise the same URL, which leads to a load balancer.
 #[test]
-fn a_url_that_leads_elsewhere_is_not_tried_without_end() {
+fn load_balanced_url_is_retried_at_a_bounded_rate() {
     let all = r#","members":[{"node":1,"url":"ws://lb"},{"node":2,"url":"ws://lb"},
         {"node":3,"url":"ws://lb"}]"#;
     let mut rig = Rig::new("ws://lb");
@@ -221,7 +221,7 @@ fn a_removed_member_has_no_link() {
 }
 
 #[test]
-fn a_token_may_be_refused_while_another_server_serves() {
+fn refused_token_is_not_final_while_a_server_is_connected() {
     let mut rig = Rig::cluster(3);
     rig.lose(3, 4100);
     rig.expect(&[]);
@@ -243,7 +243,7 @@ fn a_token_may_be_refused_while_another_server_serves() {
 }
 
 #[test]
-fn a_token_is_asked_for_each_link() {
+fn token_is_requested_for_each_server() {
     let mut rig = Rig::with("ws://a", Token::Ask);
     rig.size = 3;
     rig.session.handle_token(rig.now(), LinkId(1), Ok(Some("one".into())));
@@ -283,7 +283,7 @@ fn a_server_of_another_cluster_does_not_take_over() {
 }
 
 #[test]
-fn a_cluster_that_lost_its_memory_is_told_of_everything_again() {
+fn registrations_are_restored_in_a_new_cluster_incarnation() {
     let mut rig = Rig::cluster(3);
     rig.connect("ann", 7);
     rig.reply(1, 4, "Connected", "{}");
@@ -309,7 +309,7 @@ fn a_cluster_that_lost_its_memory_is_told_of_everything_again() {
 }
 
 #[test]
-fn a_takeover_that_every_link_tells_is_told_once() {
+fn takeover_pushed_on_every_connection_is_reported_once() {
     let mut rig = Rig::cluster(3);
     rig.lose(3, 1006);
     rig.pass(100);
@@ -403,7 +403,7 @@ fn a_server_that_comes_back_gets_its_share() {
 
 /// The first latency sample is inflated, as when many clients return to a restarted server at once.
 #[test]
-fn a_server_that_seemed_far_gets_its_share_once_it_does_not() {
+fn server_gets_its_share_once_its_latency_recovers() {
     let mut moved = 0;
     for seed in 0..900 {
         let mut rig = Rig::cluster_by(seed, 3);
@@ -439,7 +439,7 @@ fn a_server_that_seemed_far_gets_its_share_once_it_does_not() {
 
 /// Otherwise a returning server would attract every client whose primary was measured under momentary load.
 #[test]
-fn a_primary_that_seemed_far_is_looked_at_again() {
+fn slow_primary_is_measured_again_before_switching() {
     let mut moved = 0;
     for (seed, still_far) in (0..900).flat_map(|seed| [(seed, false), (seed, true)]) {
         let mut rig = Rig::seeded("ws://a", Token::None, seed);
@@ -470,7 +470,7 @@ fn answer_ping(rig: &mut Rig, link: u64) {
 
 /// Covers both clients that used the lost server as their primary and those that did not.
 #[test]
-fn clients_come_back_to_a_server_one_by_one() {
+fn reconnects_to_a_lost_server_are_spread_over_time() {
     let mut seconds = [0; 5];
     for seed in 0..1000 {
         let mut rig = Rig::cluster_by(seed, 3);
@@ -492,7 +492,7 @@ fn clients_come_back_to_a_server_one_by_one() {
 }
 
 #[test]
-fn without_any_server_there_is_no_time_to_lose() {
+fn losing_all_servers_shortens_the_backoff() {
     for seed in 0..100 {
         let mut rig = Rig::cluster_by(seed, 3);
         rig.session.backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(5000));
@@ -516,7 +516,7 @@ fn a_clearly_nearer_server_is_the_primary() {
 }
 
 #[test]
-fn what_is_late_is_asked_at_the_nearest_of_the_others() {
+fn late_request_is_retried_on_the_nearest_other_server() {
     let mut rig = at_distances(0, [1, 90, 30]);
     assert_eq!(rig.primary(), Some(1));
     rig.lookup("ann");

@@ -63,7 +63,7 @@ fn check_view(rig: &Rig, watch: WatchId, revision: u64, expected: &str) {
 }
 
 #[test]
-fn changes_are_told_once_and_kept() {
+fn changes_are_delivered_once_and_update_the_view() {
     let (mut rig, watch) = watching();
     check_view(&rig, watch, 5, "a1@3 a2@4");
     rig.push(1, "UserConnected", &change(9, "a3", 6));
@@ -77,7 +77,7 @@ fn changes_are_told_once_and_kept() {
 }
 
 #[test]
-fn a_recovered_watch_goes_on_where_it_was() {
+fn recovered_watch_resumes_at_its_revision() {
     let (mut rig, watch) = watching();
     reconnect(&mut rig, r#","resumed":true"#);
     rig.expect(&[r#"2< Subscribe#4 {"prefix":"a","since":5}"#]);
@@ -88,7 +88,7 @@ fn a_recovered_watch_goes_on_where_it_was() {
 }
 
 #[test]
-fn what_was_missed_comes_as_differences() {
+fn missed_events_are_delivered_as_differences() {
     let (mut rig, watch) = watching();
     reconnect(&mut rig, "");
     rig.drain();
@@ -99,7 +99,7 @@ fn what_was_missed_comes_as_differences() {
 }
 
 #[test]
-fn another_life_of_the_cluster_is_not_asked_since() {
+fn since_is_omitted_in_a_new_cluster_incarnation() {
     let (mut rig, watch) = watching();
     reconnect(&mut rig, r#","cluster":"d""#);
     rig.expect(&[r#"2< Subscribe#4 {"prefix":"a"}"#]);
@@ -119,7 +119,7 @@ fn another_life_of_the_cluster_is_not_asked_since() {
 }
 
 #[test]
-fn a_large_set_comes_in_parts() {
+fn parts_of_a_large_snapshot_are_merged() {
     let mut rig = Rig::connected();
     let watch = rig.watch("a");
     rig.drain();
@@ -136,7 +136,7 @@ fn a_large_set_comes_in_parts() {
 }
 
 #[test]
-fn parts_of_a_lost_link_count_for_nothing() {
+fn parts_from_a_lost_connection_are_discarded() {
     let mut rig = Rig::connected();
     let watch = rig.watch("a");
     rig.reply(1, 2, "Subscribed", &subscribed(1, 5, &[user("a1", 1)], r#","more":true"#));
@@ -163,7 +163,7 @@ fn unsubscribing_is_final() {
 }
 
 #[test]
-fn an_unsubscription_comes_true_with_the_end_of_its_link() {
+fn unsubscribe_is_not_resent_after_its_connection_closes() {
     let (mut rig, watch) = watching();
     rig.session.unsubscribe(rig.now(), watch);
     rig.drain();
@@ -172,7 +172,7 @@ fn an_unsubscription_comes_true_with_the_end_of_its_link() {
 }
 
 #[test]
-fn a_grant_nobody_waits_for_is_given_back() {
+fn subscription_accepted_after_its_timeout_is_ended() {
     let mut rig = Rig::connected();
     rig.watch("a");
     rig.pass(4000);
@@ -184,7 +184,7 @@ fn a_grant_nobody_waits_for_is_given_back() {
 }
 
 #[test]
-fn a_watch_nobody_waits_for_is_not_asked_for_again() {
+fn timed_out_subscribe_is_not_retried() {
     let mut rig = Rig::connected();
     rig.watch("a");
     rig.drain();
@@ -211,7 +211,7 @@ fn a_watch_that_is_refused_later_ends() {
 }
 
 #[test]
-fn a_change_that_cannot_be_read_leaves_no_gap() {
+fn unreadable_change_closes_the_connection() {
     let (mut rig, _) = watching();
     rig.push(1, "UserConnected", r#"{"subscription":9}"#);
     rig.expect(&["close 1 1000", "open 2 ws://b", "state connecting"]);
@@ -250,7 +250,7 @@ fn move_primary(rig: &mut Rig, to: &[u64]) -> u64 {
 }
 
 #[test]
-fn a_watch_moves_with_the_primary_and_tells_everything_once() {
+fn watch_follows_the_primary_without_duplicates() {
     let (mut rig, watch) = watching_in(2);
     move_primary(&mut rig, &[2]);
     rig.expect(&[r#"2< Subscribe#5 {"prefix":"a","since":5}"#]);
@@ -270,7 +270,7 @@ fn a_watch_moves_with_the_primary_and_tells_everything_once() {
 }
 
 #[test]
-fn a_new_primary_that_is_behind_tells_nothing_twice() {
+fn lagging_new_primary_causes_no_duplicates() {
     let (mut rig, watch) = watching_in(2);
     move_primary(&mut rig, &[2]);
     rig.push(1, "UserConnected", &change(9, "a3", 6));
@@ -355,7 +355,7 @@ fn a_primary_that_comes_back_still_has_the_watch() {
 }
 
 #[test]
-fn a_subscription_that_was_to_wait_on_a_primary_that_is_left_is_forgotten() {
+fn subscribe_retry_on_a_former_primary_is_dropped() {
     let (mut rig, _) = watching_in(2);
     move_primary(&mut rig, &[2]);
     rig.refuse(2, 5, "overloaded", true);
@@ -368,7 +368,7 @@ fn a_subscription_that_was_to_wait_on_a_primary_that_is_left_is_forgotten() {
 }
 
 #[test]
-fn the_first_answer_may_come_from_an_old_primary() {
+fn first_snapshot_may_come_from_a_former_primary() {
     let mut rig = Rig::cluster(2);
     let watch = rig.watch("a");
     rig.expect(&[r#"1< Subscribe#3 {"prefix":"a"}"#]);
@@ -409,7 +409,7 @@ fn staying() -> (Rig, WatchId) {
 }
 
 #[test]
-fn a_watch_stays_where_more_is_known_until_its_next_change() {
+fn unresumable_watch_moves_after_its_next_change() {
     let (mut rig, watch) = staying();
     rig.pass(3000);
     assert!(!rig.drain().iter().any(|line| line.contains("Subscribe")), "in vain again");
@@ -423,7 +423,7 @@ fn a_watch_stays_where_more_is_known_until_its_next_change() {
 }
 
 #[test]
-fn a_watch_that_stays_leaves_with_its_link() {
+fn unresumable_watch_moves_when_its_connection_closes() {
     let (mut rig, _) = staying();
     rig.lose(1, 1006);
     rig.expect(&[r#"2< Subscribe#8 {"prefix":"a","since":5}"#]);
@@ -433,7 +433,7 @@ fn a_watch_that_stays_leaves_with_its_link() {
 }
 
 #[test]
-fn a_watch_that_stays_leaves_a_server_that_is_silent() {
+fn unresumable_watch_leaves_a_silent_server() {
     let (mut rig, _) = staying();
     // Requests are repeatedly late on the primary, and so are their retries on the other connection.
     for _ in 0..3 {
@@ -450,7 +450,7 @@ fn a_watch_that_stays_leaves_a_server_that_is_silent() {
 
 /// No response of a server may cause an endless loop of requests.
 #[test]
-fn an_answer_that_says_nothing_of_what_was_missed_is_not_asked_for_again_and_again() {
+fn response_without_recovered_causes_no_subscribe_loop() {
     let (mut rig, _) = watching_in(2);
     move_primary(&mut rig, &[2]);
     rig.reply_to(1, 1, "Status", "{}");
@@ -483,7 +483,7 @@ fn a_watch_leaves_a_primary_that_is_silent() {
 }
 
 #[test]
-fn unsubscribing_while_it_moves_ends_both() {
+fn unsubscribe_during_a_move_ends_both_subscriptions() {
     let (mut rig, watch) = watching_in(2);
     move_primary(&mut rig, &[2]);
     rig.drain();
@@ -499,7 +499,7 @@ fn unsubscribing_while_it_moves_ends_both() {
 }
 
 #[test]
-fn a_watch_that_is_refused_where_it_moves_to_ends_where_it_was() {
+fn watch_refused_by_the_new_primary_also_ends_on_the_old() {
     let (mut rig, _) = watching_in(2);
     move_primary(&mut rig, &[2]);
     rig.drain();
@@ -510,7 +510,7 @@ fn a_watch_that_is_refused_where_it_moves_to_ends_where_it_was() {
 }
 
 #[test]
-fn parts_of_a_set_that_come_from_two_primary_links_are_not_mixed() {
+fn snapshot_parts_from_a_former_primary_are_discarded() {
     let (mut rig, watch) = watching_in(2);
     move_primary(&mut rig, &[2]);
     let first = subscribed(3, 8, &[user("b1", 7)], r#","recovered":false,"more":true"#);

@@ -73,7 +73,7 @@ fn answer_all(
 /// One server is known to be frozen. The other closes its connection but is available again at once, so the
 /// reconnect must not use the long backoff.
 #[test]
-fn a_frozen_server_does_not_count_as_one_that_serves() {
+fn frozen_server_does_not_delay_a_reconnect() {
     let (mut failed, mut slow, mut latest) = (0, 0, 0);
     for seed in 0..300 {
         let mut rig = Rig::cluster_by(seed, 2);
@@ -120,7 +120,7 @@ fn a_frozen_server_does_not_count_as_one_that_serves() {
 
 /// The only remaining server returns `no_quorum`, as in a minority partition.
 #[test]
-fn a_server_without_quorum_does_not_count_as_one_that_serves() {
+fn server_without_quorum_does_not_delay_a_reconnect() {
     let mut late = 0;
     for seed in 0..200 {
         let mut rig = Rig::cluster_by(seed, 2);
@@ -141,7 +141,7 @@ fn a_server_without_quorum_does_not_count_as_one_that_serves() {
 
 /// The healthy connection is lost first, and the remaining server then turns out to be frozen.
 #[test]
-fn what_was_put_off_is_hastened_when_the_rest_turns_out_to_be_silent() {
+fn reconnect_is_advanced_when_the_last_server_goes_silent() {
     let mut late = 0;
     for seed in 0..200 {
         let mut rig = Rig::cluster_by(seed, 2);
@@ -164,7 +164,7 @@ fn what_was_put_off_is_hastened_when_the_rest_turns_out_to_be_silent() {
 
 /// `GetStatus` is called while two connections await their `Welcome`, and the first is frozen.
 #[test]
-fn a_status_that_is_late_has_a_timer_without_a_primary() {
+fn late_status_request_is_retried_without_a_primary() {
     let mut rig = Rig::new("ws://a ws://b");
     rig.open(1);
     rig.pass(250);
@@ -186,7 +186,7 @@ fn a_huge_next_id_does_not_overflow() {
 }
 
 #[test]
-fn a_next_id_beyond_what_servers_take_does_not_end_the_session() {
+fn next_id_above_the_limit_is_capped() {
     let mut rig = Rig::new("ws://a");
     rig.open(1);
     rig.welcome(1, &format!(r#","next_id":{}"#, 1_u64 << 53));
@@ -197,7 +197,7 @@ fn a_next_id_beyond_what_servers_take_does_not_end_the_session() {
 
 /// The server on which a subscription stayed loses its quorum, and so delivers no further changes.
 #[test]
-fn a_watch_that_stays_leaves_a_server_without_quorum() {
+fn unresumable_watch_leaves_a_server_without_quorum() {
     let mut rig = Rig::cluster(2);
     rig.watch("a");
     rig.reply(1, 3, "Subscribed", &subscribed(9, 5, &[user("a1", 3)], ""));
@@ -227,7 +227,7 @@ fn a_watch_that_stays_leaves_a_server_without_quorum() {
 
 /// One `Ping` is answered with an `Error`. Later pongs must still be processed.
 #[test]
-fn a_ping_that_got_no_pong_does_not_end_all_measuring() {
+fn failed_ping_does_not_block_later_pongs() {
     let mut rig = Rig::cluster(2);
     rig.keep_pings = true;
     for _ in 0..2 {
@@ -258,7 +258,7 @@ fn a_ping_that_got_no_pong_does_not_end_all_measuring() {
 
 /// Each `Welcome` lists a new member, which could cause an endless chain of connections.
 #[test]
-fn new_members_are_not_opened_without_a_pause() {
+fn connections_to_new_members_are_throttled() {
     let mut rig = Rig::cluster(3);
     rig.lose(3, 1006);
     rig.pass(100);
@@ -281,7 +281,7 @@ fn new_members_are_not_opened_without_a_pause() {
 
 /// Three servers disagree about the membership, while the clock stands still.
 #[test]
-fn members_that_disagree_do_not_make_links_blink() {
+fn conflicting_member_lists_cause_no_reconnect_loop() {
     let mut rig = Rig::seeded("ws://z", Token::None, 1);
     rig.open(1);
     rig.drain();
@@ -312,7 +312,7 @@ fn members_that_disagree_do_not_make_links_blink() {
 
 /// Unsubscribing succeeds although the subscription's connection is silent and only the others are healthy.
 #[test]
-fn the_end_of_a_watch_does_not_wait_for_a_silent_server() {
+fn unsubscribe_does_not_wait_for_a_silent_server() {
     let mut rig = Rig::cluster(3);
     let watch = rig.watch("a");
     rig.reply(1, 4, "Subscribed", &subscribed(9, 5, &[user("a1", 3)], ""));
@@ -375,7 +375,7 @@ fn primary_moves(seed: u64, rtt: impl Fn(&mut Random) -> u64) -> u32 {
 }
 
 #[test]
-fn primary_links_that_are_alike_do_not_flap() {
+fn primary_does_not_flap_among_similar_servers() {
     let even: Vec<u32> = (0..3).map(|seed| primary_moves(seed, |it| 2 + it.below(58))).collect();
     let wifi: Vec<u32> =
         (0..3)
@@ -390,7 +390,7 @@ fn primary_links_that_are_alike_do_not_flap() {
 
 /// All servers restart with empty state. One connection closes, and the other two hang.
 #[test]
-fn a_cluster_that_began_anew_is_found_soon() {
+fn new_cluster_incarnation_is_joined_within_seconds() {
     let mut times = Vec::new();
     for seed in 0..200 {
         let mut rig = Rig::cluster_by(seed, 3);

@@ -217,7 +217,7 @@ fn config(begin: Option<u64>, capacity: usize) -> Config {
 
 proptest! {
     #[test]
-    fn the_guarantees_hold_whatever_the_network_does(
+    fn guarantees_hold_on_any_network(
         trips in prop::collection::vec(trip(400, 0..3), 0..60),
         begun in any::<bool>(),
         join in any::<bool>(),
@@ -228,7 +228,7 @@ proptest! {
     }
 
     #[test]
-    fn they_hold_in_little_memory(
+    fn guarantees_hold_with_a_small_capacity(
         trips in prop::collection::vec(trip(400, 0..3), 0..60),
         capacity in 1..6_usize,
     ) {
@@ -239,7 +239,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_late_with_patience_and_everybody_joined(
+    fn no_message_is_late_with_a_long_timeout_and_known_senders(
         trips in prop::collection::vec(trip(99, 1..3), 0..60),
     ) {
         let world = World::new(&trips);
@@ -252,7 +252,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_waits_once_everybody_has_passed_it(
+    fn messages_are_delivered_once_all_senders_have_passed_them(
         trips in prop::collection::vec(trip(400, 1..3), 1..60),
     ) {
         let world = World::new(&trips);

@@ -29,7 +29,7 @@ fn payload(kind: &str, payload: &str) -> (Option<ErrorCode>, Option<String>) {
 }
 
 #[test]
-fn what_is_not_a_message_is_malformed() {
+fn invalid_envelope_is_malformed() {
     let deep = format!(r#"{{"type":{}1{}}}"#, "[".repeat(50_000), "]".repeat(50_000));
     for text in ["", "x", "[]", "1", "null", r#""Ping""#, r#"["Ping",null,1]"#, "{", "{}{}", &deep]
     {
@@ -52,7 +52,7 @@ fn a_request_needs_an_integer_id() {
 }
 
 #[test]
-fn an_unknown_type_is_said_so_even_without_id() {
+fn unknown_type_is_reported_even_without_an_id() {
     for tag in ["Nope", "ping", "Welcome", "UserConnected", ""] {
         let text = format!(r#"{{"type":"{tag}"}}"#);
         assert_eq!(check(&text), (Some(ErrorCode::UnknownType), None, None), "{text}");
@@ -64,7 +64,7 @@ fn an_unknown_type_is_said_so_even_without_id() {
 }
 
 #[test]
-fn an_origin_is_a_client() {
+fn origin_must_be_a_client_id() {
     for origin in [r#""server/1""#, r#""client/""#, r#""client/a b""#, r#""x""#, "5", "null"] {
         let text = format!(r#"{{"type":"Ping","id":1,"origin":{origin}}}"#);
         let expected = (Some(ErrorCode::InvalidArgument), Some("origin".into()), Some(1));
@@ -74,7 +74,7 @@ fn an_origin_is_a_client() {
 }
 
 #[test]
-fn a_payload_is_an_object() {
+fn payload_must_be_an_object() {
     for raw in ["[]", "1", "null", r#""x""#, "true"] {
         let expected = (Some(ErrorCode::InvalidArgument), Some("payload".into()));
         assert_eq!(payload("Ping", raw), expected, "{raw}");
@@ -83,7 +83,7 @@ fn a_payload_is_an_object() {
 }
 
 #[test]
-fn a_fault_names_its_field() {
+fn invalid_argument_names_its_field() {
     let long = format!(r#"{{"username":"{}","ip":"::1","port":1}}"#, "x".repeat(129));
     let many = format!(r#"{{"usernames":[{}"a"]}}"#, r#""b","#.repeat(1000));
     for (kind, raw, field) in [
@@ -128,7 +128,7 @@ fn a_fault_names_its_field() {
 }
 
 #[test]
-fn an_error_quotes_little_of_what_was_sent() {
+fn error_messages_truncate_client_input() {
     let long = "x".repeat(200_000);
     for text in [
         format!(r#"{{"type":"{long}"}}"#),
@@ -153,7 +153,7 @@ fn meta_over_its_limit_is_too_large() {
 }
 
 #[test]
-fn names_given_twice_count_once() {
+fn duplicate_usernames_are_removed() {
     let text = r#"{"type":"GetUserAddress","id":1,"payload":{"usernames":["b","a","b"]}}"#;
     let Ok(Request::GetUserAddress(lookup)) = Incoming::parse(text).unwrap().request() else {
         panic!("a lookup");
@@ -164,18 +164,18 @@ fn names_given_twice_count_once() {
 
 proptest! {
     #[test]
-    fn no_text_panics(text in any::<String>()) {
+    fn arbitrary_text_does_not_panic(text in any::<String>()) {
         check(&text);
     }
 
     #[test]
-    fn no_text_of_the_right_letters_panics(text in r#"[{}\[\]",:0-9a-eINtypoduser \\]{0,80}"#) {
+    fn json_like_text_does_not_panic(text in r#"[{}\[\]",:0-9a-eINtypoduser \\]{0,80}"#) {
         check(&text);
     }
 }
 
 #[test]
-fn requests_are_read_as_clients_write_them() {
+fn requests_round_trip_through_decode_and_encode() {
     for (kind, payload) in [
         ("Hello", "{}"),
         ("Hello", r#"{"token":"a\"\\/\n\u0001é😀","versions":[1,2],"session":7}"#),

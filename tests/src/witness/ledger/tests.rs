@@ -46,7 +46,7 @@ fn finds(verdict: Verdict, fault: &str) {
 }
 
 #[test]
-fn addresses_stand_for_values() {
+fn values_round_trip_through_addresses() {
     for value in [0, 1, PORTS - 1, PORTS, 7 * PORTS + 5] {
         let (ip, port) = address_of(value);
         assert_eq!(value_at(&json!({ "ip": ip, "port": port })), Ok(value));
@@ -55,7 +55,7 @@ fn addresses_stand_for_values() {
 }
 
 #[test]
-fn a_number_is_handed_out_once_and_after_those_before() {
+fn duplicate_and_stale_sequence_numbers_are_rejected() {
     let mut ledger = Ledger::default();
     let (first, second) = (ledger.ask_number(), ledger.ask_number());
     ledger.take_numbers(first, &numbers(5, 2)).expect("they are new");
@@ -67,7 +67,7 @@ fn a_number_is_handed_out_once_and_after_those_before() {
 }
 
 #[test]
-fn a_lookup_shows_what_was_acknowledged_before_it_or_newer() {
+fn lookup_must_include_previously_observed_writes() {
     let mut ledger = written(&[10, 20]);
     let early = ledger.lookup();
     let write = ledger.write("ann");
@@ -84,7 +84,7 @@ fn a_lookup_shows_what_was_acknowledged_before_it_or_newer() {
 }
 
 #[test]
-fn revisions_grow_with_what_is_written() {
+fn revisions_must_increase_with_writes() {
     let mut ledger = written(&[10]);
     let write = ledger.write("ann");
     finds(ledger.acknowledge(&write, &json!({ "revision": 10 })), "when 10 was known");
@@ -95,7 +95,7 @@ fn revisions_grow_with_what_is_written() {
 }
 
 #[test]
-fn a_subscriber_is_told_each_change_once_and_in_order() {
+fn subscriber_must_receive_each_change_once_and_in_order() {
     let mut ledger = written(&[10, 20, 30]);
     let mut feed = feed_from(10);
     ledger.push(&mut feed, &push("UserUpdated", 2, 20)).expect("it is next");
@@ -115,7 +115,7 @@ fn a_subscriber_is_told_each_change_once_and_in_order() {
 }
 
 #[test]
-fn what_a_subscriber_missed_is_found_when_it_becomes_known() {
+fn missed_change_is_detected_once_it_is_acknowledged() {
     let mut ledger = written(&[10]);
     let (bob, _) = (ledger.write("bob"), ledger.write("ann"));
     let mut feed = feed_from(10);
@@ -125,7 +125,7 @@ fn what_a_subscriber_missed_is_found_when_it_becomes_known() {
 }
 
 #[test]
-fn one_thing_happens_at_a_revision() {
+fn two_writes_at_one_revision_are_rejected() {
     let mut ledger = written(&[10]);
     let (bob, ann) = (ledger.write("bob"), ledger.say("ann"));
     ledger.acknowledge(&bob, &json!({ "revision": 20 })).expect("it is next");
@@ -133,7 +133,7 @@ fn one_thing_happens_at_a_revision() {
 }
 
 #[test]
-fn nobody_appears_twice_or_leaves() {
+fn unexpected_presence_event_types_are_rejected() {
     let mut ledger = written(&[10, 20]);
     let mut feed = feed_from(5);
     for message in [push("UserUpdated", 1, 10), push("UserConnected", 2, 20)] {
@@ -144,7 +144,7 @@ fn nobody_appears_twice_or_leaves() {
 }
 
 #[test]
-fn a_push_is_an_observation_like_a_lookup() {
+fn lookup_must_include_previously_pushed_changes() {
     let mut ledger = written(&[10]);
     let write = ledger.write("ann");
     let mut feed = feed_from(10);
@@ -156,7 +156,7 @@ fn a_push_is_an_observation_like_a_lookup() {
 }
 
 #[test]
-fn who_resumes_goes_on_where_it_was_or_sees_no_older_picture() {
+fn resume_must_continue_at_since_or_return_a_current_snapshot() {
     let mut ledger = written(&[10, 20, 30]);
     let lookup = ledger.lookup();
     let mut feed = feed_from(20);
@@ -217,7 +217,7 @@ fn subscribes(ledger: &mut Ledger, since: u64, payload: &Value) -> Verdict {
 }
 
 #[test]
-fn a_message_has_one_revision_however_often_it_is_said() {
+fn retried_message_must_keep_its_revision() {
     let mut ledger = said([10]);
     let message = ledger.say("ann");
     finds(ledger.acknowledge(&message, &json!({ "revision": 10 })), "when 10 was known");
@@ -229,7 +229,7 @@ fn a_message_has_one_revision_however_often_it_is_said() {
 }
 
 #[test]
-fn a_message_is_heard_once_and_in_order_with_all_else() {
+fn messages_must_arrive_once_and_in_order_with_changes() {
     let mut ledger = said([10, 30]);
     let write = ledger.write("ann");
     ledger.acknowledge(&write, &json!({ "revision": 40 })).expect("it is next");
@@ -245,7 +245,7 @@ fn a_message_is_heard_once_and_in_order_with_all_else() {
 }
 
 #[test]
-fn nobody_hears_what_was_not_said() {
+fn altered_or_unsent_messages_are_rejected() {
     let mut ledger = said([10]);
     let mut hears = |field: &str, value: Value| {
         let mut push = push_message(1, 10);
@@ -262,7 +262,7 @@ fn nobody_hears_what_was_not_said() {
 }
 
 #[test]
-fn who_begins_is_told_the_newest_messages() {
+fn new_subscriber_must_receive_the_newest_messages() {
     let all = 2 + KEPT as u64;
     let mut ledger = said(1..=all);
     let newest = |from: u64| (from..=all).map(|n| message(n, n));
@@ -275,7 +275,7 @@ fn who_begins_is_told_the_newest_messages() {
 }
 
 #[test]
-fn who_comes_back_is_told_all_that_is_kept() {
+fn resuming_subscriber_must_receive_all_retained_messages() {
     let mut ledger = said([10, 20, 30]);
     let both = || [message(2, 20), message(3, 30)];
     subscribes(&mut ledger, 10, &told_again(both(), 30, false)).expect("it is all");
@@ -294,7 +294,7 @@ fn who_comes_back_is_told_all_that_is_kept() {
 }
 
 #[test]
-fn only_what_is_old_may_be_lost_and_only_if_that_is_said() {
+fn only_old_messages_may_be_lost_and_the_loss_must_be_reported() {
     let all = 10 + KEPT as u64;
     let mut ledger = said(1..=all);
     let newest = |from: u64| (from..=all).map(|n| message(n, n));
@@ -307,7 +307,7 @@ fn only_what_is_old_may_be_lost_and_only_if_that_is_said() {
 }
 
 #[test]
-fn a_message_that_a_picture_lacks_is_found_when_it_becomes_known() {
+fn message_missing_from_a_snapshot_is_detected_once_acknowledged() {
     let mut ledger = said([10]);
     let late = ledger.say("ann");
     let (mut feed, lookup) = (feed_from(10), ledger.lookup());

@@ -98,7 +98,7 @@ fn the_table_has_every_request_type_that_needs_a_permission() {
 }
 
 #[tokio::test]
-async fn with_permissive_defaults() {
+async fn permission_matrix_holds_with_permissive_defaults() {
     let config = format!("[auth]\nsecret_file = 'secret'\n{}", static_tokens());
     let files = [("secret", SECRET), ("legacy.toml", "[tokens]\nlegacy = 'ann'")];
     let server = Server::with_auth(&config, &files, &["--tokens", "legacy.toml"]);
@@ -118,7 +118,7 @@ async fn with_permissive_defaults() {
 }
 
 #[tokio::test]
-async fn with_no_defaults_and_public_rooms() {
+async fn permission_matrix_holds_with_no_defaults_and_public_rooms() {
     let server =
         Server::with_auth(&[STRICT, &static_tokens()].concat(), &[("secret", SECRET)], &[]);
     let revoked = token("ann", &json!({ "rooms": ["team"], "publish": ["*"], "admin": true }));

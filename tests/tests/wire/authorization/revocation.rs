@@ -36,7 +36,7 @@ async fn assert_revoked(server: &Server, token: &str) {
 }
 
 #[tokio::test]
-async fn a_removed_member_is_cut_off_everywhere_and_resumes_the_other_rooms() {
+async fn revoked_member_is_disconnected_everywhere_and_resumes_other_rooms() {
     let (mut cluster, _files) = cluster().await;
     let old = member("ann", &["team", "lobby"]);
     let mut app = log_in(cluster.server(1), &backend()).await;
@@ -92,7 +92,7 @@ async fn a_removed_member_is_cut_off_everywhere_and_resumes_the_other_rooms() {
 }
 
 #[tokio::test]
-async fn a_server_that_missed_the_revocation_accepts_nothing() {
+async fn lagging_server_refuses_a_revoked_token() {
     let (mut cluster, _files) = cluster().await;
     let old = member("ann", &["team"]);
     let mut fresh = Client::new(cluster.server(3)).await;
@@ -272,7 +272,7 @@ async fn an_invalid_revocation_names_its_field_and_revokes_nothing() {
 }
 
 #[tokio::test]
-async fn the_command_revokes_as_an_operator() {
+async fn revoke_command_requires_permission_or_the_operator_key() {
     let (server, admin) = (strict_server(), token("42", &json!({ "admin": true })));
     let command = ["revoke", "42", "--server", &server.url(), "--token", &member("bob", &[])];
     let refused = run(&command).await;

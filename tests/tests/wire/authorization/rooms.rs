@@ -44,7 +44,7 @@ async fn a_member_sees_neither_nested_nor_other_rooms() {
 }
 
 #[tokio::test]
-async fn forbidden_names_what_is_missing_and_a_renewal_grants_it() {
+async fn forbidden_names_the_missing_permission_and_a_renewal_grants_it() {
     let server = strict_server();
     let mut ann = log_in(&server, &member("ann", &["a"])).await;
     let requests = [
@@ -94,7 +94,7 @@ async fn a_former_member_loses_the_inbox_and_can_still_leave() {
 }
 
 #[tokio::test]
-async fn an_anonymous_client_listens_without_a_session() {
+async fn anonymous_client_subscribes_to_public_rooms_without_a_session() {
     let server = strict_server();
     let mut app = log_in(&server, &backend()).await;
     app.register("scores/1/referee", 1).await;

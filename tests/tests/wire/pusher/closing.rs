@@ -48,7 +48,7 @@ async fn a_refused_connection_is_upgraded_and_closed() {
 }
 
 #[tokio::test]
-async fn a_draining_server_refuses_new_sockets_and_sends_the_others_away() {
+async fn draining_server_refuses_new_sockets_and_closes_existing_ones() {
     let (server, mut socket, _) = start("", &[]).await;
     let drain =
         request(&server, "POST", "/drain?over_ms=600000", "Authorization: Bearer root\r\n").await;

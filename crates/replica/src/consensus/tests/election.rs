@@ -25,7 +25,7 @@ fn when_the_leader_dies_the_next_id_leads() {
 }
 
 #[test]
-fn of_two_halves_the_one_with_the_leader_works() {
+fn in_an_even_split_only_the_half_with_the_leader_serves() {
     let mut world = World::started(4);
     world.write(4).unwrap();
     world.cut(&[4, 1], &[3, 2]);
@@ -60,7 +60,7 @@ fn of_two_servers_the_leader_works_alone_and_the_follower_never() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_steps_down_and_answers_nothing() {
+fn a_partitioned_leader_steps_down_and_answers_nothing() {
     let mut world = World::started(3);
     world.write(3).unwrap();
     world.cut(&[3], &[1, 2]);
@@ -74,7 +74,7 @@ fn a_leader_that_is_cut_off_steps_down_and_answers_nothing() {
 
 /// R12a: a follower promised an epoch whose candidate gave up, and rejects all lower epochs.
 #[test]
-fn a_leader_takes_a_new_epoch_for_a_follower_that_promised_too_much() {
+fn a_leader_starts_a_new_epoch_for_a_stuck_follower() {
     let mut world = World::started(3);
     let (index, _) = world.write(3).unwrap();
     world.forge(2, 1, Message::Prepare { epoch: Epoch(1) });
@@ -90,7 +90,7 @@ fn a_leader_takes_a_new_epoch_for_a_follower_that_promised_too_much() {
 
 /// R12a for a leader that is a commit quorum by itself, and so receives no acknowledgements.
 #[test]
-fn a_leader_of_two_takes_a_new_epoch_for_the_other_one() {
+fn a_leader_of_two_starts_a_new_epoch_for_a_stuck_follower() {
     let mut world = World::started(2);
     let (index, _) = world.write(2).unwrap();
     world.crash(1);
@@ -114,7 +114,7 @@ fn a_leader_that_shuts_down_hands_over() {
 }
 
 #[test]
-fn a_leader_that_hands_over_and_stays_follows() {
+fn a_drained_leader_becomes_a_follower() {
     let mut world = World::started(3);
     world.write(3).unwrap();
     world.tell(3, Input::HandOver);
@@ -134,7 +134,7 @@ fn a_leader_that_hands_over_and_stays_follows() {
 }
 
 #[test]
-fn a_leader_without_a_successor_leads_on() {
+fn a_leader_without_a_successor_keeps_leading() {
     let mut world = World::started(2);
     world.crash(1);
     world.tell(2, Input::HandOver);

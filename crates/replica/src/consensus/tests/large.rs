@@ -35,7 +35,7 @@ fn say(request: u64) -> Command {
 }
 
 #[test]
-fn what_people_say_waits_before_who_comes_and_goes() {
+fn a_full_message_backlog_does_not_block_other_writes() {
     let mut world = World::started(3);
     let (leader, now) = (world.leader().unwrap(), world.now);
     // Outputs are not polled here, so nothing is stored or sent.

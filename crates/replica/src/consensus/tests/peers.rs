@@ -118,13 +118,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let _ = wire::decode(Format::NEWEST, &bytes);
     }
 
     /// A peer replays, reorders and corrupts real messages, sent to a server in any role.
     #[test]
-    fn no_message_out_of_turn_stops_a_server(
+    fn no_unexpected_message_stops_a_server(
         to in 1_u32..4,
         from in 1_u32..4,
         picks in proptest::collection::vec(
@@ -161,7 +161,7 @@ proptest! {
 }
 
 #[test]
-fn a_message_that_was_lost_doubled_or_reordered_ends_the_link() {
+fn an_out_of_sequence_frame_closes_the_connection() {
     let mut world = World::started(3);
     let link = world.servers[&1].links[&2];
     let now = world.now;

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_highest_id_begins_when_all_are_there() {
+fn the_highest_id_bootstraps_once_all_servers_are_connected() {
     for members in 1..=7 {
         let world = World::started(members);
         assert_eq!(world.leader(), Some(members), "{members} members");
@@ -15,7 +15,7 @@ fn the_highest_id_begins_when_all_are_there() {
 }
 
 #[test]
-fn nothing_begins_while_one_is_missing() {
+fn bootstrap_waits_for_every_server() {
     let mut world = World::new(3);
     world.start(3);
     world.start(2);
@@ -50,7 +50,7 @@ fn the_first_entry_is_kept_until_the_cluster_is_in_use() {
 /// Once all servers have joined, the cluster is in use even without client requests, and handles the loss of a
 /// server normally.
 #[test]
-fn a_cluster_that_nobody_has_used_goes_on_when_its_leader_is_lost() {
+fn an_unused_cluster_survives_the_loss_of_its_leader() {
     let mut world = World::started(3);
     let leader = world.leader().unwrap();
     world.crash(leader);

@@ -108,7 +108,7 @@ fn reads_soundly(bytes: &[u8]) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(command in any_command(), applied in any_applied()) {
+    fn commands_and_results_round_trip(command in any_command(), applied in any_applied()) {
         let bytes = postcard::to_allocvec(&command).unwrap();
         prop_assert_eq!(postcard::from_bytes::<Command>(&bytes), Ok(command));
         let bytes = postcard::to_allocvec(&applied).unwrap();
@@ -116,12 +116,12 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         reads_soundly(&bytes)?;
     }
 
     #[test]
-    fn damaged_bytes_do_no_harm(
+    fn decoding_corrupt_bytes_does_not_panic(
         command in any_command(),
         damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         cut in proptest::option::of(any::<prop::sample::Index>()),
@@ -137,7 +137,7 @@ proptest! {
 }
 
 #[test]
-fn what_was_never_valid_is_refused() {
+fn decoding_rejects_invalid_meta_and_usernames() {
     let connect = |json: &str| {
         let (username, device) = ("ann".parse().unwrap(), Device::default());
         let presence = Presence { meta: Some(Meta::trusted(json)), ..Presence::default() };
@@ -158,7 +158,7 @@ fn what_was_never_valid_is_refused() {
 }
 
 #[test]
-fn only_writes_are_refused() {
+fn only_write_kinds_can_be_encoded_in_a_refusal() {
     for &kind in RequestKind::ALL {
         let refused = Applied::refused(kind, Refusal::NotFound);
         assert_eq!(postcard::to_allocvec(&refused).is_ok(), kind.is_write(), "{kind:?}");

@@ -60,7 +60,7 @@ fn hash(directory: &Directory) -> u64 {
 
 proptest! {
     #[test]
-    fn what_was_cut_is_whole_again(
+    fn snapshot_round_trips_through_chunks(
         commands in any_commands(),
         at in any::<prop::sample::Index>(),
         grace in prop::sample::select(vec![FIRST_GRACE, Duration::ZERO, Duration::MAX]),
@@ -77,7 +77,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cursor_of_another_state_goes_on_at_the_next_item(
+    fn cursor_from_another_state_continues_at_the_next_item(
         one in any_commands(),
         other in any_commands(),
     ) {
@@ -91,7 +91,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_that_are_no_piece_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn arbitrary_chunk_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         if let Ok((piece, _)) = postcard::take_from_bytes::<Piece>(&bytes) {
             let mut builder = Builder::default();
             // Make the builder expect this chunk.
@@ -102,7 +102,7 @@ proptest! {
 
     /// A snapshot with corrupt bytes is either rejected or yields a fully usable state.
     #[test]
-    fn a_damaged_state_is_refused_or_lives_on(
+    fn corrupt_snapshot_is_rejected_or_usable(
         commands in any_commands(),
         after in any_commands(),
         damage in proptest::collection::vec((any::<prop::sample::Index>(), 1_u8..4), 1..4),
@@ -123,7 +123,7 @@ proptest! {
 }
 
 #[test]
-fn the_largest_items_are_no_larger_than_said() {
+fn size_estimates_cover_the_largest_items() {
     let username: Username = "u".repeat(128).parse().unwrap();
     let device: Device = "d".repeat(64).parse().unwrap();
     let client: ClientId = "c".repeat(64).parse().unwrap();
@@ -239,7 +239,7 @@ fn registration(at: usize, change: impl FnOnce(&mut RegistrationItem)) -> Option
 }
 
 #[test]
-fn items_come_once_and_in_order() {
+fn builder_rejects_duplicate_or_unordered_items() {
     assert_eq!(changed(|_| ()), None);
     for at in COUNTERS..ANN_PHONE {
         assert_eq!(changed(|items| items.swap(at, at + 1)), Some(BadPiece::Order), "{at}");
@@ -251,7 +251,7 @@ fn items_come_once_and_in_order() {
 }
 
 #[test]
-fn numbers_are_below_the_counters() {
+fn builder_rejects_numbers_beyond_the_counters() {
     let number = Some(BadPiece::Number);
     assert_eq!(counters(|c| c.first = c.revision.next()), number);
     assert_eq!(counters(|c| c.revision = Revision(1002)), number);
@@ -277,7 +277,7 @@ fn numbers_are_below_the_counters() {
 }
 
 #[test]
-fn a_registration_has_a_live_session() {
+fn builder_rejects_a_registration_without_a_live_session() {
     let holder = Some(BadPiece::Holder);
     assert_eq!(changed(|items| drop(items.remove(A))), holder);
     assert_eq!(session(A, |s| s.ended_at = Some(Index(8))), holder);
@@ -286,7 +286,7 @@ fn a_registration_has_a_live_session() {
 }
 
 #[test]
-fn a_session_remembers_what_it_can() {
+fn builder_rejects_an_invalid_result_window() {
     let fill = |count: u64, dropped: u64| {
         move |s: &mut SessionItem| {
             let result = s.results[0].1.clone();
@@ -312,7 +312,7 @@ fn a_session_remembers_what_it_can() {
 }
 
 #[test]
-fn bounds_come_with_a_snapshot() {
+fn snapshot_carries_limits_and_builder_enforces_fixed_ones() {
     let pieces = || cut(&small(), usize::MAX);
     assert_eq!(build(pieces()).map(|directory| directory.bounds()), Ok(small().bounds()));
     // A state may exceed its limits if they were lowered later.
@@ -347,7 +347,7 @@ fn bounds_come_with_a_snapshot() {
 }
 
 #[test]
-fn at_most_so_many_sessions_have_ended() {
+fn builder_rejects_too_many_ended_sessions() {
     let ended = |count: u64| {
         let mut piece = Directory::new(Revision(0), Bounds::default()).piece(&Cursor::start(), 0);
         let applied = Index(2 * count);
@@ -384,7 +384,7 @@ fn at_most_so_many_sessions_have_ended() {
 }
 
 #[test]
-fn pieces_follow_one_another() {
+fn builder_accepts_chunks_only_in_sequence() {
     let pieces = cut(&small(), 0);
     assert_eq!(pieces.len(), 7);
     let mut builder = Builder::default();
@@ -415,7 +415,7 @@ proptest! {
     /// A state restored into a new incarnation is unchanged except for its counters, and can itself be snapshotted
     /// and restored.
     #[test]
-    fn what_is_loaded_is_what_there_was(commands in any_commands(), more in any_commands()) {
+    fn restore_preserves_users_sessions_and_the_sequence(commands in any_commands(), more in any_commands()) {
         let mut old = Directory::new(Revision(1000), Bounds::default());
         let mut effects = Vec::new();
         for command in commands {

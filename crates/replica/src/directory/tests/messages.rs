@@ -14,7 +14,7 @@ use crate::directory::messages::LACKING_ROOMS;
 use crate::directory::{MessageBounds, Messages, Said};
 
 #[test]
-fn speaks_who_is_there_and_hears_who_was_meant() {
+fn sending_requires_a_held_registration_and_an_online_recipient() {
     check(
         r#"
         > open a as ann
@@ -68,7 +68,7 @@ fn lacks(messages: &Messages, prefix: &str, since: u64) -> bool {
 }
 
 #[test]
-fn a_loud_room_pushes_out_nothing_but_its_own() {
+fn busy_room_evicts_only_its_own_messages() {
     let mut messages = Messages::default();
     messages.say(said(1, "quiet/ann", None, 10));
     for revision in 2..=100 {
@@ -84,7 +84,7 @@ fn a_loud_room_pushes_out_nothing_but_its_own() {
 }
 
 #[test]
-fn who_comes_back_to_a_quiet_room_costs_no_look_at_loud_ones() {
+fn resuming_a_quiet_room_does_not_scan_busy_rooms() {
     let mut messages = Messages::default();
     for revision in 1..=100 {
         let name = if revision % 50 == 0 { "quiet/ann" } else { "loud/bob" };
@@ -101,7 +101,7 @@ fn who_comes_back_to_a_quiet_room_costs_no_look_at_loud_ones() {
 }
 
 #[test]
-fn all_together_is_bounded_by_bytes_and_by_age() {
+fn history_is_limited_by_total_size_and_age() {
     let mut messages = Messages::default();
     for revision in 1..=10 {
         messages.say(said(revision, &format!("room-{revision}/ann"), None, 1000));
@@ -123,7 +123,7 @@ fn all_together_is_bounded_by_bytes_and_by_age() {
 }
 
 #[test]
-fn so_many_rooms_are_remembered_that_lack_something() {
+fn eviction_tracking_is_limited_to_a_fixed_number_of_rooms() {
     let mut messages = Messages::default();
     let rooms = LACKING_ROOMS as u64 + 10;
     for revision in 1..=rooms {
@@ -139,7 +139,7 @@ fn so_many_rooms_are_remembered_that_lack_something() {
 proptest! {
     /// The per-room search returns the same newest messages as filtering the whole history.
     #[test]
-    fn the_newest_are_found_by_their_rooms(
+    fn newest_by_room_matches_a_full_scan(
         names in proptest::collection::vec(("(a/|ab/|a/b/|)[ab]{1,2}", any::<bool>()), 1..40),
         filter in prop_oneof![
             "(a/|ab/|a/b/|a|)[ab]{0,1}".prop_map(|prefix| Prefix::new(&prefix).map_or(Filter::All, Filter::Prefix)),

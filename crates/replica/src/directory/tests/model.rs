@@ -28,7 +28,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn does_what_the_model_does(
+    fn directory_matches_the_reference_model(
         steps in proptest::collection::vec(any_step(), 1..400),
         max_registrations in 3_usize..12,
         history in (0_usize..40, 0_usize..12_000),

@@ -75,7 +75,7 @@ fn retention_applies_to_each_room_and_subject() {
 }
 
 #[test]
-fn a_large_page_is_cut_at_its_old_end() {
+fn oversized_page_drops_its_oldest_messages() {
     let mut app = App::new();
     let data = Data::new(&format!("\"{}\"", "x".repeat(limits::DATA_BYTES - 2))).unwrap();
     (0..20).for_each(|_| app.publish(Publication { data: data.clone(), ..message("a/x") }));

@@ -10,7 +10,7 @@ use crate::command::{Command, Opened, Principal, Write, Written};
 use crate::directory::{Bounds, Directory, Outcome};
 
 #[test]
-fn devices_come_change_and_go() {
+fn devices_can_be_registered_updated_and_removed() {
     check(
         r#"
         > open a
@@ -51,7 +51,7 @@ fn devices_come_change_and_go() {
 }
 
 #[test]
-fn a_device_is_there_since_it_appeared_whoever_changes_it() {
+fn connected_at_survives_updates_and_takeovers() {
     check(
         r#"
         > open a as sam
@@ -102,7 +102,7 @@ fn an_equal_registration_changes_nothing() {
 }
 
 #[test]
-fn a_registration_is_its_owners() {
+fn only_the_owner_can_change_a_registration() {
     check(
         r#"
         > open a
@@ -257,7 +257,7 @@ fn expiry_gives_each_registration_its_own_revision() {
 }
 
 #[test]
-fn what_was_not_applied_is_not_remembered() {
+fn write_rejected_at_a_limit_stores_no_result() {
     check(
         r#"
         > open a
@@ -304,7 +304,7 @@ fn what_was_not_applied_is_not_remembered() {
 
 /// Checks the per-session and per-subject limits of format 3, which are too large for a transcript.
 #[test]
-fn a_session_holds_so_many_and_all_of_a_subject_ten_times_as_many() {
+fn registrations_are_limited_per_session_and_per_subject() {
     let bounds = Bounds { registrations: usize::MAX, sessions: 100 };
     let mut directory = Directory::new(Revision(0), bounds).in_format(Format(3));
     let mut apply = |command| apply(&mut directory, command, &mut Vec::new());

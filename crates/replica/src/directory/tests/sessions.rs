@@ -7,7 +7,7 @@ use crate::command::{Command, Generation, Opened, Principal, Write, Written};
 use crate::directory::{Bounds, Directory, Outcome};
 
 #[test]
-fn a_session_opens_ends_and_opens_anew() {
+fn session_reopens_with_a_new_generation_after_expiry() {
     check(
         r#"
         > expire a#1
@@ -49,7 +49,7 @@ fn a_session_opens_ends_and_opens_anew() {
 }
 
 #[test]
-fn an_operator_ends_sessions_by_what_they_hold() {
+fn operator_ends_sessions_by_username_or_device() {
     check(
         r#"
         > open a
@@ -115,7 +115,7 @@ fn a_client_id_belongs_to_one_principal() {
 }
 
 #[test]
-fn sessions_open_while_there_is_room() {
+fn opening_a_session_fails_at_the_session_limit() {
     check(
         r#"
         > open a
@@ -198,7 +198,7 @@ fn a_retry_gets_the_first_outcome() {
 }
 
 #[test]
-fn a_number_is_used_by_one_kind() {
+fn request_id_cannot_be_reused_for_another_kind_of_write() {
     check(
         r#"
         > open a
@@ -252,7 +252,7 @@ fn the_last_64_writes_are_remembered() {
 }
 
 #[test]
-fn numbers_may_have_gaps_and_come_out_of_order() {
+fn request_ids_may_have_gaps_and_arrive_out_of_order() {
     check(
         r#"
         > open a
@@ -289,7 +289,7 @@ fn numbers_may_have_gaps_and_come_out_of_order() {
 }
 
 #[test]
-fn the_sequence_is_one_for_all() {
+fn all_sessions_share_one_sequence() {
     check(
         r#"
         > open a
@@ -381,7 +381,7 @@ fn take(directory: &mut Directory, name: &str, generation: Generation, request: 
 }
 
 #[test]
-fn ended_sessions_are_forgotten_when_they_remember_too_much_together() {
+fn ended_sessions_are_evicted_at_the_total_result_limit() {
     let mut directory = Directory::new(Revision(0), Bounds::default());
     directory.max_ended_results = 10;
     let first = live_a_life(&mut directory, "a", 4);

@@ -68,7 +68,7 @@ fn a_new_link_within_the_grace_keeps_the_session() {
 }
 
 #[test]
-fn the_last_of_two_links_counts() {
+fn grace_period_starts_when_the_last_connection_closes() {
     check(
         r#"
         > 0 link 1 a
@@ -93,7 +93,7 @@ fn the_last_of_two_links_counts() {
 }
 
 #[test]
-fn timers_end_in_their_order() {
+fn sessions_expire_in_deadline_order() {
     check(
         r#"
         > 0 link 1 a
@@ -128,7 +128,7 @@ fn timers_end_in_their_order() {
 }
 
 #[test]
-fn a_link_without_a_session_leaves_nothing() {
+fn closing_a_connection_without_a_session_starts_no_timer() {
     check(
         r#"
         > 0 link 1 a
@@ -153,7 +153,7 @@ fn a_link_without_a_session_leaves_nothing() {
 }
 
 #[test]
-fn a_session_opened_after_the_end_has_another_number() {
+fn reopened_session_gets_a_new_number() {
     check(
         r#"
         > 0 link 1 a
@@ -186,7 +186,7 @@ fn a_session_opened_after_the_end_has_another_number() {
 }
 
 #[test]
-fn all_links_of_the_old_session_hear_of_a_takeover() {
+fn takeover_notifies_all_connections_of_the_old_session() {
     check(
         r#"
         > 0 link 1 a as sam
@@ -230,7 +230,7 @@ fn all_links_of_the_old_session_hear_of_a_takeover() {
 }
 
 #[test]
-fn links_of_another_principal_keep_nothing_alive() {
+fn connections_of_another_principal_do_not_keep_a_session_alive() {
     check(
         r#"
         > 0 link 1 a as sam
@@ -261,7 +261,7 @@ fn links_of_another_principal_keep_nothing_alive() {
 }
 
 #[test]
-fn writes_open_a_session_where_there_is_room() {
+fn write_opens_a_session_unless_the_limit_is_reached() {
     check(
         r#"
         > 0 link 1 a
@@ -320,7 +320,7 @@ fn writes_open_a_session_where_there_is_room() {
 
 #[test]
 #[should_panic(expected = "says once whose it is")]
-fn a_link_has_one_owner() {
+fn registering_a_connection_twice_panics() {
     check(
         "
         > 0 link 1 a

@@ -54,7 +54,7 @@ fn many_links_are_reported_in_many_messages() {
 }
 
 #[test]
-fn a_snapshot_tells_which_links_keep_a_session_alive() {
+fn snapshot_install_attaches_connections_to_new_sessions() {
     let mut world = World::started(3);
     let used = world.link(3, "used");
     sequence(&mut world, 3, used, 1);
@@ -78,7 +78,7 @@ fn a_snapshot_tells_which_links_keep_a_session_alive() {
 }
 
 #[test]
-fn a_snapshot_ends_the_links_of_sessions_it_does_not_have() {
+fn snapshot_install_closes_connections_of_ended_sessions() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     connect(&mut world, 1, link, 1, "ann");
@@ -118,7 +118,7 @@ fn a_link_that_loses_its_session_to_another_principal_is_ended() {
 }
 
 #[test]
-fn a_link_that_gets_no_session_stays() {
+fn connection_that_is_refused_a_session_stays_open() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     tell_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(1) }));
@@ -127,7 +127,7 @@ fn a_link_that_gets_no_session_stays() {
 }
 
 #[test]
-fn the_next_number_is_above_all_that_was_applied_here() {
+fn next_id_is_above_all_locally_applied_requests() {
     let mut world = World::started(3);
     let (link, other) = (world.link(1, "c"), world.link(2, "c"));
     sequence(&mut world, 2, other, 7);
@@ -144,7 +144,7 @@ fn the_next_number_is_above_all_that_was_applied_here() {
 }
 
 #[test]
-fn an_answer_ahead_of_what_is_applied_stands() {
+fn next_id_from_the_leader_is_kept_if_higher() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     tell_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(1) }));
@@ -158,7 +158,7 @@ fn an_answer_ahead_of_what_is_applied_stands() {
 }
 
 #[test]
-fn many_sessions_do_not_end_all_at_once() {
+fn mass_expiry_is_split_into_batches() {
     let mut world = World::started(1);
     let links: Vec<_> = (0..MANY).map(|client| world.link(1, &format!("c{client}"))).collect();
     for link in &links {
@@ -184,7 +184,7 @@ fn many_sessions_do_not_end_all_at_once() {
 }
 
 #[test]
-fn a_leader_without_its_lease_ends_no_session_and_comes_back_to_it() {
+fn leader_defers_expiry_until_it_holds_its_lease() {
     let mut world = World::started(3);
     let link = world.link(3, "c");
     connect(&mut world, 3, link, 1, "ann");

@@ -26,7 +26,7 @@ fn a_write_at_any_server_is_answered_there() {
 }
 
 #[test]
-fn a_session_is_one_whichever_servers_its_links_are_on() {
+fn connections_to_different_servers_share_one_session() {
     let mut world = World::started(3);
     let (one, two) = (world.link(1, "c"), world.link(2, "c"));
     open(&mut world, 1, one, 1);
@@ -67,7 +67,7 @@ fn a_retry_at_another_server_is_applied_once() {
 }
 
 #[test]
-fn a_lost_server_ends_only_the_sessions_it_alone_kept() {
+fn losing_a_server_expires_only_sessions_attached_nowhere_else() {
     let mut world = World::started(3);
     world.pass(UNHEARD + 100);
     let (both1, both2) = (world.link(1, "both"), world.link(2, "both"));
@@ -86,7 +86,7 @@ fn a_lost_server_ends_only_the_sessions_it_alone_kept() {
 
 /// Once every server has reported its connections, none can be unknown, so the grace period is not extended.
 #[test]
-fn who_leaves_soon_after_the_start_is_gone_after_the_grace() {
+fn disconnect_soon_after_startup_expires_after_the_grace_period() {
     for id in 1..=3 {
         let mut world = World::started(3);
         let link = world.link(id, "c");
@@ -100,7 +100,7 @@ fn who_leaves_soon_after_the_start_is_gone_after_the_grace() {
 }
 
 #[test]
-fn a_new_leader_expires_nobody_who_is_linked() {
+fn new_leader_does_not_expire_connected_sessions() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     connect(&mut world, 1, link, 1, "ann");
@@ -118,7 +118,7 @@ fn a_new_leader_expires_nobody_who_is_linked() {
 }
 
 #[test]
-fn a_write_on_its_way_survives_its_leader_and_counts_once() {
+fn pending_write_survives_a_leader_change_and_applies_once() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     sequence(&mut world, 1, link, 1);
@@ -137,7 +137,7 @@ fn a_write_on_its_way_survives_its_leader_and_counts_once() {
 }
 
 #[test]
-fn without_a_quorum_clients_are_told_in_time() {
+fn requests_fail_in_time_without_a_quorum() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     sequence(&mut world, 1, link, 1);
@@ -174,7 +174,7 @@ fn without_a_quorum_clients_are_told_in_time() {
 }
 
 #[test]
-fn a_leader_that_loses_its_quorum_knows_no_outcome() {
+fn leader_that_loses_its_quorum_reports_an_unknown_outcome() {
     let mut world = World::started(3);
     let link = world.link(3, "c");
     sequence(&mut world, 3, link, 1);
@@ -202,7 +202,7 @@ fn a_session_that_ended_elsewhere_closes_the_link_that_had_it() {
 }
 
 #[test]
-fn links_that_came_while_nobody_led_get_their_session() {
+fn connection_opened_without_a_leader_gets_its_session_later() {
     let mut world = World::started(3);
     // A cluster that was never used would wait for all its servers (R26).
     let before = world.link(1, "before");
@@ -270,7 +270,7 @@ fn a_client_id_of_another_principal_is_refused_everywhere() {
 }
 
 #[test]
-fn takeovers_are_told_where_the_old_session_is_linked() {
+fn takeover_notifies_the_old_session_on_another_server() {
     let mut world = World::started(3);
     let subject = || crate::command::Principal::Subject("sam".parse().unwrap());
     let (old, new) = (LinkId(900), LinkId(901));
@@ -339,7 +339,7 @@ fn settings_change_while_servers_are_replaced_one_by_one() {
 
 /// Simulates a rolling upgrade from the first version.
 #[test]
-fn the_log_says_what_is_new_once_all_servers_know_it() {
+fn log_format_advances_once_all_servers_are_upgraded() {
     let mut world = World::new(3);
     world.old.extend([1, 2, 3]);
     (1..=3).for_each(|id| world.start(id));
@@ -378,7 +378,7 @@ fn the_log_says_what_is_new_once_all_servers_know_it() {
 /// Entries are replayed at every start, possibly under different configured limits. Refused writes must stay
 /// refused, and applied writes must not be lost.
 #[test]
-fn limits_that_change_do_not_change_what_was() {
+fn changed_limits_do_not_alter_replayed_results() {
     let told_to_start = |world: &mut World, registrations| {
         world.bounds = Bounds { registrations, ..Bounds::default() };
         for id in 1..=3 {

@@ -47,7 +47,7 @@ fn write(link: LinkId, request: u64, write: Write) -> Input {
 /// Server 1 registers a device beyond the user's limit. Leader 3 replicates the entry to server 2 and crashes
 /// before committing it. Server 2 frees a slot and then receives the retry.
 #[test]
-fn no_room_for_the_first_copy_says_nothing_of_the_second() {
+fn full_result_for_a_duplicated_write_reports_an_unknown_outcome() {
     let mut world = World::started(3);
     let (link, owner) = (world.link(1, "c"), world.link(2, "owner"));
     for device in 1..=limits::DEVICES as u64 {
@@ -74,7 +74,7 @@ fn no_room_for_the_first_copy_says_nothing_of_the_second() {
 }
 
 #[test]
-fn no_room_for_the_only_copy_is_said() {
+fn full_result_for_a_single_attempt_is_reported() {
     let mut world = World::started(3);
     let (link, owner) = (world.link(1, "c"), world.link(2, "owner"));
     for device in 1..=limits::DEVICES as u64 {
@@ -86,7 +86,7 @@ fn no_room_for_the_only_copy_is_said() {
 }
 
 #[test]
-fn a_write_that_one_leader_had_is_not_refused_by_the_next() {
+fn overloaded_retry_of_a_forwarded_write_has_an_unknown_outcome() {
     let (mut world, [link, _]) = stalled();
     sequence(&mut world, 1, link, 2);
     world.unlink(1, 3);
@@ -96,7 +96,7 @@ fn a_write_that_one_leader_had_is_not_refused_by_the_next() {
 }
 
 #[test]
-fn a_write_that_no_log_has_is_refused() {
+fn overloaded_first_attempt_is_refused() {
     let (mut world, [link, _]) = stalled();
     sequence(&mut world, 1, link, 2);
     overload(&mut world, 2);
@@ -104,7 +104,7 @@ fn a_write_that_no_log_has_is_refused() {
 }
 
 #[test]
-fn of_two_links_with_one_write_neither_knows_whose_was_refused() {
+fn overloaded_write_from_two_connections_is_unknown_on_both() {
     let (mut world, links) = stalled();
     sequence(&mut world, 1, links[0], 2);
     sequence(&mut world, 1, links[1], 2);
@@ -125,7 +125,7 @@ fn a_write_may_be_applied_after_its_link_has_ended() {
 }
 
 #[test]
-fn a_leader_that_settles_has_each_write_once() {
+fn new_leader_appends_each_pending_write_once() {
     let mut world = World::started(3);
     let link = world.link(2, "c");
     sequence(&mut world, 2, link, 1);
@@ -145,7 +145,7 @@ fn a_leader_that_settles_has_each_write_once() {
 }
 
 #[test]
-fn one_number_for_two_kinds_of_write_is_answered_by_the_entry_of_each() {
+fn writes_of_two_kinds_with_one_id_each_get_their_own_result() {
     let mut world = World::started(3);
     let (one, other) = (world.link(1, "c"), world.link(1, "c"));
     open(&mut world, 1, one, 1);
@@ -160,7 +160,7 @@ fn one_number_for_two_kinds_of_write_is_answered_by_the_entry_of_each() {
 }
 
 #[test]
-fn a_late_copy_from_an_earlier_session_answers_nobody() {
+fn late_duplicate_from_an_old_generation_answers_no_request() {
     let mut world = World::started(3);
     let link = world.link(3, "c");
     open(&mut world, 3, link, 1);
@@ -176,7 +176,7 @@ fn a_late_copy_from_an_earlier_session_answers_nobody() {
 }
 
 #[test]
-fn a_client_has_so_many_writes_under_way_and_no_more() {
+fn pending_writes_are_limited_per_client() {
     let (mut world, [link, other]) = stalled();
     for request in 2..2 + 4 * limits::WINDOW as u64 {
         let link = if request % 2 == 0 { link } else { other };
@@ -196,7 +196,7 @@ fn a_client_has_so_many_writes_under_way_and_no_more() {
 }
 
 #[test]
-fn a_link_has_so_many_requests_waiting_and_no_more() {
+fn requests_waiting_for_a_session_are_limited_per_connection() {
     let (mut world, _) = stalled();
     world.cut(&[1], &[2, 3]);
     let link = world.link(1, "fresh");
@@ -211,7 +211,7 @@ fn a_link_has_so_many_requests_waiting_and_no_more() {
 }
 
 #[test]
-fn a_leaders_own_client_is_answered_in_time_too() {
+fn write_on_the_leader_times_out_when_its_disk_stalls() {
     let mut world = World::started(1);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);

@@ -16,7 +16,7 @@ fn times_told(world: &mut World) -> usize {
 }
 
 #[test]
-fn a_link_that_got_its_session_in_a_moment_of_contact_is_told_to_move_too() {
+fn connection_attached_during_brief_contact_is_cut_off_too() {
     let mut world = World::started(3);
     world.cut(&[1], &[2, 3]);
     world.pass(CUTOFF + 500);
@@ -36,7 +36,7 @@ fn a_link_that_got_its_session_in_a_moment_of_contact_is_told_to_move_too() {
 }
 
 #[test]
-fn a_moment_of_contact_without_an_answer_is_none() {
+fn brief_contact_without_a_response_causes_no_second_cut_off() {
     let mut world = World::started(3);
     world.cut(&[1], &[2, 3]);
     world.pass(CUTOFF + 500);
@@ -48,7 +48,7 @@ fn a_moment_of_contact_without_an_answer_is_none() {
 }
 
 #[test]
-fn a_server_without_a_leader_tells_its_clients_once() {
+fn server_without_a_leader_cuts_off_clients_once_per_outage() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);

@@ -58,7 +58,7 @@ fn check(members: u32, cut: &[Pair], noticed: bool, millis: u64) {
 
 /// For a silent partition, the half second starts when the silence is detected.
 #[test]
-fn enough_servers_that_see_each_other_work_within_half_a_second() {
+fn connected_quorum_commits_within_half_a_second() {
     let silent = u64::try_from(Timings::default().suspect.as_millis()).unwrap();
     for (most, noticed, notice) in [(5, true, 0), (4, false, silent)] {
         for members in 2..=most {

@@ -49,7 +49,7 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_to_one() {
 }
 
 #[test]
-fn a_dead_server_gives_its_place_to_a_new_one() {
+fn dead_server_can_be_replaced_by_a_new_member() {
     let mut world = World::started(3);
     assert!(writes(&mut world));
     world.crash(3);
@@ -70,7 +70,7 @@ fn a_dead_server_gives_its_place_to_a_new_one() {
 }
 
 #[test]
-fn who_was_away_goes_over_when_it_is_back() {
+fn restarted_server_adopts_the_new_member_list() {
     let mut world = World::started(3);
     world.crash(1);
     world.come(4);
@@ -87,7 +87,7 @@ fn who_was_away_goes_over_when_it_is_back() {
 }
 
 #[test]
-fn a_new_server_counts_by_the_disk_with_which_it_was_named() {
+fn new_member_counts_only_with_the_disk_it_was_added_with() {
     let mut world = World::started(2);
     world.come(3);
     world.crash(1);
@@ -110,7 +110,7 @@ fn a_new_server_counts_by_the_disk_with_which_it_was_named() {
 }
 
 #[test]
-fn the_only_member_begins_no_other_cluster_when_its_disk_is_lost() {
+fn sole_member_does_not_bootstrap_again_after_losing_its_disk() {
     let mut world = World::started(1);
     world.come(2);
     let cluster = world.core(2).cluster();
@@ -124,7 +124,7 @@ fn the_only_member_begins_no_other_cluster_when_its_disk_is_lost() {
 }
 
 #[test]
-fn whoever_restarts_knows_the_members_by_its_folder() {
+fn restarted_server_reads_the_member_list_from_disk() {
     let mut world = World::started(2);
     world.come(3);
     world.change(&add(3)).unwrap();
@@ -145,7 +145,7 @@ fn whoever_restarts_knows_the_members_by_its_folder() {
 }
 
 #[test]
-fn a_change_that_would_harm_is_refused() {
+fn invalid_or_unsafe_membership_changes_are_refused() {
     let mut world = World::started(1);
     assert_eq!(world.change(&remove(1)), Err(Unchanged::Last));
     assert_eq!(world.change(&remove(9)), Err(Unchanged::Unknown(NodeId(9))));
@@ -171,7 +171,7 @@ fn a_change_that_would_harm_is_refused() {
 }
 
 #[test]
-fn a_server_that_moves_is_reached_elsewhere() {
+fn moving_a_server_updates_its_url_on_all_members() {
     let mut world = World::started(3);
     let moves = |id: u32| MemberChange::Move(NodeId(id), format!("ws://new-{id}"));
     for id in 1..=3 {
@@ -187,7 +187,7 @@ fn a_server_that_moves_is_reached_elsewhere() {
 }
 
 #[test]
-fn members_stay_what_they_are_while_a_server_runs_an_older_version() {
+fn membership_change_is_refused_while_a_server_is_not_upgraded() {
     let mut world = World::new(2);
     world.old.insert(1);
     for id in 1..=2 {

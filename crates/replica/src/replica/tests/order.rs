@@ -55,7 +55,7 @@ fn a_write_does_not_overtake_one_that_an_earlier_link_lost() {
 }
 
 #[test]
-fn a_report_for_a_link_that_is_gone_goes_nowhere() {
+fn report_for_a_closed_peer_connection_is_dropped() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);
@@ -79,7 +79,7 @@ fn a_report_for_a_link_that_is_gone_goes_nowhere() {
 }
 
 #[test]
-fn a_session_is_told_only_on_the_link_that_asked() {
+fn attach_response_uses_only_the_requesting_peer_connection() {
     let mut world = World::started(3);
     let used = world.link(2, "used");
     open(&mut world, 2, used, 1);
@@ -108,7 +108,7 @@ fn a_session_is_told_only_on_the_link_that_asked() {
 
 /// A message sent on the closed connection would have no frame number, and the peer would treat it as corrupt.
 #[test]
-fn what_waits_for_a_link_that_has_ended_goes_nowhere() {
+fn messages_queued_for_a_closed_peer_connection_are_dropped() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);

@@ -41,7 +41,7 @@ fn restored(state: &Directory) -> World {
 }
 
 #[test]
-fn a_new_cluster_goes_on_from_it() {
+fn restored_cluster_continues_from_the_backup() {
     let old = old_life();
     let mut world = restored(&old);
     assert_eq!(world.leader(), Some(3));
@@ -67,7 +67,7 @@ fn a_new_cluster_goes_on_from_it() {
 }
 
 #[test]
-fn who_does_not_come_back_expires() {
+fn restored_session_expires_if_its_client_does_not_reconnect() {
     let mut world = restored(&old_life());
     world.pass(GRACE - 1_000);
     assert_eq!(online(&world, 1), 1);
@@ -77,7 +77,7 @@ fn who_does_not_come_back_expires() {
 
 /// Session generations of a new incarnation must not collide with restored ones, which are indexes of the old log.
 #[test]
-fn sessions_of_the_old_life_are_below_those_of_the_new() {
+fn restored_sessions_have_lower_generations_than_new_ones() {
     let old = old_life();
     let mut world = restored(&old);
     let link = world.link(3, "new");
@@ -96,7 +96,7 @@ fn sessions_of_the_old_life_are_below_those_of_the_new() {
 }
 
 #[test]
-fn it_goes_on_through_snapshots_and_restarts() {
+fn restored_state_survives_snapshots_and_restarts() {
     let mut world = restored(&old_life());
     for id in 1..=3 {
         world.crash(id);
@@ -122,7 +122,7 @@ fn it_goes_on_through_snapshots_and_restarts() {
 /// The first leader restarts while only it has the backup, and cannot be elected: the others have no vote until
 /// they have copied the whole backup, which takes several messages.
 #[test]
-fn a_large_backup_is_copied_from_whoever_has_it() {
+fn large_backup_is_copied_from_a_server_that_is_not_leading() {
     let mut before = World::started(1);
     let link = before.link(1, "c");
     let meta = Meta::new(&format!("{{\"x\":\"{}\"}}", "x".repeat(1000))).unwrap();
@@ -161,7 +161,7 @@ fn a_large_backup_is_copied_from_whoever_has_it() {
 
 /// A server that received only INIT would have a different state from one that also received the backup.
 #[test]
-fn the_first_entry_goes_nowhere_without_what_it_loads() {
+fn init_is_never_sent_without_the_backup() {
     let mut world = World::new(3);
     world.server(3).disk.restored = Some(old_life());
     world.record = Some(Vec::new());
@@ -186,7 +186,7 @@ fn the_first_entry_goes_nowhere_without_what_it_loads() {
 
 /// A backup is used only if it is present before the cluster bootstraps.
 #[test]
-fn a_cluster_that_has_begun_is_not_begun_again() {
+fn backup_is_ignored_after_bootstrap() {
     let mut world = World::started(3);
     world.crash(3);
     world.server(3).disk.restored = Some(old_life());

@@ -14,7 +14,7 @@ fn shown_for(world: &World, id: u32) -> Option<Duration> {
 }
 
 #[test]
-fn all_servers_show_what_they_have_for_as_long_as_a_lease() {
+fn published_state_is_readable_until_the_lease_ends() {
     let mut world = World::started(3);
     world.pass(1_000);
     for id in 1..=3 {
@@ -27,7 +27,7 @@ fn all_servers_show_what_they_have_for_as_long_as_a_lease() {
 }
 
 #[test]
-fn a_follower_that_holds_more_than_it_applied_shows_nothing() {
+fn follower_with_unapplied_entries_is_not_readable() {
     let mut world = World::started(3);
     let link = world.link(3, "c");
     connect(&mut world, 3, link, 1, "ann");
@@ -64,7 +64,7 @@ fn a_leader_that_is_a_quorum_alone_needs_no_lease() {
 }
 
 #[test]
-fn a_server_that_has_stopped_waits_for_nothing() {
+fn stopped_server_has_no_timers() {
     let mut world = World::started(3);
     world.pass(1_000);
     let now = world.now;
@@ -104,7 +104,7 @@ fn reads_do_not_wait_for_writes_that_may_not_commit_yet() {
 }
 
 #[test]
-fn a_leader_hands_over_as_soon_as_its_last_write_is_there() {
+fn leader_hands_over_once_its_last_write_is_replicated() {
     let mut world = World::started(3);
     world.pass(1_000);
     let link = world.link(3, "c");

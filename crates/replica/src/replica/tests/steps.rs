@@ -72,7 +72,7 @@ fn round(replica: &mut Replica, now: Instant, stored: &mut u64) -> Vec<Output> {
 }
 
 #[test]
-fn what_is_committed_at_once_is_applied_in_steps() {
+fn committed_backlog_is_applied_in_rounds() {
     let world = with_writes(200);
     let (mut replica, now) = restarted(&world);
     let mut stored = 0;
@@ -119,7 +119,7 @@ fn what_is_committed_at_once_is_applied_in_steps() {
 /// Applying a fraction per round bounds the backlog of a follower that receives more than `AT_ONCE` entries per
 /// round.
 #[test]
-fn of_very_many_a_part_is_applied_in_each_round() {
+fn each_round_applies_a_sixteenth_of_a_large_backlog() {
     let world = with_writes(2000);
     let (mut replica, now) = restarted(&world);
     let mut stored = 0;
@@ -163,7 +163,7 @@ fn a_leader_is_settled_once_all_is_applied() {
 }
 
 #[test]
-fn what_was_committed_before_the_end_is_applied_before_it() {
+fn shutdown_applies_all_committed_entries_first() {
     let world = with_writes(100);
     let (mut replica, now) = restarted(&world);
     let mut stored = 0;

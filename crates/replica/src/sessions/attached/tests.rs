@@ -49,7 +49,7 @@ fn owed(who: usize, node: u32, link: u64, after: u64) -> Owed {
 
 proptest! {
     #[test]
-    fn a_timer_runs_for_whom_no_server_has_a_link(
+    fn timers_run_exactly_for_unattached_sessions(
         steps in proptest::collection::vec(any_step(), 1..100),
     ) {
         let mut attached = attached();
@@ -115,7 +115,7 @@ proptest! {
 }
 
 #[test]
-fn an_answer_waits_for_what_the_log_held() {
+fn attach_response_waits_until_earlier_entries_are_applied() {
     let mut attached = attached();
     attached.attach(owed(0, 1, 1, 3));
     attached.attach(owed(2, 1, 2, 5));
@@ -130,7 +130,7 @@ fn an_answer_waits_for_what_the_log_held() {
 }
 
 #[test]
-fn what_ends_cancels_the_answers_owed_to_it() {
+fn detach_and_server_loss_cancel_pending_attach_responses() {
     let now = Instant::from_millis(0);
     let mut attached = attached();
     attached.attach(owed(0, 1, 1, 0));

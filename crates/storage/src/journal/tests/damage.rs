@@ -111,7 +111,7 @@ fn check_place(closed: &Closed, name: &str, at: usize, damage: &Damage) {
 }
 
 #[test]
-fn a_flipped_bit_is_named_or_has_no_effect() {
+fn a_flipped_bit_is_reported_or_has_no_effect() {
     let (closed, _) = Closed::find(true);
     let (mut named, mut without) = (0, 0);
     for (name, at, content) in flips(&closed) {
@@ -133,7 +133,7 @@ fn a_flipped_bit_is_named_or_has_no_effect() {
 }
 
 #[test]
-fn without_a_mark_the_last_group_may_be_taken_for_unfinished_and_nothing_else() {
+fn without_a_mark_only_the_last_group_may_count_as_torn() {
     let (closed, before) = Closed::find(false);
     let starts = frames(&closed.folder.content(&closed.newest));
     let [.., last, end] = starts[..] else { panic!("there are frames") };
@@ -160,7 +160,7 @@ fn without_a_mark_the_last_group_may_be_taken_for_unfinished_and_nothing_else() 
 
 /// Opening the journal writes its first group together with a durability marker.
 #[test]
-fn what_a_start_wrote_is_never_taken_for_unfinished() {
+fn the_group_written_on_opening_never_counts_as_torn() {
     let settings = Settings { segment_bytes: 600, snapshot_after: 900, rewrite_bytes: 1 << 20 };
     let mut run = Run::new(1, settings);
     let mut life = run.open().unwrap();
@@ -180,7 +180,7 @@ fn what_a_start_wrote_is_never_taken_for_unfinished() {
 }
 
 #[test]
-fn a_file_that_is_cut_short_is_named_or_was_not_needed_so_far() {
+fn truncating_needed_data_is_reported() {
     for marked in [true, false] {
         let (closed, _) = Closed::find(marked);
         for (name, content) in contents(&closed.folder) {
@@ -213,7 +213,7 @@ fn a_file_that_is_cut_short_is_named_or_was_not_needed_so_far() {
 }
 
 #[test]
-fn a_file_that_has_grown_is_named_or_has_no_effect() {
+fn trailing_bytes_are_reported_or_have_no_effect() {
     let (closed, _) = Closed::find(true);
     for (name, content) in contents(&closed.folder) {
         for more in [vec![0; 1], vec![0; 999], vec![7; 1], vec![7; 999]] {
@@ -254,7 +254,7 @@ fn a_file_that_is_missing_is_noticed_or_was_not_needed() {
 }
 
 #[test]
-fn a_damaged_folder_is_left_as_it_is() {
+fn a_corrupt_data_directory_is_left_unchanged() {
     let (closed, _) = Closed::find(true);
     let mut content = closed.folder.content(&closed.newest);
     content[frame::PREAMBLE] ^= 1;

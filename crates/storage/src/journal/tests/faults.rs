@@ -58,7 +58,7 @@ fn fails(seed: u64, prepare: impl Fn(&Run), after: fn(&mut Run)) -> Result<(), F
 }
 
 #[test]
-fn each_operation_may_fail() {
+fn durable_records_survive_a_failure_at_any_operation() {
     for seed in 0..2 {
         let mut whole = Run::new(seed, settings(seed));
         live(&mut whole).unwrap();
@@ -73,7 +73,7 @@ fn each_operation_may_fail() {
 }
 
 #[test]
-fn a_disk_may_be_full() {
+fn durable_records_survive_a_full_disk() {
     for seed in 0..2 {
         let mut room = 0;
         while let Err(why) = fails(

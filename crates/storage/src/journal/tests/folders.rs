@@ -40,7 +40,7 @@ fn crash_keeping(folder: &Memory, sectors: &[usize]) {
 }
 
 #[test]
-fn an_unfinished_end_is_cut_and_never_comes_back() {
+fn recovery_truncates_a_torn_tail_permanently() {
     for (rewrite_bytes, kept) in [0, 4096].into_iter().flat_map(|r| [0, 1, 2, 3].map(|k| (r, k))) {
         let settings = Settings { rewrite_bytes, ..SETTINGS };
         let (folder, mut journal) = promised(settings);
@@ -72,7 +72,7 @@ fn an_unfinished_end_is_cut_and_never_comes_back() {
 
 /// The durability marker is not synced, so the next group or the next segment may reach the disk without it.
 #[test]
-fn a_mark_that_is_lost_is_not_missed() {
+fn recovery_tolerates_a_lost_mark() {
     // Place the marker at each offset within a sector, and lose the first sectors of the marker and of the
     // following group.
     for (extra, lost) in (0..128).flat_map(|extra| [0, 1, 2].map(|lost| (extra, lost))) {
@@ -98,7 +98,7 @@ fn a_mark_that_is_lost_is_not_missed() {
 
 /// A new segment may depend on an earlier process's writes only once they are durable.
 #[test]
-fn what_a_killed_process_left_is_made_durable() {
+fn opening_syncs_the_writes_of_a_killed_process() {
     let mut run = Run::new(3, SETTINGS);
     let mut life = run.open().unwrap();
     while run.server.stored.log.last() < Index(40) {
@@ -171,7 +171,7 @@ fn folder(boot: u64) -> Run {
 }
 
 #[test]
-fn a_folder_of_another_server_is_refused() {
+fn a_data_directory_of_another_server_is_refused() {
     let run = folder(1);
     let refused = recover(&run.folder, NodeId(3)).unwrap_err();
     let expected = "the data directory belongs to server 2, but this is server 3; correct --id or choose \
@@ -184,7 +184,7 @@ fn a_folder_of_another_server_is_refused() {
 }
 
 #[test]
-fn a_file_of_another_life_is_refused() {
+fn a_file_with_another_boot_id_is_refused() {
     let (run, other) = (folder(1), folder(2));
     let Recovered { segments, base, .. } = found(&run.folder).unwrap();
     let files: Vec<_> = segments.iter().map(|segment| names::journal(segment.end.number)).collect();
@@ -230,7 +230,7 @@ fn a_file_of_a_newer_version_or_another_kind_is_refused() {
 
 /// The writer never produces such a journal, but recovery must still reject it without panicking.
 #[test]
-fn records_that_do_not_fit_together_are_damage() {
+fn inconsistent_records_are_reported_as_corruption() {
     let (epoch, keep, entries) = (Epoch(7), Index(3), Vec::new());
     let snapshot = SnapshotRef { number: 1, index: Index(4), epoch, bytes: 9 };
     let cases = [
@@ -267,7 +267,7 @@ fn records_that_do_not_fit_together_are_damage() {
 }
 
 #[test]
-fn reading_changes_nothing() {
+fn recovery_does_not_modify_files() {
     for seed in 0..50 {
         let mut run = Run::random(seed);
         let mut life = run.open().unwrap();
@@ -287,7 +287,7 @@ fn reading_changes_nothing() {
 
 /// Existing data directories use this encoding. Changing it requires a new format, which older versions refuse.
 #[test]
-fn the_bytes_of_files_stay() {
+fn file_encodings_match_the_golden_bytes() {
     let settings = Settings { segment_bytes: 224, snapshot_after: 1, rewrite_bytes: 0 };
     let (folder, mut journal) = promised(settings);
     journal.mark().unwrap();

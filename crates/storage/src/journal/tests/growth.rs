@@ -67,7 +67,7 @@ fn snapshots_keep_a_journal_short() {
 /// A spare segment is used, and a group larger than a segment gets a larger one. A full disk is therefore detected
 /// before the group is written.
 #[test]
-fn a_segment_has_its_room_ahead() {
+fn segments_are_preallocated() {
     let settings = Settings { segment_bytes: 1000, snapshot_after: 1 << 20, rewrite_bytes: 0 };
     let mut run = Run::new(5, settings);
     let mut life = run.open().unwrap();

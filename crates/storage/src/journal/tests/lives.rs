@@ -15,7 +15,7 @@ enum End {
 
 /// At build time, the variable `SEEDS` sets the number of seeds, and `SEED` selects a single one.
 #[test]
-fn nothing_durable_is_ever_missing() {
+fn durable_records_survive_random_crashes() {
     let only = option_env!("SEED").and_then(|seed| seed.parse().ok());
     let count = option_env!("SEEDS").and_then(|count| count.parse().ok()).unwrap_or(1500);
     let seeds = only.map_or(0..count, |seed| seed..seed + 1);

@@ -47,7 +47,7 @@ fn node(storage: Box<dyn Storage>) -> (Node, oneshot::Receiver<Over>) {
 }
 
 #[tokio::test]
-async fn a_record_that_cannot_be_stored_ends_the_server() {
+async fn a_storage_failure_stops_the_server() {
     let (node, over) = node(Box::<Broken>::default());
     let (to_node, shards) = mpsc::channel(1);
     let (_to_links, peers) = mpsc::channel(1);
@@ -66,7 +66,7 @@ async fn a_record_that_cannot_be_stored_ends_the_server() {
 }
 
 #[tokio::test]
-async fn a_link_that_takes_nothing_is_given_up_and_told_so() {
+async fn a_peer_connection_with_a_full_queue_is_dropped() {
     let (mut node, _over) = node(Box::<Memory>::default());
     node.finish_rounds(0);
     let (outbox, mut due, given_up) = outbox(1);

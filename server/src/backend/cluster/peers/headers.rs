@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_introduction_survives_the_way() {
+    fn an_introduction_round_trips_through_headers() {
         let members = vec![NodeId(3), NodeId(2), NodeId(1)];
         let who = Introduction { node: NodeId(3), process: ProcessId(u64::MAX - 1), members };
         let mut headers = HeaderMap::new();
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_introduction_is_told_apart() {
+    fn malformed_introduction_headers_are_rejected() {
         let faults = [
             (&NODE, "0"),
             (&NODE, "x"),

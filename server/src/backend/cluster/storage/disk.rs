@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_disk_that_goes_on_does_not() {
+    async fn a_slow_disk_that_makes_progress_does_not_fail() {
         let mut disk = disk();
         disk.store(Record::Voter);
         for step in 0..50 {
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_keeper_that_hangs_is_noticed_too() {
+    async fn a_stalled_snapshot_thread_counts_as_a_disk_failure() {
         let mut disk = disk();
         disk.shared.keeping.0.store(1, Ordering::Relaxed);
         assert_eq!(pass(&mut disk, 12).await, Poll::Ready(Err(StorageFailed)));
@@ -407,7 +407,7 @@ mod tests {
 
     /// Simulates the time jump after SIGCONT or a machine's resume from sleep.
     #[tokio::test(start_paused = true)]
-    async fn a_process_that_was_stopped_blames_nobody() {
+    async fn a_suspended_process_does_not_report_a_disk_stall() {
         let mut disk = disk();
         disk.store(Record::Voter);
         disk.shared.writing.0.store(1, Ordering::Relaxed);

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_says_once_that_all_is_there() {
+    fn memory_reports_stored_records_once() {
         let mut memory = Memory::default();
         let mut cx = Context::from_waker(Waker::noop());
         assert_eq!(memory.poll_stored(&mut cx), Poll::Pending);

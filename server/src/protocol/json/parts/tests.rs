@@ -116,13 +116,13 @@ fn check_lookup(devices: &[usize], strangers: usize) -> usize {
 }
 
 #[test]
-fn a_small_answer_is_one_message() {
+fn a_small_response_is_one_message() {
     assert_eq!(check_lookup(&[], 1), 1);
     assert_eq!(check_lookup(&[1, 2], 3), 1);
 }
 
 #[test]
-fn a_large_answer_comes_in_parts() {
+fn a_large_response_comes_in_parts() {
     assert!(check_lookup(&[1; 600], 400) > 3);
     // The maximum number of unknown names, each of maximum length and fully escaped, just fits in one part.
     assert_eq!(check_lookup(&[], 1000), 1);
@@ -134,7 +134,7 @@ fn one_user_may_fill_several_parts() {
 }
 
 #[test]
-fn a_subscription_lists_who_matches_in_parts() {
+fn a_subscription_lists_matching_users_in_parts() {
     let directory = directory(&[1; 700]);
     for (filter, count) in [
         (Filter::All, 700),

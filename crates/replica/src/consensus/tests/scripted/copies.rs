@@ -109,7 +109,7 @@ fn broken_after(pieces: usize) -> (Scripted, Scripted) {
 }
 
 #[test]
-fn a_copy_goes_on_where_the_link_broke() {
+fn a_transfer_resumes_where_the_connection_broke() {
     let all = pieces_of(leader_with(50));
     assert!(all > 10, "there are {all} pieces");
     // After the last chunk the snapshot is complete, but the entries after it are still missing.
@@ -128,7 +128,7 @@ fn a_copy_goes_on_where_the_link_broke() {
 }
 
 #[test]
-fn a_copy_goes_on_from_link_to_link() {
+fn a_transfer_completes_across_repeated_reconnects() {
     let all = pieces_of(leader_with(50));
     let (mut leader, mut follower, mut pieces) = (leader_with(50), empty(), 0);
     for _ in 0..all {
@@ -141,7 +141,7 @@ fn a_copy_goes_on_from_link_to_link() {
 
 /// Snapshots with the same index are identical on all servers.
 #[test]
-fn a_copy_goes_on_from_another_server() {
+fn a_transfer_resumes_from_another_server() {
     let all = pieces_of(leader_with(50));
     let (_, mut follower) = broken_after(all / 2);
     let mut other = leader_with(50);
@@ -151,7 +151,7 @@ fn a_copy_goes_on_from_another_server() {
 }
 
 #[test]
-fn a_copy_of_another_snapshot_begins_anew() {
+fn a_transfer_of_another_snapshot_starts_over() {
     let (_, mut follower) = broken_after(5);
     let mut other = leader_with(51);
     relink(&mut other, &mut follower);
@@ -163,7 +163,7 @@ fn a_copy_of_another_snapshot_begins_anew() {
 
 /// Snapshots with different admissions are different, even if everything else matches.
 #[test]
-fn the_whole_name_of_a_snapshot_counts() {
+fn a_snapshot_with_other_admissions_is_not_resumed() {
     let (_, mut follower) = broken_after(5);
     follower.link(3);
     follower.hear(3, new_epoch(0, 51, &[(0, 1)]));
@@ -178,7 +178,7 @@ fn the_whole_name_of_a_snapshot_counts() {
 }
 
 #[test]
-fn nothing_is_kept_of_a_copy_with_a_piece_that_does_not_fit() {
+fn an_invalid_chunk_discards_the_partial_snapshot() {
     let (mut leader, mut follower) = broken_after(5);
     let piece = clients(50).piece(&Cursor::start(), PIECE_BYTES);
     let newest = leader.core.stored().log.snapshot().unwrap();
@@ -192,7 +192,7 @@ fn nothing_is_kept_of_a_copy_with_a_piece_that_does_not_fit() {
 }
 
 #[test]
-fn nothing_is_kept_once_there_is_a_log() {
+fn adopting_a_log_discards_the_partial_snapshot() {
     let (_, mut follower) = broken_after(5);
     follower.link(3);
     assert_eq!(follower.core.copies.aside.held(), Some(Index(50)));
@@ -208,7 +208,7 @@ fn nothing_is_kept_once_there_is_a_log() {
 }
 
 #[test]
-fn a_copy_is_broken_off_by_a_new_epoch_and_goes_on_in_it() {
+fn a_transfer_resumes_in_a_new_epoch() {
     let all = pieces_of(leader_with(50));
     let (leader, mut follower) = broken_after(5);
     follower.link(2);
@@ -242,7 +242,7 @@ fn a_copy_is_broken_off_by_a_new_epoch_and_goes_on_in_it() {
 
 /// R11: the snapshot of an interrupted transfer is offered again, but not indefinitely.
 #[test]
-fn a_broken_copy_is_waited_for_but_not_for_ever() {
+fn retention_for_an_interrupted_transfer_is_limited() {
     let (mut leader, mut follower) = broken_after(5);
     let held = |leader: &Scripted| leader.core.copies.offers.to(NodeId(1));
     leader.lose(1);
@@ -269,7 +269,7 @@ fn a_broken_copy_is_waited_for_but_not_for_ever() {
 /// R11: no entries are retained for a transfer from an earlier epoch, although its snapshot is offered while it is
 /// usable.
 #[test]
-fn a_snapshot_is_held_for_copies_of_this_epoch_only() {
+fn entries_are_retained_only_for_transfers_of_this_epoch() {
     let (mut leader, _) = broken_after(5);
     leader.hear(2, Message::Prepare { epoch: Epoch(1) });
     assert_eq!(leader.core.copies.offers.to(NodeId(1)), Some(Index(50)));
@@ -279,7 +279,7 @@ fn a_snapshot_is_held_for_copies_of_this_epoch_only() {
 }
 
 #[test]
-fn who_has_the_log_is_offered_nothing() {
+fn acknowledging_the_log_ends_the_snapshot_offer() {
     let (mut leader, _) = broken_after(5);
     leader.hear(1, ack(51));
     assert_eq!(leader.core.copies.offers.to(NodeId(1)), None);

@@ -19,7 +19,7 @@ fn blank_of_three() -> Scripted {
 }
 
 #[test]
-fn an_admission_that_is_not_committed_yet_replaces_nobody() {
+fn an_uncommitted_admission_supersedes_no_server() {
     let mut blank = blank_of_three();
     blank.hear(3, append(0, 9, vec![admit(0, 1, Boot(99))], 6));
     assert_eq!(blank.stopped, None, "entry 9 admits this very server");
@@ -28,7 +28,7 @@ fn an_admission_that_is_not_committed_yet_replaces_nobody() {
 }
 
 #[test]
-fn who_was_replaced_by_a_committed_admission_stops() {
+fn a_server_superseded_by_a_committed_admission_stops() {
     let mut old = Scripted::voter(1, 3, 3);
     old.hear(3, heartbeat(0, 4));
     old.hear(3, append(0, 5, vec![admit(0, 1, Boot(99))], 4));
@@ -40,7 +40,7 @@ fn who_was_replaced_by_a_committed_admission_stops() {
 
 /// A blank server makes no promises, but rejects older leaders once it has followed a newer one.
 #[test]
-fn a_blank_server_obeys_the_newest_leader_only() {
+fn a_blank_server_follows_only_the_newest_leader() {
     let mut blank = Scripted::new(1, 5, Boot(99));
     for peer in [5, 4] {
         blank.link(peer);
@@ -68,7 +68,7 @@ fn a_blank_server_obeys_the_newest_leader_only() {
 /// The leader sends NEWEPOCH once per connection and answers each FETCH once. A transfer must therefore survive a
 /// brief suspicion of the leader, in a new epoch or in the current one.
 #[test]
-fn a_copy_goes_on_though_the_leader_is_suspected() {
+fn a_transfer_continues_while_the_leader_is_suspected() {
     for epoch in [0, 1] {
         let mut follower = Scripted::voter(1, 3, 2);
         let leader = if epoch == 0 { 3 } else { 2 };
@@ -101,7 +101,7 @@ fn a_copy_goes_on_though_the_leader_is_suspected() {
 }
 
 #[test]
-fn a_question_for_a_read_point_is_asked_of_the_next_leader() {
+fn a_read_point_request_is_resent_to_the_next_leader() {
     let mut follower = Scripted::voter(1, 3, 2);
     follower.hear(3, heartbeat(0, 3));
     follower.core.read(follower.now, ReadId(7));
@@ -132,7 +132,7 @@ fn a_log_begins_with_init() {
 }
 
 #[test]
-fn a_heartbeat_that_cannot_be_leaves_the_election_as_it_was() {
+fn an_invalid_heartbeat_causes_no_promise() {
     let mut follower = Scripted::voter(1, 3, 1);
     let echo = Some(follower.now + Duration::from_secs(9));
     let (epoch, commit, grant) = (Epoch(1), Index(2), Duration::ZERO);
@@ -143,7 +143,7 @@ fn a_heartbeat_that_cannot_be_leaves_the_election_as_it_was() {
 }
 
 #[test]
-fn a_candidate_that_asks_again_ends_a_rival_proposal() {
+fn a_repeated_prepare_cancels_a_rival_pre_vote() {
     let mut follower = Scripted::voter(1, 3, 1);
     follower.hear(2, Message::Prepare { epoch: Epoch(1) });
     assert_eq!(follower.said_to(2, |m| matches!(m, Message::Promise(_))), 1);

@@ -38,7 +38,7 @@ fn beats(leader: &mut Scripted, peers: &[u32]) {
 
 /// R18: a follower that delayed no write gets a new lease as soon as it reconnects.
 #[test]
-fn only_who_made_a_write_wait_to_the_end_is_penalised() {
+fn only_a_follower_whose_lease_delayed_a_write_is_penalised() {
     for waited in [false, true] {
         let mut leader = Scripted::leader();
         for _ in 0..4 {
@@ -71,7 +71,7 @@ fn only_who_made_a_write_wait_to_the_end_is_penalised() {
 
 /// R28: a superseded server does not lead, even if it has the best log.
 #[test]
-fn who_was_replaced_does_not_lead() {
+fn a_superseded_server_does_not_lead() {
     let mut old = Scripted::voter(1, 3, 3);
     old.hear(3, append(0, 5, vec![admit(0, 1, Boot(99))], 4));
     assert!(old.core.campaign(old.now, Epoch(2)));

@@ -40,7 +40,7 @@ impl Scripted {
 
 /// Messages sent to a paused server wait in its sockets, so the pause is not the peers' silence.
 #[test]
-fn who_did_not_run_holds_that_against_nobody() {
+fn a_paused_server_does_not_suspect_its_peers() {
     for mut server in [Scripted::voter(1, 3, 1), Scripted::leader()] {
         server.is_in_touch(100, 0);
         for millis in [SUSPECT, 10 * SUSPECT] {
@@ -76,7 +76,7 @@ fn late_acknowledgements_keep_a_leader_and_old_ones_prove_no_contact() {
 }
 
 #[test]
-fn who_was_wrong_again_and_again_waits_longer_but_not_where_a_link_ends() {
+fn false_alarms_delay_suspicion_except_after_a_disconnect() {
     let mut server = Scripted::voter(1, 3, 1);
     let mut waits = Vec::new();
     for _ in 0..6 {
