@@ -7,10 +7,12 @@ use std::process::Command;
 fn main() {
     // Use the commit only if this package is `cli/` in the repository. A source package may have been unpacked
     // inside an unrelated one.
-    let asked = ["rev-parse", "--show-prefix", "--git-path", "logs/HEAD", "--short=12", "HEAD"];
-    let said = Command::new("git").args(asked).output().ok().filter(|said| said.status.success());
-    let said = said.and_then(|said| String::from_utf8(said.stdout).ok()).unwrap_or_default();
-    let commit = match said.lines().collect::<Vec<_>>()[..] {
+    let arguments = ["rev-parse", "--show-prefix", "--git-path", "logs/HEAD", "--short=12", "HEAD"];
+    let output =
+        Command::new("git").args(arguments).output().ok().filter(|output| output.status.success());
+    let output =
+        output.and_then(|output| String::from_utf8(output.stdout).ok()).unwrap_or_default();
+    let commit = match output.lines().collect::<Vec<_>>()[..] {
         ["cli/", log, commit] => {
             // The reflog changes whenever HEAD moves. If it is missing, Cargo would treat it as changed on every
             // build.

@@ -61,17 +61,17 @@ fn main() -> io::Result<()> {
 /// Builds the browser client, so that an installed binary includes it.
 fn build_client(root: &Path) -> io::Result<()> {
     // Cargo's variables for this build describe the native target and must not affect the WebAssembly build.
-    let own = |(name, _): &(OsString, OsString)| {
+    let is_target_specific = |(name, _): &(OsString, OsString)| {
         let name = name.to_string_lossy();
         ["CARGO_ENCODED_RUSTFLAGS", "TARGET", "RUSTC", "RUSTFLAGS"].contains(&&*name)
             || name.starts_with("CARGO_CFG_")
     };
     let mut cargo = Command::new(variable("CARGO"));
-    for (name, _) in std::env::vars_os().filter(own) {
+    for (name, _) in std::env::vars_os().filter(is_target_specific) {
         cargo.env_remove(name);
     }
-    let ended = cargo.args(["xtask", "web"]).current_dir(root).stdout(io::stderr()).status();
-    if ended?.success() {
+    let status = cargo.args(["xtask", "web"]).current_dir(root).stdout(io::stderr()).status();
+    if status?.success() {
         return Ok(());
     }
     Err(io::Error::other("cannot build the browser client; run `cargo xtask web` for details"))

@@ -99,12 +99,12 @@ impl Command {
 
     /// Validates the settings in combination, after each has been parsed. `file` is the configuration file, if
     /// there is one.
-    fn faults(&self, file: Option<&str>) -> Vec<StartError> {
+    fn config_errors(&self, file: Option<&str>) -> Vec<StartError> {
         match self {
             Self::Serve(serve) => Server::faults(&serve.config()),
             Self::Gateway(gateway) => Server::faults(&gateway.config()),
             Self::Dev(dev) => Server::faults(&dev.config()),
-            Self::CheckConfig(check) => check.faults(file),
+            Self::CheckConfig(check) => check.errors(file),
             _ => Vec::new(),
         }
     }
@@ -124,26 +124,28 @@ impl Cli {
     }
 }
 
-/// Resolves a command line's settings. On failure, reports all errors, joined by `between`.
-fn resolve(arguments: &[OsString], between: &str) -> Result<Invocation, Failure> {
+/// Resolves a command line's settings. On failure, reports all errors, joined by `separator`.
+fn resolve(arguments: &[OsString], separator: &str) -> Result<Invocation, Failure> {
     let invocation = settings::parse(arguments, &settings::environment())?;
     let found =
-        invocation.cli.command.faults(invocation.file.as_deref()).into_iter().map(|fault| {
-            match &fault {
+        invocation.cli.command.config_errors(invocation.file.as_deref()).into_iter().map(|error| {
+            match &error {
                 // Errors in these tables name their own line.
-                StartError::Config(of) if !matches!(of.key, "webhooks" | "pusher_apps") => {
-                    format!("{}{fault}", invocation.place(of.key))
+                StartError::Config(invalid)
+                    if !matches!(invalid.key, "webhooks" | "pusher_apps") =>
+                {
+                    format!("{}{error}", invocation.origin(invalid.key))
                 }
-                _ => fault.to_string(),
+                _ => error.to_string(),
             }
         });
     let found = found.chain(flags::ca_error(&invocation.matches));
-    let faults: Vec<String> = invocation.faults.iter().cloned().chain(found).collect();
-    if faults.is_empty() { Ok(invocation) } else { Err(Failure::Usage(faults.join(between))) }
+    let errors: Vec<String> = invocation.errors.iter().cloned().chain(found).collect();
+    if errors.is_empty() { Ok(invocation) } else { Err(Failure::Usage(errors.join(separator))) }
 }
 
 /// Reloads a server's configuration and log filter.
-fn read_again(arguments: &[OsString]) -> Result<(Config, String), Failure> {
+fn reload_settings(arguments: &[OsString]) -> Result<(Config, String), Failure> {
     let Invocation { cli, .. } = resolve(arguments, "; ")?;
     let config = match &cli.command {
         Command::Serve(serve) => serve.config(),
@@ -155,23 +157,23 @@ fn read_again(arguments: &[OsString]) -> Result<(Config, String), Failure> {
 
 /// Runs the command that the arguments specify.
 fn run(arguments: &[OsString]) -> Result<(), Failure> {
-    let Invocation { cli, matches, doubts, .. } = resolve(arguments, "\nerror: ")?;
+    let Invocation { cli, matches, warnings, .. } = resolve(arguments, "\nerror: ")?;
     logging::start(cli.log_filter(), cli.global.log_format, cli.command.server());
-    for doubt in doubts {
-        tracing::warn!("{doubt}");
+    for warning in warnings {
+        tracing::warn!("{warning}");
     }
-    panics::end_the_process();
+    panics::install_hook();
     // Servers and the load generator need one file descriptor per connection.
     rollcall_server::raise_file_limit();
     match cli.command {
         Command::Serve(serve) => {
             let config = serve.config();
-            current_thread()?.block_on(serve.server.run(config, || read_again(arguments)))
+            current_thread()?.block_on(serve.server.run(config, || reload_settings(arguments)))
         }
         Command::Gateway(gateway) => {
             let config = gateway.config();
-            let ended =
-                current_thread()?.block_on(gateway.server.run(config, || read_again(arguments)));
+            let ended = current_thread()?
+                .block_on(gateway.server.run(config, || reload_settings(arguments)));
             ended.map_err(|failure| resume::restart_if_resumed(failure, arguments))
         }
         Command::CheckConfig(check) => check.run(),

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 
-use self::escape::{Escaped, deceives};
+use self::escape::{Escaped, needs_escape};
 use self::failure::Failure;
 
 /// Writes a line to standard output and flushes it.
@@ -28,7 +28,7 @@ pub(crate) fn line(text: impl fmt::Display) -> Result<(), Failure> {
 
 /// Writes a line to standard error in a single write, so that it does not interleave with the output of child
 /// processes.
-pub(crate) fn aside(text: impl fmt::Display) {
+pub(crate) fn stderr_line(text: impl fmt::Display) {
     // A closed standard error is no reason to stop the command.
     let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
 }
@@ -40,20 +40,20 @@ pub(crate) fn failure(failure: &Failure) -> ExitCode {
         Failure::Usage(text) => (2, format!("{text}\n\nFor more information, try '--help'.")),
         Failure::Unreachable(text) => (3, text.clone()),
         Failure::Clap(error) => {
-            tell_clap(error);
+            print_clap_error(error);
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
         Failure::OutputClosed => return ExitCode::SUCCESS,
     };
-    aside(format_args!("error: {}", Escaped::lines(&text)));
+    stderr_line(format_args!("error: {}", Escaped::lines(&text)));
     ExitCode::from(status)
 }
 
 /// Prints clap's help to standard output, or its error to standard error. Write errors are ignored because they
 /// cannot be reported.
-fn tell_clap(error: &clap::Error) {
+fn print_clap_error(error: &clap::Error) {
     let plain = error.render().to_string();
-    if plain.chars().any(|c| c != '\n' && deceives(c)) {
+    if plain.chars().any(|c| c != '\n' && needs_escape(c)) {
         eprint!("{}", Escaped::lines(&plain));
     } else {
         let _ = error.print();
@@ -96,8 +96,8 @@ mod tests {
 
     #[test]
     fn counted_uses_the_singular_only_for_one() {
-        let shown = [0_u64, 1, 2].map(|number| counted(number, "device"));
-        assert_eq!(shown, ["0 devices", "1 device", "2 devices"]);
+        let formatted = [0_u64, 1, 2].map(|number| counted(number, "device"));
+        assert_eq!(formatted, ["0 devices", "1 device", "2 devices"]);
     }
 
     #[test]

@@ -44,11 +44,11 @@ pub(crate) struct Invocation {
     pub(crate) matches: ArgMatches,
     /// All errors in the environment and the configuration file. If there are any, `cli` lacks those values and
     /// must not be run.
-    pub(crate) faults: Vec<String>,
+    pub(crate) errors: Vec<String>,
     /// Warnings about deprecated settings and about variables that may be misspelled.
-    pub(crate) doubts: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// The variable or file line that set each setting, unless it came from the command line.
-    places: BTreeMap<String, String>,
+    origins: BTreeMap<String, String>,
     /// The configuration file, if there is one.
     pub(crate) file: Option<String>,
 }
@@ -56,11 +56,11 @@ pub(crate) struct Invocation {
 impl Invocation {
     /// A prefix for an error about `key` that names where it is set, or else the configuration file. Empty for a
     /// flag.
-    pub(crate) fn place(&self, key: &str) -> String {
+    pub(crate) fn origin(&self, key: &str) -> String {
         let is_known = self.matches.ids().any(|id| id.as_str() == key);
         let is_flag = is_known && self.matches.value_source(key) == Some(ValueSource::CommandLine);
-        let place = self.places.get(key).or(self.file.as_ref()).filter(|_| !is_flag);
-        place.map_or_else(String::new, |place| format!("{place}: "))
+        let origin = self.origins.get(key).or(self.file.as_ref()).filter(|_| !is_flag);
+        origin.map_or_else(String::new, |origin| format!("{origin}: "))
     }
 }
 
@@ -86,44 +86,48 @@ pub(crate) fn parse(
         unreachable!("clap has refused a command line without a command");
     };
     let settings = settings(&command);
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let used: Vec<&Setting> = settings.iter().filter(|setting| setting.command == name).collect();
-    let mut decided = Decided::new(exclusive_groups(&command, name), matches);
+    let mut decided = Resolved::new(exclusive_groups(&command, name), matches);
     if let Some(value) =
         matches.get_one::<String>("log").filter(|_| matches!(name, "gateway" | "resume"))
     {
         let key = LogArgs::meaning_of_log(value).to_owned();
-        if !decided.is_open(&key) {
-            faults.push(format!("--log repeats --{}; remove one of them", key.replace('_', "-")));
+        if !decided.is_unset(&key) {
+            errors.push(format!("--log repeats --{}; remove one of them", key.replace('_', "-")));
         }
-        let said = Said { key, values: vec![value.clone()], place: "--log".to_owned() };
-        decided.admit(vec![said], "the command line", &mut faults);
+        let assignment =
+            Assignment { key, values: vec![value.clone()], origin: "--log".to_owned() };
+        decided.add_layer(vec![assignment], "the command line", &mut errors);
     }
     let variables = used.iter().filter_map(|setting| {
         let is_set = |name: &String| environment.get(name).is_some_and(|it| !it.is_empty());
         let variable = setting.variables().find(is_set)?;
         let setting = Setting { variable, ..Setting::clone(setting) };
-        let values = setting.environment_values(environment, &mut faults)?;
-        let place = format!("environment variable {}", setting.variable);
-        Some(Said { key: setting.id().to_owned(), values, place })
+        let values = setting.environment_values(environment, &mut errors)?;
+        let origin = format!("environment variable {}", setting.variable);
+        Some(Assignment { key: setting.id().to_owned(), values, origin })
     });
     let variables = variables.collect();
-    decided.admit(variables, "the environment", &mut faults);
+    decided.add_layer(variables, "the environment", &mut errors);
     let path = config_path(matches, environment)?;
     if let Some(path) = &path {
-        let entries = file::read(Path::new(path), &settings, &mut faults);
-        let of_command = |file::Entry { table, said }| {
-            let is_it = |it: &&&Setting| it.table == table && it.key == said.key;
-            used.iter().find(is_it).map(|it| Said { key: it.id().to_owned(), ..said })
+        let entries = file::read(Path::new(path), &settings, &mut errors);
+        let of_command = |file::Entry { table, assignment }| {
+            let is_it = |it: &&&Setting| it.table == table && it.key == assignment.key;
+            used.iter().find(is_it).map(|it| Assignment { key: it.id().to_owned(), ..assignment })
         };
         let entries = entries.into_iter().filter_map(of_command).collect();
-        decided.admit(entries, "the file", &mut faults);
+        decided.add_layer(entries, "the file", &mut errors);
     }
 
-    let mut doubts = misspelt(environment, &settings);
-    let places = decided.defaults.iter().map(|said| (said.key.clone(), said.place.clone()));
-    let (places, file) = (places.collect(), path.map(|path| path.display().to_string()));
-    let command = if faults.is_empty() { command } else { lenient };
+    let mut warnings = misspelled(environment, &settings);
+    let origins = decided
+        .defaults
+        .iter()
+        .map(|assignment| (assignment.key.clone(), assignment.origin.clone()));
+    let (origins, file) = (origins.collect(), path.map(|path| path.display().to_string()));
+    let command = if errors.is_empty() { command } else { lenient };
     let resolved =
         with_defaults(command, name, decided.defaults).try_get_matches_from(arguments)?;
     let cli = Cli::from_arg_matches(&resolved)?;
@@ -131,25 +135,25 @@ pub(crate) fn parse(
         unreachable!("the same command line named a command before");
     };
     if matches.try_get_raw("tokens").is_ok_and(|file| file.is_some()) {
-        doubts.push(TOKENS_DEPRECATED.to_owned());
+        warnings.push(TOKENS_DEPRECATED.to_owned());
     }
-    Ok(Invocation { cli, matches: matches.clone(), faults, doubts, places, file })
+    Ok(Invocation { cli, matches: matches.clone(), errors, warnings, origins, file })
 }
 
 /// Returns a warning for each unknown variable whose name resembles that of a setting.
-fn misspelt(environment: &Environment, settings: &[Setting]) -> Vec<String> {
+fn misspelled(environment: &Environment, settings: &[Setting]) -> Vec<String> {
     let bare = |name: &str| name[PREFIX.len()..].to_ascii_lowercase();
     let known: Vec<String> =
         settings.iter().flat_map(Setting::variables).map(|it| bare(&it)).collect();
     let unknown = |name: &&String| !known.contains(&bare(name)) && *name != CONFIG;
     // Kubernetes sets such variables for every service whose name starts with `rollcall`.
     let is_of_kubernetes = |name: &str| name.contains("_SERVICE_") || name.contains("_PORT");
-    let slip = |name: &String| {
+    let suggestion = |name: &String| {
         let near = nearest(&bare(name), known.iter().map(String::as_str))?.to_ascii_uppercase();
         Some(format!("ignoring unknown environment variable {name}; did you mean {PREFIX}{near}?"))
     };
     let names = environment.keys().filter(unknown).filter(|name| !is_of_kubernetes(name));
-    names.filter_map(slip).collect()
+    names.filter_map(suggestion).collect()
 }
 
 /// Converts the values of `keys` back into flags, to pass them to another `rollcall` process.
@@ -235,7 +239,7 @@ struct Setting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Boolean,
-    Whole,
+    Integer,
     /// An integer in the file, and a duration with a unit in flags and variables.
     Milliseconds,
     Text,
@@ -296,7 +300,7 @@ impl Setting {
             ArgAction::SetTrue => Kind::Boolean,
             ArgAction::Append if self.key == "members" => Kind::Members,
             ArgAction::Append => Kind::Texts,
-            _ if numbers.into_iter().any(is) => Kind::Whole,
+            _ if numbers.into_iter().any(is) => Kind::Integer,
             _ if is(TypeId::of::<Timeout>()) => Kind::Milliseconds,
             _ => Kind::Text,
         }
@@ -306,11 +310,11 @@ impl Setting {
     fn environment_values(
         &self,
         environment: &Environment,
-        faults: &mut Vec<String>,
+        errors: &mut Vec<String>,
     ) -> Option<Vec<String>> {
         let value = environment.get(&self.variable).filter(|value| !value.is_empty())?;
         let Some(text) = value.to_str() else {
-            faults.push(format!("environment variable {} must be UTF-8", self.variable));
+            errors.push(format!("environment variable {} must be UTF-8", self.variable));
             return None;
         };
         // An address with a port was exported for `serve`. Using its IP could expose an unauthenticated dev cluster.
@@ -326,16 +330,18 @@ impl Setting {
             }
             _ => vec![text.to_owned()],
         };
-        let before = faults.len();
+        let before = errors.len();
         for value in &values {
             if let Err(reason) = self.check(value) {
                 let value = &redact(value);
-                let shown = if self.key == "token" { "…" } else { value };
+                let displayed = if self.key == "token" { "…" } else { value };
                 let name = &self.variable;
-                faults.push(format!("environment variable {name}: {shown:?} is invalid: {reason}"));
+                errors.push(format!(
+                    "environment variable {name}: {displayed:?} is invalid: {reason}"
+                ));
             }
         }
-        (faults.len() == before).then_some(values)
+        (errors.len() == before).then_some(values)
     }
 
     /// Validates a value with the flag's own parser, independently of the rest of the command line.
@@ -452,20 +458,20 @@ fn exclusive_groups(command: &Command, name: &str) -> Vec<Vec<String>> {
 
 /// A setting's values from the environment or the configuration file, in flag syntax, and their origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Said {
+struct Assignment {
     key: String,
     values: Vec<String>,
-    place: String,
+    origin: String,
 }
 
 /// The keys given on the command line, and the values that lower-precedence sources supply for other keys.
-struct Decided {
+struct Resolved {
     groups: Vec<Vec<String>>,
     given: Vec<String>,
-    defaults: Vec<Said>,
+    defaults: Vec<Assignment>,
 }
 
-impl Decided {
+impl Resolved {
     fn new(groups: Vec<Vec<String>>, matches: &ArgMatches) -> Self {
         let is_given =
             |id: &&clap::Id| matches.value_source(id.as_str()) == Some(ValueSource::CommandLine);
@@ -474,23 +480,24 @@ impl Decided {
     }
 
     /// Adds the values of the next lower source for keys that no higher source has set.
-    fn admit(&mut self, layer: Vec<Said>, source: &str, faults: &mut Vec<String>) {
-        let layer: Vec<_> = layer.into_iter().filter(|said| self.is_open(&said.key)).collect();
-        for (index, Said { key, place, .. }) in layer.iter().enumerate() {
+    fn add_layer(&mut self, layer: Vec<Assignment>, source: &str, errors: &mut Vec<String>) {
+        let layer: Vec<_> =
+            layer.into_iter().filter(|assignment| self.is_unset(&assignment.key)).collect();
+        for (index, Assignment { key, origin, .. }) in layer.iter().enumerate() {
             if layer[..index].iter().any(|earlier| earlier.key == *key) {
-                faults.push(format!(
-                    "{place}: {key} is also set under its deprecated name; remove one of them"
+                errors.push(format!(
+                    "{origin}: {key} is also set under its deprecated name; remove one of them"
                 ));
             }
         }
         for group in &self.groups {
             let set: Vec<&str> = layer
                 .iter()
-                .filter(|said| group.contains(&said.key) && is_set(&said.values))
-                .map(|said| said.key.as_str())
+                .filter(|assignment| group.contains(&assignment.key) && is_set(&assignment.values))
+                .map(|assignment| assignment.key.as_str())
                 .collect();
             if let [one, other, ..] = set.as_slice() {
-                faults.push(format!(
+                errors.push(format!(
                     "{source} sets both {one} and {other}, which conflict; remove one of them"
                 ));
             }
@@ -499,14 +506,15 @@ impl Decided {
     }
 
     /// Whether neither the key nor a mutually exclusive one has a value yet.
-    fn is_open(&self, key: &str) -> bool {
-        let decided = |key: &str| self.defaults.iter().find(|said| said.key == key);
-        let rival = |rival: &String| {
-            self.given.contains(rival) || decided(rival).is_some_and(|said| is_set(&said.values))
+    fn is_unset(&self, key: &str) -> bool {
+        let decided = |key: &str| self.defaults.iter().find(|assignment| assignment.key == key);
+        let conflicting = |conflicting: &String| {
+            self.given.contains(conflicting)
+                || decided(conflicting).is_some_and(|assignment| is_set(&assignment.values))
         };
         let mut groups = self.groups.iter().filter(|group| group.iter().any(|one| one == key));
         let given = self.given.iter().any(|known| known == key);
-        !given && decided(key).is_none() && !groups.any(|group| group.iter().any(rival))
+        !given && decided(key).is_none() && !groups.any(|group| group.iter().any(conflicting))
     }
 }
 
@@ -515,12 +523,12 @@ fn is_set(values: &[String]) -> bool {
     values != ["false"]
 }
 
-fn with_defaults(command: Command, name: &str, defaults: Vec<Said>) -> Command {
+fn with_defaults(command: Command, name: &str, defaults: Vec<Assignment>) -> Command {
     let sub = command.find_subcommand(name);
     let own: Vec<_> =
         sub.into_iter().flat_map(Command::get_arguments).map(Arg::get_id).cloned().collect();
     let is_global = |key: &String| !own.iter().any(|own| own == key.as_str());
-    defaults.into_iter().fold(command, |command, Said { key, values, .. }| {
+    defaults.into_iter().fold(command, |command, Assignment { key, values, .. }| {
         let set = |arg: Arg| not_required(arg).default_values(values);
         if is_global(&key) {
             command.mut_arg(key, set)
@@ -541,7 +549,7 @@ fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a s
     let name = name.replace('-', "_").to_ascii_lowercase();
     known
         .map(|candidate| (strsim::jaro_winkler(&name, candidate), candidate))
-        .filter(|(likeness, _)| *likeness > LIKENESS_MIN)
+        .filter(|(similarity, _)| *similarity > SIMILARITY_MIN)
         .max_by(|a, b| a.0.total_cmp(&b.0))
         .map(|(_, candidate)| candidate)
 }
@@ -553,4 +561,4 @@ const PREFIX: &str = "ROLLCALL_";
 /// The environment variable that names the configuration file.
 const CONFIG: &str = "ROLLCALL_CONFIG";
 /// The Jaro-Winkler similarity, from 0 to 1, that a name must exceed to be suggested.
-const LIKENESS_MIN: f64 = 0.8;
+const SIMILARITY_MIN: f64 = 0.8;

@@ -38,8 +38,9 @@ impl Args {
 
     fn milliseconds(&self, name: &str, default: Duration) -> Result<Duration, Error> {
         self.find(name).map_or(Ok(default), |value| {
-            let ms = integer(&value)
-                .ok_or_else(|| fault(name, "must be a non-negative integer (milliseconds)"))?;
+            let ms = integer(&value).ok_or_else(|| {
+                invalid_argument(name, "must be a non-negative integer (milliseconds)")
+            })?;
             Ok(Duration::from_millis(ms.into()))
         })
     }
@@ -49,7 +50,7 @@ pub(crate) fn options(args: &Args) -> Result<Options, Error> {
     let default = Config::default();
     let servers = args.find("servers").and_then(|value| strings(&value)).unwrap_or_default();
     if servers.is_empty() {
-        return Err(fault("servers", "must be a non-empty array of WebSocket URLs"));
+        return Err(invalid_argument("servers", "must be a non-empty array of WebSocket URLs"));
     }
     // Browsers do not report why they reject a URL, so check for the most likely mistake here.
     if !servers.iter().all(|url| url.starts_with("ws://") || url.starts_with("wss://")) {
@@ -58,7 +59,9 @@ pub(crate) fn options(args: &Args) -> Result<Options, Error> {
     }
     let get_token = args
         .find("getToken")
-        .map(|value| value.dyn_into().map_err(|_| fault("getToken", "must be a function")))
+        .map(|value| {
+            value.dyn_into().map_err(|_| invalid_argument("getToken", "must be a function"))
+        })
         .transpose()?;
     let token = args.find("token").map(|value| fixed_token(&value)).transpose()?.flatten();
     let client = args.find("clientId").map(|value| client_id(&value)).transpose()?;
@@ -104,10 +107,13 @@ pub(crate) fn subscription(filter: &JsValue) -> Result<(Subscribe, Option<Cursor
     let since = Args::new(filter.clone()).find("since").map(|value| {
         let number = || value.as_f64().and_then(|_| JSON::stringify(&value).ok()?.as_string());
         let text = value.as_string().or_else(number);
-        Cursor::read(&text.ok_or_else(|| fault("since", "must be a watch.cursor or a revision"))?)
+        Cursor::read(
+            &text
+                .ok_or_else(|| invalid_argument("since", "must be a watch.cursor or a revision"))?,
+        )
     });
     match request(RequestKind::Subscribe, &[("since", &JsValue::UNDEFINED)], filter)? {
-        Request::Subscribe(wanted) => Ok((wanted, since.transpose()?)),
+        Request::Subscribe(subscribe) => Ok((subscribe, since.transpose()?)),
         _ => unreachable!("a request has the kind that it was read as"),
     }
 }
@@ -115,7 +121,7 @@ pub(crate) fn subscription(filter: &JsValue) -> Result<(Subscribe, Option<Cursor
 /// Parses the `token` option. An empty string, such as an unset variable or form field, means no token.
 fn fixed_token(value: &JsValue) -> Result<Option<String>, Error> {
     let problem = "must be a string; pass a function as getToken";
-    let token = value.as_string().ok_or_else(|| fault("token", problem))?;
+    let token = value.as_string().ok_or_else(|| invalid_argument("token", problem))?;
     Ok(Some(token).filter(|token| !token.is_empty()))
 }
 
@@ -124,12 +130,12 @@ fn unserializable(payload: &Object) -> Error {
     let mut names = Object::keys(payload).into_iter().filter_map(|name| name.as_string());
     let name = names.find(|name| JSON::stringify(&host::property(payload, name)).is_err());
     let problem = "cannot be serialized as JSON; remove circular references and BigInt values";
-    fault(name.as_deref().unwrap_or("options"), problem)
+    invalid_argument(name.as_deref().unwrap_or("options"), problem)
 }
 
 fn client_id(value: &JsValue) -> Result<ClientId, Error> {
-    let text = value.as_string().ok_or_else(|| fault("clientId", "must be a string"))?;
-    ClientId::new(&text).map_err(|why| fault("clientId", why))
+    let text = value.as_string().ok_or_else(|| invalid_argument("clientId", "must be a string"))?;
+    ClientId::new(&text).map_err(|problem| invalid_argument("clientId", problem))
 }
 
 /// Checks that `event` is a known event name and that `listener` is a function.
@@ -139,7 +145,11 @@ pub(crate) fn listener(event: &str, listener: &JsValue) -> Result<(), Error> {
         let message = format!("unknown event \"{event}\"; use one of {known}");
         return Err(Error::invalid("event", message));
     }
-    if listener.is_function() { Ok(()) } else { Err(fault("listener", "must be a function")) }
+    if listener.is_function() {
+        Ok(())
+    } else {
+        Err(invalid_argument("listener", "must be a function"))
+    }
 }
 
 fn strings(value: &JsValue) -> Option<Vec<String>> {
@@ -149,9 +159,9 @@ fn strings(value: &JsValue) -> Option<Vec<String>> {
     Array::from(value).iter().map(|value| value.as_string()).collect()
 }
 
-/// An error for the invalid argument `field`. `what` completes the message, as in "must be a string".
-fn fault(field: &str, what: impl Display) -> Error {
-    Error::invalid(field, format!("{field} {what}"))
+/// An error for the invalid argument `field`. `problem` completes the message, as in "must be a string".
+fn invalid_argument(field: &str, problem: impl Display) -> Error {
+    Error::invalid(field, format!("{field} {problem}"))
 }
 
 /// Converts a JavaScript number to `u32`, if that loses nothing.

@@ -19,10 +19,10 @@ use rollcall_shared::wire::{Request, Subscribe};
 use wasm_bindgen::prelude::*;
 
 use crate::args::Options;
-use crate::host::{self, CallOut, Listener, Settle, Timer};
+use crate::host::{self, Callback, Listener, Settle, Timer};
 use crate::identity::{self, Identity};
 use crate::inbox::Inbox;
-use crate::socket::{Heard, NO_CLOSE_FRAME, Socket};
+use crate::socket::{NO_CLOSE_FRAME, Socket, SocketEvent};
 use crate::{Rollcall, types};
 use page::Page;
 
@@ -34,7 +34,7 @@ struct Inner {
     core: RefCell<Core>,
     /// Inputs that arrived while another input was being processed.
     posted: RefCell<VecDeque<Input>>,
-    telling: Cell<bool>,
+    in_callback: Cell<bool>,
     tick: RefCell<Option<Listener>>,
 }
 
@@ -44,13 +44,13 @@ type Input = Box<dyn FnOnce(&mut Core, Instant)>;
 pub(crate) struct Core {
     pub(crate) session: Session,
     sockets: Table<LinkId, Socket>,
-    waiting: Table<CallId, (Answer, Settle)>,
+    waiting: Table<CallId, (ResolveWith, Settle)>,
     pub(crate) watches: Table<WatchId, Rc<Inbox>>,
     listeners: Vec<(String, Function)>,
     get_token: Option<Function>,
     connecting: Option<Connecting>,
     timer: Option<(Instant, Timer)>,
-    calls_out: VecDeque<CallOut>,
+    callbacks: VecDeque<Callback>,
     page: Option<Page>,
     identity: Option<Identity>,
 }
@@ -63,7 +63,7 @@ struct Connecting {
 
 /// The value that a call's promise resolves to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum ResolveWith {
     /// The payload of the reply.
     Payload,
     /// The first of the reserved sequence numbers.
@@ -100,7 +100,7 @@ pub(crate) fn connect(options: Options) -> Promise {
             get_token,
             connecting: None,
             timer: None,
-            calls_out: VecDeque::new(),
+            callbacks: VecDeque::new(),
             page: None,
             identity: Some(identity),
         };
@@ -123,7 +123,7 @@ impl Driver {
         let driver = Self(Rc::new(Inner {
             core: RefCell::new(core),
             posted: RefCell::new(VecDeque::new()),
-            telling: Cell::new(false),
+            in_callback: Cell::new(false),
             tick: RefCell::new(None),
         }));
         let tick = host::listener({
@@ -152,36 +152,36 @@ impl Driver {
                 break;
             };
             input(&mut core, host::now());
-            core.carry_out(self);
+            core.process_outputs(self);
             core.arm(&self.0.tick.borrow());
         }
-        self.call_out();
+        self.run_callbacks();
     }
 
     /// Runs the queued application callbacks while no `RefCell` is borrowed.
-    fn call_out(&self) {
-        if self.0.telling.replace(true) {
+    fn run_callbacks(&self) {
+        if self.0.in_callback.replace(true) {
             return; // reentrant call: the outer loop runs the callbacks in order
         }
         loop {
-            let next = self.0.core.borrow_mut().calls_out.pop_front();
+            let next = self.0.core.borrow_mut().callbacks.pop_front();
             let none = JsValue::UNDEFINED;
             match next {
-                Some(CallOut::Settle(settle, value)) => {
+                Some(Callback::Settle(settle, value)) => {
                     // A promise's `resolve` and `reject` functions do not throw.
                     let _ = settle.call1(&none, &value);
                 }
-                Some(CallOut::Listener(listener, event)) => {
+                Some(Callback::Listener(listener, event)) => {
                     if let Err(thrown) = listener.call1(&none, &event) {
                         // Report the listener's exception as an unhandled promise rejection.
                         let _ = Promise::reject(&thrown);
                     }
                 }
-                Some(CallOut::Token(link, get_token)) => self.get_token(link, &get_token),
+                Some(Callback::Token(link, get_token)) => self.get_token(link, &get_token),
                 None => break,
             }
         }
-        self.0.telling.set(false);
+        self.0.in_callback.set(false);
     }
 
     fn get_token(&self, link: LinkId, get_token: &Function) {
@@ -202,29 +202,29 @@ impl Driver {
         let _ = host::call_method(&token, "then", &[got, failed]);
     }
 
-    pub(crate) fn call(&self, request: Request, answer: Answer, settle: Settle) {
+    pub(crate) fn call(&self, request: Request, resolve_with: ResolveWith, settle: Settle) {
         self.post(move |core, now| {
             let call = core.session.call(now, request);
-            core.waiting.insert(call, (answer, settle));
+            core.waiting.insert(call, (resolve_with, settle));
         });
     }
 
     pub(crate) fn refresh_token(&self, settle: Settle) {
         self.post(move |core, now| {
-            core.waiting.insert(core.session.refresh_token(now), (Answer::Nothing, settle));
+            core.waiting.insert(core.session.refresh_token(now), (ResolveWith::Nothing, settle));
         });
     }
 
     pub(crate) fn subscribe(
         &self,
-        wanted: Subscribe,
+        subscription: Subscribe,
         since: Option<Cursor>,
         granted: Granted,
     ) -> Promise {
         let (promise, settle) = host::promise();
         self.post(move |core, now| {
-            let (call, watch) = core.session.subscribe(now, wanted, since);
-            core.waiting.insert(call, (Answer::Watch(watch, granted), settle));
+            let (call, watch) = core.session.subscribe(now, subscription, since);
+            core.waiting.insert(call, (ResolveWith::Watch(watch, granted), settle));
         });
         promise
     }
@@ -234,10 +234,10 @@ impl Driver {
         self.post(move |core, now| {
             let inbox = core.watches.remove(&watch);
             if let Some(inbox) = &inbox {
-                inbox.end(None, &mut core.calls_out);
+                inbox.end(None, &mut core.callbacks);
                 let call = core.session.unsubscribe(now, watch);
                 if let Some(settle) = settle {
-                    core.waiting.insert(call, (Answer::Nothing, settle));
+                    core.waiting.insert(call, (ResolveWith::Nothing, settle));
                 }
             } else if let Some(settle) = settle {
                 core.settle(settle.resolve, JsValue::UNDEFINED); // the subscription has already ended
@@ -262,8 +262,8 @@ impl Driver {
     }
 
     /// Reads the driver's state. Returns `None` while an input is being processed, when no application code runs.
-    pub(crate) fn read<T>(&self, look: impl FnOnce(&Core) -> T) -> Option<T> {
-        self.0.core.try_borrow().ok().map(|core| look(&core))
+    pub(crate) fn read<T>(&self, inspect: impl FnOnce(&Core) -> T) -> Option<T> {
+        self.0.core.try_borrow().ok().map(|core| inspect(&core))
     }
 
     pub(crate) fn state(&self) -> State {
@@ -281,21 +281,26 @@ impl Driver {
 
 impl Core {
     /// Passes a socket event to the session. Events of sockets that the client has closed are ignored.
-    pub(crate) fn handle_heard(&mut self, now: Instant, link: LinkId, heard: Heard) {
+    pub(crate) fn handle_socket_event(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        socket_event: SocketEvent,
+    ) {
         if self.sockets.get(&link).is_none() {
             return;
         }
-        match heard {
-            Heard::Opened => self.session.handle_opened(now, link),
-            Heard::Text(text) => {
+        match socket_event {
+            SocketEvent::Opened => self.session.handle_opened(now, link),
+            SocketEvent::Text(text) => {
                 self.trace("in", &text);
                 self.session.handle_text(now, link, &text);
             }
-            Heard::Closed(code) => {
+            SocketEvent::Closed(code) => {
                 self.sockets.remove(&link);
                 self.session.handle_closed(now, link, code);
             }
-            Heard::Other => {}
+            SocketEvent::Other => {}
         }
     }
 
@@ -313,21 +318,23 @@ impl Core {
 
     /// Processes all pending outputs of the session.
     #[warn(clippy::wildcard_enum_match_arm)]
-    fn carry_out(&mut self, driver: &Driver) {
+    fn process_outputs(&mut self, driver: &Driver) {
         while let Some(output) = self.session.poll() {
             match output {
                 Output::Token { link } => {
                     if let Some(get_token) = &self.get_token {
-                        self.calls_out.push_back(CallOut::Token(link, get_token.clone()));
+                        self.callbacks.push_back(Callback::Token(link, get_token.clone()));
                     }
                 }
-                Output::Rename => self.session.rename(identity::another()),
+                Output::Rename => self.session.rename(identity::replacement_id()),
                 Output::Open { link, url } => {
                     let driver = driver.clone();
-                    let tell = move |heard| {
-                        driver.post(move |core, now| core.handle_heard(now, link, heard));
+                    let on_event = move |socket_event| {
+                        driver.post(move |core, now| {
+                            core.handle_socket_event(now, link, socket_event)
+                        });
                     };
-                    match Socket::open(&url, tell) {
+                    match Socket::open(&url, on_event) {
                         Some(socket) => {
                             self.sockets.insert(link, socket);
                         }
@@ -345,7 +352,7 @@ impl Core {
                         socket.close(code);
                     }
                 }
-                Output::Event(event) => self.tell(event, driver),
+                Output::Event(event) => self.dispatch_event(event, driver),
                 _ => {}
             }
         }
@@ -358,7 +365,7 @@ impl Core {
         let Some(inbox) = self.watches.get(&watch) else {
             return;
         };
-        inbox.push(event, &mut self.calls_out);
+        inbox.push(event, &mut self.callbacks);
         if Rc::strong_count(inbox) == 1 && !inbox.is_awaited() {
             // The application has dropped its last handle to the subscription.
             self.watches.remove(&watch);
@@ -367,13 +374,13 @@ impl Core {
     }
 
     #[warn(clippy::wildcard_enum_match_arm)]
-    fn tell(&mut self, event: Event, driver: &Driver) {
+    fn dispatch_event(&mut self, event: Event, driver: &Driver) {
         match event {
             Event::Done { call, result } => self.done(call, result, driver),
             Event::Change { watch, change } => self.deliver(watch, change),
             Event::WatchEnded { watch, error } => {
                 if let Some(inbox) = self.watches.remove(&watch) {
-                    inbox.end(Some(error), &mut self.calls_out);
+                    inbox.end(Some(error), &mut self.callbacks);
                 }
             }
             Event::State { state, previous, retry_at } => {
@@ -415,16 +422,16 @@ impl Core {
     }
 
     fn done(&mut self, call: CallId, result: Result<String, Error>, driver: &Driver) {
-        let Some((answer, settle)) = self.waiting.remove(&call) else {
+        let Some((resolve_with, settle)) = self.waiting.remove(&call) else {
             return;
         };
         match result {
             Ok(payload) => {
-                let value = match answer {
-                    Answer::Payload => host::json(&payload),
-                    Answer::First => host::property(&host::json(&payload), "first"),
-                    Answer::Nothing => JsValue::UNDEFINED,
-                    Answer::Watch(id, granted) => {
+                let value = match resolve_with {
+                    ResolveWith::Payload => host::json(&payload),
+                    ResolveWith::First => host::property(&host::json(&payload), "first"),
+                    ResolveWith::Nothing => JsValue::UNDEFINED,
+                    ResolveWith::Watch(id, granted) => {
                         let baseline = self.session.baseline(id).unwrap_or_default();
                         let (inbox, value) = granted(driver.clone(), id, baseline);
                         self.watches.insert(id, inbox);
@@ -438,7 +445,7 @@ impl Core {
     }
 
     fn settle(&mut self, settle: Function, value: JsValue) {
-        self.calls_out.push_back(CallOut::Settle(settle, value));
+        self.callbacks.push_back(Callback::Settle(settle, value));
     }
 
     /// Settles the promise of `connect`, if it is still pending.
@@ -475,7 +482,7 @@ impl Core {
     fn queue(&mut self, name: &str, event: &JsValue) {
         for (known, listener) in &self.listeners {
             if known == name {
-                self.calls_out.push_back(CallOut::Listener(listener.clone(), event.clone()));
+                self.callbacks.push_back(Callback::Listener(listener.clone(), event.clone()));
             }
         }
     }

@@ -118,7 +118,7 @@ impl Storage {
 }
 
 /// A queued call into application code.
-pub(crate) enum CallOut {
+pub(crate) enum Callback {
     /// Settles a promise.
     Settle(Function, JsValue),
     Listener(Function, JsValue),

@@ -38,7 +38,7 @@ thread_local! {
     static USED: RefCell<Vec<ClientId>> = const { RefCell::new(Vec::new()) };
 }
 
-type Taker = Rc<RefCell<Option<Box<dyn FnOnce(Identity)>>>>;
+type OnChosen = Rc<RefCell<Option<Box<dyn FnOnce(Identity)>>>>;
 
 /// Chooses a client id and passes it to `then`, either immediately or asynchronously.
 pub(crate) fn choose(given: Option<ClientId>, then: impl FnOnce(Identity) + 'static) {
@@ -59,7 +59,7 @@ pub(crate) fn choose(given: Option<ClientId>, then: impl FnOnce(Identity) + 'sta
 
 /// Generates a replacement for a client id that belongs to another user or tab. The replacement is not stored: the
 /// next page load chooses a lasting id.
-pub(crate) fn another() -> ClientId {
+pub(crate) fn replacement_id() -> ClientId {
     Storage::SESSION.remove(KEY);
     random()
 }
@@ -114,18 +114,18 @@ impl Drop for Identity {
     }
 }
 
-fn take_new(then: Taker) {
+fn take_new(then: OnChosen) {
     let client = random();
     store(&client);
     lock(client, then);
 }
 
 /// Takes the Web Lock for `client`, or chooses a new id if another tab holds it.
-fn lock(client: ClientId, then: Taker) {
-    let hand_over = |then: &Taker, client: &ClientId, release| {
-        let taker = then.borrow_mut().take();
-        if let Some(taker) = taker {
-            taker(match release {
+fn lock(client: ClientId, then: OnChosen) {
+    let hand_over = |then: &OnChosen, client: &ClientId, release| {
+        let callback = then.borrow_mut().take();
+        if let Some(callback) = callback {
+            callback(match release {
                 Some(release) => Identity::new(client.clone(), Guard::Lock(release)),
                 None => Identity::without_lock(client.clone()),
             });
@@ -147,15 +147,15 @@ fn lock(client: ClientId, then: Taker) {
     });
     let name = JsValue::from(["rollcall:", client.as_str()].concat());
     let if_available = host::object(&[("ifAvailable", JsValue::TRUE)]);
-    let asked = host::call_method(&locks, "request", &[name, if_available, granted]);
-    match asked {
-        Some(asked) => {
+    let request = host::call_method(&locks, "request", &[name, if_available, granted]);
+    match request {
+        Some(request) => {
             // Some pages have the Web Locks API but are denied its use.
             let refused = host::once(move |_| {
                 hand_over(&then, &client, None);
                 JsValue::UNDEFINED
             });
-            let _ = host::call_method(&asked, "catch", &[refused]);
+            let _ = host::call_method(&request, "catch", &[refused]);
         }
         None => hand_over(&then, &client, None),
     }

@@ -10,15 +10,15 @@ use js_sys::Promise;
 use rollcall_shared::client_session::{Baseline, Code, Error, WatchEvent, WatchQueue};
 use wasm_bindgen::prelude::*;
 
-use crate::host::{self, CallOut, Settle};
+use crate::host::{self, Callback, Settle};
 use crate::types;
 
 /// The unread events of a subscription, or the readers that wait for its next event.
 #[derive(Debug)]
-pub(crate) struct Inbox(RefCell<Mail>);
+pub(crate) struct Inbox(RefCell<InboxState>);
 
 #[derive(Debug)]
-struct Mail {
+struct InboxState {
     changes: WatchQueue,
     readers: VecDeque<Settle>,
     end: End,
@@ -39,8 +39,8 @@ enum End {
 
 impl Inbox {
     pub(crate) fn new(baseline: Baseline, twin: Option<Rc<Self>>) -> Self {
-        Self(RefCell::new(Mail {
-            changes: WatchQueue::new(WHOLE_CHANGES, baseline),
+        Self(RefCell::new(InboxState {
+            changes: WatchQueue::new(MAX_UNMERGED_CHANGES, baseline),
             readers: VecDeque::new(),
             end: End::NotYet,
             twin,
@@ -49,30 +49,30 @@ impl Inbox {
 
     /// The unread changes, with the reader's position.
     pub(crate) fn queue(&self) -> Ref<'_, WatchQueue> {
-        Ref::map(self.0.borrow(), |mail| &mail.changes)
+        Ref::map(self.0.borrow(), |state| &state.changes)
     }
 
     /// Records a gap. The changes that lead to the new snapshot follow.
     pub(crate) fn resync(&self, baseline: Baseline) {
-        let mut mail = self.0.borrow_mut();
-        if let Some(twin) = &mail.twin {
+        let mut state = self.0.borrow_mut();
+        if let Some(twin) = &state.twin {
             twin.resync(baseline.clone());
         }
-        mail.changes.resync(baseline);
+        state.changes.resync(baseline);
     }
 
-    pub(crate) fn push(&self, change: WatchEvent, calls: &mut VecDeque<CallOut>) {
-        let mut mail = self.0.borrow_mut();
-        if let Some(twin) = &mail.twin {
+    pub(crate) fn push(&self, change: WatchEvent, calls: &mut VecDeque<Callback>) {
+        let mut state = self.0.borrow_mut();
+        if let Some(twin) = &state.twin {
             twin.push(change.clone(), calls);
         }
         // Use the queue even if a reader is waiting, so that the cursor advances.
-        mail.changes.push(change);
-        if !mail.readers.is_empty()
-            && let Some(change) = mail.changes.pop()
-            && let Some(reader) = mail.readers.pop_front()
+        state.changes.push(change);
+        if !state.readers.is_empty()
+            && let Some(change) = state.changes.pop()
+            && let Some(reader) = state.readers.pop_front()
         {
-            calls.push_back(CallOut::Settle(reader.resolve, value(&change)));
+            calls.push_back(Callback::Settle(reader.resolve, value(&change)));
         }
     }
 
@@ -82,44 +82,44 @@ impl Inbox {
     }
 
     /// Ends the subscription. `refusal` is `None` if the application unsubscribed.
-    pub(crate) fn end(&self, refusal: Option<Error>, calls: &mut VecDeque<CallOut>) {
-        let mut mail = self.0.borrow_mut();
-        if let Some(twin) = &mail.twin {
+    pub(crate) fn end(&self, refusal: Option<Error>, calls: &mut VecDeque<Callback>) {
+        let mut state = self.0.borrow_mut();
+        if let Some(twin) = &state.twin {
             twin.end(refusal.clone(), calls);
         }
-        mail.end = match refusal {
+        state.end = match refusal {
             Some(error) if error.code != Code::Closed => End::Refused(error),
             Some(_) => End::Closed,
             None => End::Unsubscribed,
         };
-        while let Some(reader) = mail.readers.pop_front() {
-            calls.push_back(match mail.take_end() {
-                Ok(done) => CallOut::Settle(reader.resolve, done),
-                Err(error) => CallOut::Settle(reader.reject, error),
+        while let Some(reader) = state.readers.pop_front() {
+            calls.push_back(match state.take_end() {
+                Ok(done) => Callback::Settle(reader.resolve, done),
+                Err(error) => Callback::Settle(reader.reject, error),
             });
         }
     }
 
     pub(crate) fn next(&self) -> Promise {
-        let mut mail = self.0.borrow_mut();
-        if !matches!(mail.end, End::Unsubscribed)
-            && let Some(change) = mail.changes.pop()
+        let mut state = self.0.borrow_mut();
+        if !matches!(state.end, End::Unsubscribed)
+            && let Some(change) = state.changes.pop()
         {
             return Promise::resolve(&value(&change));
         }
-        if matches!(mail.end, End::NotYet) {
+        if matches!(state.end, End::NotYet) {
             let (promise, settle) = host::promise();
-            mail.readers.push_back(settle);
+            state.readers.push_back(settle);
             return promise;
         }
-        match mail.take_end() {
+        match state.take_end() {
             Ok(done) => Promise::resolve(&done),
             Err(error) => Promise::reject(&error),
         }
     }
 }
 
-impl Mail {
+impl InboxState {
     fn take_end(&mut self) -> Result<JsValue, JsValue> {
         let End::Refused(error) = &self.end else {
             return Ok(done());
@@ -140,4 +140,4 @@ pub(crate) fn done() -> JsValue {
 }
 
 /// How many changes a slow reader may fall behind before they are merged.
-const WHOLE_CHANGES: usize = 1024;
+const MAX_UNMERGED_CHANGES: usize = 1024;

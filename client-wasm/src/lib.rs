@@ -18,7 +18,7 @@ use rollcall_shared::wire::RequestKind;
 use wasm_bindgen::prelude::*;
 
 use args::Args;
-use driver::{Answer, Driver, Granted};
+use driver::{Driver, Granted, ResolveWith};
 use host::promise;
 pub use watch::Watch;
 
@@ -61,7 +61,7 @@ impl Rollcall {
         #[wasm_bindgen(unchecked_optional_param_type = "Registration")] registration: JsValue,
     ) -> Promise {
         let named = [("username", &username)];
-        self.ask(RequestKind::ConnectUser, &named, &registration, Answer::Payload)
+        self.request(RequestKind::ConnectUser, &named, &registration, ResolveWith::Payload)
     }
 
     /// Ends a registration. `device` defaults to `"default"`.
@@ -71,7 +71,12 @@ impl Rollcall {
         #[wasm_bindgen(unchecked_param_type = "string")] username: JsValue,
         #[wasm_bindgen(unchecked_optional_param_type = "{ device?: string }")] options: JsValue,
     ) -> Promise {
-        self.ask(RequestKind::DisconnectUser, &[("username", &username)], &options, Answer::Payload)
+        self.request(
+            RequestKind::DisconnectUser,
+            &[("username", &username)],
+            &options,
+            ResolveWith::Payload,
+        )
     }
 
     /// Looks up 1 to 1000 usernames, all at one revision.
@@ -81,7 +86,7 @@ impl Rollcall {
         #[wasm_bindgen(unchecked_param_type = "readonly string[]")] usernames: JsValue,
     ) -> Promise {
         let named = [("usernames", &usernames)];
-        self.ask(RequestKind::GetUserAddress, &named, &JsValue::UNDEFINED, Answer::Payload)
+        self.request(RequestKind::GetUserAddress, &named, &JsValue::UNDEFINED, ResolveWith::Payload)
     }
 
     /// Reserves the next cluster-wide sequence number, or `count` consecutive ones, and resolves to
@@ -92,7 +97,12 @@ impl Rollcall {
         #[wasm_bindgen(unchecked_optional_param_type = "number")] count: JsValue,
     ) -> Promise {
         let named = [("count", &count)];
-        self.ask(RequestKind::GetSequenceNumber, &named, &JsValue::UNDEFINED, Answer::First)
+        self.request(
+            RequestKind::GetSequenceNumber,
+            &named,
+            &JsValue::UNDEFINED,
+            ResolveWith::First,
+        )
     }
 
     /// Sends a message from a username that this client registered, to its subscribers or `to` one user.
@@ -104,7 +114,7 @@ impl Rollcall {
         #[wasm_bindgen(unchecked_optional_param_type = "SendOptions")] options: JsValue,
     ) -> Promise {
         let named = [("username", &username), ("data", &data)];
-        self.ask(RequestKind::SendMessage, &named, &options, Answer::Payload)
+        self.request(RequestKind::SendMessage, &named, &options, ResolveWith::Payload)
     }
 
     /// Sends a request of the given type, and resolves to the response's payload. Internal: `rollcall.js` uses it
@@ -116,7 +126,7 @@ impl Rollcall {
             Some(RequestKind::Hello | RequestKind::Subscribe | RequestKind::Unsubscribe) | None => {
                 rejected(&Error::invalid("type", "unknown request type".to_owned()))
             }
-            Some(kind) => self.ask(kind, &[], payload, Answer::Payload),
+            Some(kind) => self.request(kind, &[], payload, ResolveWith::Payload),
         }
     }
 
@@ -151,19 +161,24 @@ impl Rollcall {
         #[wasm_bindgen(unchecked_param_type = "string")] username: JsValue,
         #[wasm_bindgen(unchecked_optional_param_type = "{ device?: string }")] options: JsValue,
     ) -> Promise {
-        self.ask(RequestKind::EndSession, &[("username", &username)], &options, Answer::Payload)
+        self.request(
+            RequestKind::EndSession,
+            &[("username", &username)],
+            &options,
+            ResolveWith::Payload,
+        )
     }
 
     /// Returns the status of the primary server and its view of the cluster.
     #[wasm_bindgen(js_name = getStatus, unchecked_return_type = "Promise<Status>")]
     pub fn get_status(&self) -> Promise {
-        self.ask(RequestKind::GetStatus, &[], &JsValue::UNDEFINED, Answer::Payload)
+        self.request(RequestKind::GetStatus, &[], &JsValue::UNDEFINED, ResolveWith::Payload)
     }
 
     /// Checks that the server responds.
     #[wasm_bindgen(unchecked_return_type = "Promise<void>")]
     pub fn ping(&self) -> Promise {
-        self.ask(RequestKind::Ping, &[], &JsValue::UNDEFINED, Answer::Nothing)
+        self.request(RequestKind::Ping, &[], &JsValue::UNDEFINED, ResolveWith::Nothing)
     }
 
     /// The latest `Welcome` of the primary server, or `null` before the first connection.
@@ -211,22 +226,22 @@ impl Rollcall {
 impl Rollcall {
     fn watch(&self, filter: &JsValue, granted: Granted) -> Promise {
         match args::subscription(filter) {
-            Ok((wanted, since)) => self.driver.subscribe(wanted, since, granted),
+            Ok((subscription, since)) => self.driver.subscribe(subscription, since, granted),
             Err(error) => rejected(&error),
         }
     }
 
-    fn ask(
+    fn request(
         &self,
         kind: RequestKind,
         named: &[(&str, &JsValue)],
         options: &JsValue,
-        answer: Answer,
+        resolve_with: ResolveWith,
     ) -> Promise {
         match args::request(kind, named, options) {
             Ok(request) => {
                 let (promise, settle) = promise();
-                self.driver.call(request, answer, settle);
+                self.driver.call(request, resolve_with, settle);
                 promise
             }
             Err(error) => rejected(&error),

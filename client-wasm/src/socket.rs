@@ -16,9 +16,9 @@ use rollcall_shared::wire::SUBPROTOCOL;
 use crate::host::{self, Listener};
 
 /// A WebSocket that reports its events through a callback.
-pub(crate) struct Socket(Rc<Line>);
+pub(crate) struct Socket(Rc<Inner>);
 
-struct Line {
+struct Inner {
     /// The browser's socket object, used for closing: gloo-net's `close` would drop the event listeners
     /// immediately.
     raw: web_sys::WebSocket,
@@ -30,21 +30,21 @@ struct Line {
 
 impl Socket {
     /// Opens a socket. Returns `None` if the host has no WebSocket or rejects the URL.
-    pub(crate) fn open(url: &str, tell: impl Fn(Heard) + 'static) -> Option<Self> {
+    pub(crate) fn open(url: &str, on_event: impl Fn(SocketEvent) + 'static) -> Option<Self> {
         let raw = web_sys::WebSocket::new_with_str(url, SUBPROTOCOL).ok()?;
         let guard = LOSS_GUARD.with(|guard| guard.as_ref().clone());
         host::call_method(&raw, "addEventListener", &["message".into(), guard])?;
         let stream = RefCell::new(WebSocket::try_from(raw.clone()).ok()?);
-        let line = Rc::new(Line { raw, stream, listener: RefCell::new(None) });
+        let inner = Rc::new(Inner { raw, stream, listener: RefCell::new(None) });
         // gloo-net's listeners were attached first, so an event is already in the stream when this listener runs.
         let listener = host::listener({
-            let line = Rc::clone(&line);
+            let inner = Rc::clone(&inner);
             let mut opening = true;
-            move |_| line.read(&mut opening, &tell)
+            move |_| inner.read(&mut opening, &on_event)
         });
-        line.attach("addEventListener", &listener);
-        line.listener.replace(Some(listener));
-        Some(Self(line))
+        inner.attach("addEventListener", &listener);
+        inner.listener.replace(Some(listener));
+        Some(Self(inner))
     }
 
     /// Sends synchronously, so that messages sent while the page unloads still go out.
@@ -76,7 +76,7 @@ thread_local! {
 }
 
 /// An event from a WebSocket.
-pub(crate) enum Heard {
+pub(crate) enum SocketEvent {
     Opened,
     Text(String),
     Closed(u16),
@@ -85,11 +85,11 @@ pub(crate) enum Heard {
     Other,
 }
 
-impl Line {
+impl Inner {
     /// Passes all pending socket events to the callback.
-    fn read(&self, opening: &mut bool, tell: &impl Fn(Heard)) {
-        while let Poll::Ready(heard) = self.hear(opening) {
-            let Some(heard) = heard else {
+    fn read(&self, opening: &mut bool, on_event: &impl Fn(SocketEvent)) {
+        while let Poll::Ready(socket_event) = self.poll_event(opening) {
+            let Some(socket_event) = socket_event else {
                 // Detach the listener before dropping it: dropping gloo-net's socket dispatches another close
                 // event.
                 if let Some(listener) = self.listener.take() {
@@ -97,7 +97,7 @@ impl Line {
                 }
                 return;
             };
-            tell(heard);
+            on_event(socket_event);
         }
     }
 
@@ -110,22 +110,24 @@ impl Line {
     }
 
     /// Polls for the next socket event. Yields `None` at the end of the stream.
-    fn hear(&self, opening: &mut bool) -> Poll<Option<Heard>> {
+    fn poll_event(&self, opening: &mut bool) -> Poll<Option<SocketEvent>> {
         // No waker is needed: the next DOM event polls the stream again.
         let cx = &mut Context::from_waker(Waker::noop());
         let mut stream = self.stream.borrow_mut();
         if *opening && self.raw.ready_state() == web_sys::WebSocket::OPEN {
             *opening = false;
-            return Poll::Ready(Some(Heard::Opened));
+            return Poll::Ready(Some(SocketEvent::Opened));
         }
         Pin::new(&mut *stream).poll_next(cx).map(|item| {
             Some(match item? {
-                Ok(Message::Text(text)) => Heard::Text(text),
-                Err(WebSocketError::ConnectionClose(event)) => Heard::Closed(event.code),
+                Ok(Message::Text(text)) => SocketEvent::Text(text),
+                Err(WebSocketError::ConnectionClose(event)) => SocketEvent::Closed(event.code),
                 // Chromium fires no close event for a socket that the page's Content-Security-Policy forbids. The
                 // state that waits for that event leaks, a kilobyte per attempt.
-                Err(WebSocketError::ConnectionError) if *opening => Heard::Closed(NO_CLOSE_FRAME),
-                _ => Heard::Other,
+                Err(WebSocketError::ConnectionError) if *opening => {
+                    SocketEvent::Closed(NO_CLOSE_FRAME)
+                }
+                _ => SocketEvent::Other,
             })
         })
     }

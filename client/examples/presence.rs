@@ -22,13 +22,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         tokio::select! {
             change = everyone.next() => {
                 let Some(change) = change else { break };
-                let what = match change.kind {
+                let action = match change.kind {
                     ChangeKind::Connected => "joined",
                     ChangeKind::Updated => "moved",
                     ChangeKind::Disconnected => "left",
                     ChangeKind::Message => continue, // this subscription does not request messages
                 };
-                write_line(&mut out, &format!("{} {what}", change.change.username))?;
+                write_line(&mut out, &format!("{} {action}", change.change.username))?;
             }
             _ = tokio::signal::ctrl_c() => break,
         }

@@ -33,13 +33,13 @@ use crate::{Client, Error, Roots};
 pub struct Builder {
     config: Config,
     client_id: Option<ClientId>,
-    means: Means,
+    driver_options: DriverOptions,
     lazy: bool,
 }
 
 /// The options that the driver needs and the session does not: CA certificates and the token callback.
 #[derive(Clone, Default)]
-pub(crate) struct Means {
+pub(crate) struct DriverOptions {
     pub(crate) roots: Roots,
     pub(crate) get_token: Option<GetToken>,
 }
@@ -47,9 +47,9 @@ pub(crate) struct Means {
 pub(crate) type GetToken =
     Arc<dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
-impl fmt::Debug for Means {
+impl fmt::Debug for DriverOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Means").field("roots", &self.roots).finish_non_exhaustive()
+        f.debug_struct("DriverOptions").field("roots", &self.roots).finish_non_exhaustive()
     }
 }
 
@@ -81,15 +81,15 @@ impl Builder {
         T: Future<Output = Result<String, E>> + Send + 'static,
         E: fmt::Display,
     {
-        let get = move || get().map(|token| token.map_err(|why| why.to_string())).boxed();
-        self.means.get_token = Some(Arc::new(get));
+        let get = move || get().map(|token| token.map_err(|error| error.to_string())).boxed();
+        self.driver_options.get_token = Some(Arc::new(get));
         self.config.token = Token::Ask;
         self
     }
 
     /// Sets the CA certificates that verify `wss://` servers. The default is the system's trust store.
     pub fn roots(mut self, roots: Roots) -> Self {
-        self.means.roots = roots;
+        self.driver_options.roots = roots;
         self
     }
 
@@ -134,7 +134,7 @@ impl Builder {
     pub async fn connect(self) -> Result<Client, Error> {
         self.check()?;
         let client_id = self.client_id.unwrap_or_else(random_client_id);
-        let client = Client::start(self.config, client_id, self.means);
+        let client = Client::start(self.config, client_id, self.driver_options);
         if !self.lazy {
             client.wait_until_connected().await?;
         }
@@ -175,7 +175,7 @@ impl Builder {
 
 fn random_client_id() -> ClientId {
     let mut bytes = [0; 22];
-    fill(&mut bytes);
+    fill_random(&mut bytes);
     ClientId::random(bytes)
 }
 
@@ -183,7 +183,7 @@ fn random_client_id() -> ClientId {
 ///
 /// # Panics
 /// If that source fails, because the client cannot work without a secret client id.
-pub(crate) fn fill(bytes: &mut [u8]) {
+pub(crate) fn fill_random(bytes: &mut [u8]) {
     getrandom::fill(bytes).expect("the system has a source of random bytes");
 }
 

@@ -11,17 +11,18 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use rollcall_shared::client_session::{
-    CallId, Code, Config, Error, Event as Told, LinkId, Output, Session, State, WatchEvent, WatchId,
+    CallId, Code, Config, Error, Event as SessionEvent, LinkId, Output, Session, State, WatchEvent,
+    WatchId,
 };
 use rollcall_shared::id::ClientId;
 use rollcall_shared::time::Instant;
 use rollcall_shared::wire::{ConnectUser, ErrorCode, Request, Subscribe, User};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-use crate::builder::{self, Means};
+use crate::builder::{self, DriverOptions};
 use crate::inbox::{Feed, Inbox};
 use crate::memberships::{Membership, Memberships};
-use crate::socket::{Happened, Socket};
+use crate::socket::{Socket, SocketEvent};
 use crate::{Cursor, Event};
 
 /// A command from a `Client` handle to the driver task.
@@ -32,7 +33,7 @@ pub(crate) enum Command {
     RoomCall { handle: Arc<Membership>, request: Request, done: Done<String> },
     Leave { handle: Arc<Membership>, done: Done<()> },
     Users { watch: WatchId, done: Done<Vec<User>> },
-    Subscribe { wanted: Subscribe, since: Option<Cursor>, done: Done<Feed> },
+    Subscribe { subscription: Subscribe, since: Option<Cursor>, done: Done<Feed> },
     Unsubscribe { watch: WatchId, done: Option<Done<()>> },
     RefreshToken { done: Done<()> },
     Close { done: oneshot::Sender<()> },
@@ -60,11 +61,11 @@ pub(crate) struct SessionInfo {
 pub(crate) fn spawn(
     config: Config,
     client_id: ClientId,
-    means: Means,
+    options: DriverOptions,
 ) -> (mpsc::Sender<Command>, broadcast::WeakSender<Notice>, watch::Receiver<SessionInfo>) {
     let (commands, inbox) = mpsc::channel(QUEUED_COMMANDS);
-    let (events, _) = broadcast::channel(EVENTS);
-    let (info, seen) = watch::channel(SessionInfo {
+    let (events, _) = broadcast::channel(QUEUED_EVENTS);
+    let (info, info_receiver) = watch::channel(SessionInfo {
         state: State::Connecting,
         welcome: None,
         ended: None,
@@ -74,14 +75,14 @@ pub(crate) fn spawn(
     let weak_events = events.downgrade();
     let start = tokio::time::Instant::now();
     let mut seed = [0; 8];
-    builder::fill(&mut seed);
+    builder::fill_random(&mut seed);
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let unix_ms = u64::try_from(unix.as_millis()).unwrap_or(0);
     let seed = u64::from_le_bytes(seed);
     let driver = Driver {
         session: Session::new(config, client_id, seed, unix_ms, Instant::default()),
         start,
-        means,
+        options,
         tokens: FuturesUnordered::new(),
         sockets: BTreeMap::new(),
         primary: None,
@@ -90,35 +91,35 @@ pub(crate) fn spawn(
         watches: HashMap::new(),
         memberships: Memberships::default(),
         closing: Vec::new(),
-        goodbyes: Vec::new(),
+        close_handshakes: Vec::new(),
         events,
         info,
     };
     tokio::spawn(driver.run());
-    (commands, weak_events, seen)
+    (commands, weak_events, info_receiver)
 }
 
 struct Driver {
     session: Session,
     start: tokio::time::Instant,
-    means: Means,
+    options: DriverOptions,
     /// Pending calls of the token callback, each for one connection.
     tokens: FuturesUnordered<BoxFuture<'static, (LinkId, Result<String, String>)>>,
     sockets: BTreeMap<LinkId, Socket>,
     /// The primary connection, whose `Welcome` is published to the handles.
     primary: Option<LinkId>,
     commands: mpsc::Receiver<Command>,
-    waiting: HashMap<CallId, Waiting>,
+    waiting: HashMap<CallId, PendingCall>,
     watches: HashMap<WatchId, Arc<Inbox>>,
     memberships: Memberships,
     closing: Vec<oneshot::Sender<()>>,
-    goodbyes: Vec<tokio::task::JoinHandle<()>>,
+    close_handshakes: Vec<tokio::task::JoinHandle<()>>,
     events: broadcast::Sender<Notice>,
     info: watch::Sender<SessionInfo>,
 }
 
 /// The channel that receives the result of a pending call.
-enum Waiting {
+enum PendingCall {
     Payload(Done<String>),
     Watch(WatchId, Done<Feed>),
     Unit(Done<()>),
@@ -128,7 +129,7 @@ enum Waiting {
 impl Driver {
     async fn run(mut self) {
         loop {
-            self.carry_out();
+            self.process_outputs();
             if self.session.is_closed() {
                 break;
             }
@@ -138,7 +139,7 @@ impl Driver {
                     Some(command) => self.handle_commands(command),
                     None => break, // all handles were dropped: exit without ending the session
                 },
-                (link, happened) = next(&mut self.sockets) => self.handle(link, happened),
+                (link, socket_event) = next(&mut self.sockets) => self.handle(link, socket_event),
                 Some((link, token)) = self.tokens.next() => {
                     self.session.handle_token(self.now(), link, token.map(Some));
                 }
@@ -156,7 +157,7 @@ impl Driver {
     /// Handles the queued commands as one batch, so that their requests are written together.
     fn handle_commands(&mut self, first: Command) {
         self.handle_command(first);
-        for _ in 1..COMMANDS {
+        for _ in 1..COMMAND_BATCH {
             match self.commands.try_recv() {
                 Ok(command) => self.handle_command(command),
                 Err(_) => return,
@@ -169,7 +170,7 @@ impl Driver {
         match command {
             Command::Call { request, done } => {
                 let call = self.session.call(now, request);
-                self.waiting.insert(call, Waiting::Payload(done));
+                self.waiting.insert(call, PendingCall::Payload(done));
             }
             Command::Join { handle, request, replaces, done } => {
                 let request = self.memberships.join(handle, request, replaces);
@@ -182,28 +183,28 @@ impl Driver {
                 }
             }
             Command::Leave { handle, done } => match self.memberships.leave(&handle) {
-                Some(request) => {
-                    drop(self.waiting.insert(self.session.call(now, request), Waiting::Unit(done)))
-                }
+                Some(request) => drop(
+                    self.waiting.insert(self.session.call(now, request), PendingCall::Unit(done)),
+                ),
                 None => drop(done.send(Ok(()))),
             },
             Command::Users { watch, done } => {
                 let users = self.session.view(watch).map(|(view, _)| view.users().collect());
                 let _ = done.send(Ok(users.unwrap_or_default()));
             }
-            Command::Subscribe { wanted, since, done } => {
-                let (call, watch) = self.session.subscribe(now, wanted, since);
-                self.waiting.insert(call, Waiting::Watch(watch, done));
+            Command::Subscribe { subscription, since, done } => {
+                let (call, watch) = self.session.subscribe(now, subscription, since);
+                self.waiting.insert(call, PendingCall::Watch(watch, done));
             }
             Command::Unsubscribe { watch, done } => {
                 self.watches.remove(&watch);
                 let call = self.session.unsubscribe(now, watch);
                 if let Some(done) = done {
-                    self.waiting.insert(call, Waiting::Unit(done));
+                    self.waiting.insert(call, PendingCall::Unit(done));
                 }
             }
             Command::RefreshToken { done } => {
-                self.waiting.insert(self.session.refresh_token(now), Waiting::Refresh(done));
+                self.waiting.insert(self.session.refresh_token(now), PendingCall::Refresh(done));
             }
             Command::Close { done } => {
                 self.closing.push(done);
@@ -212,13 +213,13 @@ impl Driver {
         }
     }
 
-    fn handle(&mut self, link: LinkId, happened: Happened) {
+    fn handle(&mut self, link: LinkId, socket_event: SocketEvent) {
         let now = self.now();
-        match happened {
-            Happened::Opened => self.session.handle_opened(now, link),
-            Happened::Text(text) => self.session.handle_text(now, link, text.as_str()),
-            Happened::Alive => self.session.handle_alive(now, link),
-            Happened::Closed(code, reason) => {
+        match socket_event {
+            SocketEvent::Opened => self.session.handle_opened(now, link),
+            SocketEvent::Text(text) => self.session.handle_text(now, link, text.as_str()),
+            SocketEvent::Alive => self.session.handle_alive(now, link),
+            SocketEvent::Closed(code, reason) => {
                 tracing::debug!(link = link.0, code, reason, "connection closed");
                 self.sockets.remove(&link);
                 self.info.send_modify(|info| info.last_failure = reason);
@@ -229,11 +230,11 @@ impl Driver {
 
     /// Processes all pending outputs of the session.
     #[warn(clippy::wildcard_enum_match_arm)]
-    fn carry_out(&mut self) {
+    fn process_outputs(&mut self) {
         while let Some(output) = self.session.poll() {
             match output {
                 Output::Token { link } => {
-                    if let Some(get_token) = &self.means.get_token {
+                    if let Some(get_token) = &self.options.get_token {
                         let token = get_token();
                         self.tokens.push(async move { (link, token.await) }.boxed());
                     }
@@ -241,7 +242,7 @@ impl Driver {
                 // The native client never changes its client id.
                 Output::Rename => {}
                 Output::Open { link, url } => {
-                    self.sockets.insert(link, Socket::open(url, self.means.roots.clone()));
+                    self.sockets.insert(link, Socket::open(url, self.options.roots.clone()));
                 }
                 Output::Send { link, text } => {
                     if let Some(socket) = self.sockets.get_mut(&link) {
@@ -249,11 +250,12 @@ impl Driver {
                     }
                 }
                 Output::Close { link, code } => {
-                    let goodbye = self.sockets.remove(&link).and_then(|socket| socket.close(code));
-                    self.goodbyes.retain(|goodbye| !goodbye.is_finished());
-                    self.goodbyes.extend(goodbye);
+                    let handshake =
+                        self.sockets.remove(&link).and_then(|socket| socket.close(code));
+                    self.close_handshakes.retain(|handshake| !handshake.is_finished());
+                    self.close_handshakes.extend(handshake);
                 }
-                Output::Event(event) => self.tell(event),
+                Output::Event(event) => self.dispatch_event(event),
                 _ => {}
             }
         }
@@ -296,17 +298,17 @@ impl Driver {
     }
 
     #[warn(clippy::wildcard_enum_match_arm)]
-    fn tell(&mut self, event: Told) {
-        let told = match event {
-            Told::Done { call, result } => return self.done(call, result),
-            Told::Change { watch, change } => return self.deliver(watch, change),
-            Told::WatchEnded { watch, error } => return self.end_watch(watch, error),
-            Told::State { state, previous, retry_at } => {
+    fn dispatch_event(&mut self, event: SessionEvent) {
+        let client_event = match event {
+            SessionEvent::Done { call, result } => return self.done(call, result),
+            SessionEvent::Change { watch, change } => return self.deliver(watch, change),
+            SessionEvent::WatchEnded { watch, error } => return self.end_watch(watch, error),
+            SessionEvent::State { state, previous, retry_at } => {
                 self.publish(state);
                 let now = self.now();
                 Event::State { state, previous, retry_in: retry_at.map(|at| at.since(now)) }
             }
-            Told::Resync { watch } => {
+            SessionEvent::Resync { watch } => {
                 if let Some((inbox, baseline)) =
                     self.watches.get(&watch).zip(self.session.baseline(watch))
                 {
@@ -314,21 +316,21 @@ impl Driver {
                 }
                 Event::Resync
             }
-            Told::Failover { from, to, reason } => {
+            SessionEvent::Failover { from, to, reason } => {
                 // Publish first: a listener may read the new `Welcome` as soon as it receives the event.
                 self.publish(self.session.state());
                 Event::Failover { from: from.to_string(), to: to.to_string(), reason }
             }
-            Told::SessionReplaced { username, device } => {
+            SessionEvent::SessionReplaced { username, device } => {
                 let message = format!("another session took over {username}");
                 let error = Error::new(Code::Refused(ErrorCode::NotOwner), &message);
                 self.memberships.end(&username, &device, &error.into());
                 Event::SessionReplaced { username, device }
             }
-            Told::RegistrationRenewed { username, device } => {
+            SessionEvent::RegistrationRenewed { username, device } => {
                 Event::RegistrationRenewed { username, device }
             }
-            Told::RegistrationLost { username, device, error } => {
+            SessionEvent::RegistrationLost { username, device, error } => {
                 let error = error.into();
                 self.memberships.end(&username, &device, &error);
                 Event::RegistrationLost { username, device, error }
@@ -336,7 +338,7 @@ impl Driver {
             _ => return,
         };
         // `send` fails only if there are no listeners.
-        let _ = self.events.send(Ok(told));
+        let _ = self.events.send(Ok(client_event));
     }
 
     fn publish(&self, state: State) {
@@ -354,19 +356,19 @@ impl Driver {
     fn done(&mut self, call: CallId, result: Result<String, Error>) {
         // `send` fails if the caller has dropped its future, which is allowed.
         match self.waiting.remove(&call) {
-            Some(Waiting::Payload(done)) => {
+            Some(PendingCall::Payload(done)) => {
                 let _ = done.send(result);
             }
-            Some(Waiting::Unit(done)) => {
+            Some(PendingCall::Unit(done)) => {
                 let _ = done.send(result.map(drop));
             }
-            Some(Waiting::Refresh(done)) => {
+            Some(PendingCall::Refresh(done)) => {
                 // The caller may read its new permissions immediately.
                 self.publish(self.session.state());
                 let _ = done.send(result.map(drop));
             }
-            Some(Waiting::Watch(watch, done)) => {
-                let feed = result.map(|_| self.begin(watch));
+            Some(PendingCall::Watch(watch, done)) => {
+                let feed = result.map(|_| self.start_feed(watch));
                 if let Err(Ok(_)) = done.send(feed) {
                     self.watches.remove(&watch);
                     let now = self.now();
@@ -378,7 +380,7 @@ impl Driver {
     }
 
     /// Creates the inbox and initial user list of a subscription that the server accepted.
-    fn begin(&mut self, id: WatchId) -> Feed {
+    fn start_feed(&mut self, id: WatchId) -> Feed {
         let inbox = Arc::new(Inbox::new(self.session.baseline(id).unwrap_or_default()));
         self.watches.insert(id, Arc::clone(&inbox));
         let (users, revision) = match self.session.view(id) {
@@ -390,9 +392,9 @@ impl Driver {
 
     /// Waits for the WebSocket close handshakes, then notifies the callers of `Client::close`.
     async fn finish(mut self) {
-        for goodbye in self.goodbyes.drain(..) {
+        for handshake in self.close_handshakes.drain(..) {
             // Ignore a task that panicked or was cancelled with its runtime.
-            let _ = goodbye.await;
+            let _ = handshake.await;
         }
         for closing in self.closing.drain(..) {
             let _ = closing.send(());
@@ -411,11 +413,11 @@ async fn timer(start: tokio::time::Instant, deadline: Option<Instant>) {
 }
 
 /// Waits for the next event on any socket. Cancel safe.
-async fn next(sockets: &mut BTreeMap<LinkId, Socket>) -> (LinkId, Happened) {
+async fn next(sockets: &mut BTreeMap<LinkId, Socket>) -> (LinkId, SocketEvent) {
     std::future::poll_fn(|cx| {
         for (link, socket) in &mut *sockets {
-            if let Poll::Ready(happened) = socket.poll(cx) {
-                return Poll::Ready((*link, happened));
+            if let Poll::Ready(socket_event) = socket.poll(cx) {
+                return Poll::Ready((*link, socket_event));
             }
         }
         Poll::Pending
@@ -426,6 +428,6 @@ async fn next(sockets: &mut BTreeMap<LinkId, Socket>) -> (LinkId, Happened) {
 /// Capacity of the command queue. When it is full, callers wait in no particular order.
 const QUEUED_COMMANDS: usize = 65_536;
 /// Maximum number of commands handled in one batch.
-const COMMANDS: usize = 256;
+const COMMAND_BATCH: usize = 256;
 /// Number of events buffered for a slow listener before it misses some.
-const EVENTS: usize = 256;
+const QUEUED_EVENTS: usize = 256;

@@ -17,10 +17,10 @@ use rollcall_shared::wire::{
 use serde::Serialize;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-use crate::builder::Means;
+use crate::builder::DriverOptions;
 use crate::driver::{self, Command, Done, Notice, SessionInfo};
 use crate::refresh::LastRefresh;
-use crate::registration::{device, json, name_in, username};
+use crate::registration::{device, json, parse_name, username};
 use crate::{Builder, Code, Cursor, Error, ErrorCode, Event, Join, Registration, State, Watch};
 
 /// A client of a Rollcall cluster.
@@ -64,9 +64,9 @@ impl Client {
         Builder::default()
     }
 
-    pub(crate) fn start(config: Config, client_id: ClientId, means: Means) -> Self {
+    pub(crate) fn start(config: Config, client_id: ClientId, options: DriverOptions) -> Self {
         let (timeout, device) = (config.timeout, config.token.device_of(&client_id));
-        let (commands, events, info) = driver::spawn(config, client_id.clone(), means);
+        let (commands, events, info) = driver::spawn(config, client_id.clone(), options);
         let runtime = tokio::runtime::Handle::current();
         Self {
             commands,
@@ -83,16 +83,16 @@ impl Client {
     pub(crate) async fn wait_until_connected(&self) -> Result<(), Error> {
         let mut info = self.info.clone();
         let settled = info.wait_for(|info| matches!(info.state, State::Connected | State::Closed));
-        let unreachable = |why: &str| {
+        let unreachable = |cause: &str| {
             let mut message = "no server could be reached".to_owned();
-            if !why.is_empty() {
-                message = format!("{message}: {why}");
+            if !cause.is_empty() {
+                message = format!("{message}: {cause}");
             }
             Error::new(Code::Unreachable, &message)
         };
         match tokio::time::timeout(self.timeout, settled).await {
             Ok(Ok(info)) => match &info.ended {
-                Some(why) => Err(why.clone()),
+                Some(cause) => Err(cause.clone()),
                 None => Ok(()),
             },
             Ok(Err(_)) => Err(self.closed()),
@@ -117,7 +117,7 @@ impl Client {
         name: &str,
         registration: Registration,
     ) -> Result<Registered, Error> {
-        self.call(Request::ConnectUser(registration.of(name)?)).await
+        self.call(Request::ConnectUser(registration.into_request(name)?)).await
     }
 
     /// Ends the sessions that hold any device of this user, or only the session that holds `device`. Requires the
@@ -179,7 +179,7 @@ impl Client {
     /// The common errors listed under `Client`. After a `timeout` a number may be skipped, but none is issued
     /// twice.
     pub async fn get_sequence_number(&self) -> Result<u64, Error> {
-        self.get_sequence_numbers(1).await.map(|taken| taken.first)
+        self.get_sequence_numbers(1).await.map(|reserved| reserved.first)
     }
 
     /// Reserves `count` (1 to 10,000) consecutive sequence numbers.
@@ -233,7 +233,7 @@ impl Client {
         data: impl Serialize,
     ) -> Result<Sent, Error> {
         let data = json("data", data, Data::new)?;
-        let to = to.map(|to| name_in("to", to)).transpose()?;
+        let to = to.map(|to| parse_name("to", to)).transpose()?;
         let (username, device) = (username(name)?, self::device(device)?);
         self.call(Request::SendMessage(SendMessage::new(username, device, data).to(to))).await
     }
@@ -262,8 +262,8 @@ impl Client {
     ///
     /// # Errors
     /// The common errors listed under `Client`.
-    pub async fn subscribe(&self, wanted: impl Into<Subscribe>) -> Result<Watch, Error> {
-        self.subscribe_with(wanted.into().into(), None).await
+    pub async fn subscribe(&self, subscription: impl Into<Subscribe>) -> Result<Watch, Error> {
+        self.subscribe_with(subscription.into().into(), None).await
     }
 
     /// Like [`Client::subscribe`], but first yields the events after `since`, a stored [`Watch::cursor`].
@@ -273,10 +273,10 @@ impl Client {
     /// The common errors listed under `Client`. Missing events are not an error.
     pub async fn subscribe_since(
         &self,
-        wanted: impl Into<Subscribe>,
+        subscription: impl Into<Subscribe>,
         since: Cursor,
     ) -> Result<Watch, Error> {
-        self.subscribe_with(wanted.into().into(), Some(since)).await
+        self.subscribe_with(subscription.into().into(), Some(since)).await
     }
 
     /// Subscribes with every option of the protocol. [`Watch::next_event`] yields event names and deletions.
@@ -285,20 +285,20 @@ impl Client {
     /// `unknown_type` if the cluster does not support an option, or one of the common errors listed under `Client`.
     pub async fn subscribe_with(
         &self,
-        wanted: api::Subscribe,
+        subscription: api::Subscribe,
         since: Option<Cursor>,
     ) -> Result<Watch, Error> {
-        self.watch(wanted.into(), since).await
+        self.watch(subscription.into(), since).await
     }
 
     pub(crate) async fn watch(
         &self,
-        wanted: wire::Subscribe,
+        subscription: wire::Subscribe,
         since: Option<Cursor>,
     ) -> Result<Watch, Error> {
         let subscribe = || {
-            self.ask(|done| Command::Subscribe {
-                wanted: wanted.clone(),
+            self.execute(|done| Command::Subscribe {
+                subscription: subscription.clone(),
                 since: since.clone(),
                 done,
             })
@@ -319,7 +319,7 @@ impl Client {
     /// # Errors
     /// The common errors listed under `Client`.
     pub async fn ping(&self) -> Result<(), Error> {
-        self.ask(|done| Command::Call { request: Request::Ping, done }).await.map(drop)
+        self.execute(|done| Command::Call { request: Request::Ping, done }).await.map(drop)
     }
 
     /// The latest `Welcome` message of the primary server, or `None` before the first connection.
@@ -387,10 +387,10 @@ impl Client {
     /// Removes this client's registrations and closes its connections. This affects all clones, and pending calls
     /// fail with `closed`.
     pub async fn close(&self) {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         if self.commands.send(Command::Close { done }).await.is_ok() {
             // An error means that the driver has exited, which is the goal.
-            let _ = answer.await;
+            let _ = response.await;
         }
     }
 
@@ -408,24 +408,24 @@ impl Client {
         }
     }
 
-    pub(crate) async fn ask<T>(
+    pub(crate) async fn execute<T>(
         &self,
         command: impl FnOnce(Done<T>) -> Command,
     ) -> Result<T, Error> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.send(command(done)).await?;
-        let answer = answer.await.map_err(|_| self.closed())?;
-        answer.map_err(Error::from).map_err(|error| {
-            let why = &self.info.borrow().last_failure;
-            if error.code == Code::Unreachable && !why.is_empty() {
-                return Error::new(error.code, &format!("{}: {why}", error.message));
+        let response = response.await.map_err(|_| self.closed())?;
+        response.map_err(Error::from).map_err(|error| {
+            let cause = &self.info.borrow().last_failure;
+            if error.code == Code::Unreachable && !cause.is_empty() {
+                return Error::new(error.code, &format!("{}: {cause}", error.message));
             }
             error
         })
     }
 
     pub(crate) async fn call<T: Json>(&self, request: Request) -> Result<T, Error> {
-        parse(&self.ask(|done| Command::Call { request, done }).await?)
+        parse(&self.execute(|done| Command::Call { request, done }).await?)
     }
 
     fn closed(&self) -> Error {
@@ -435,9 +435,9 @@ impl Client {
 }
 
 pub(crate) fn parse<T: Json>(payload: &str) -> Result<T, Error> {
-    T::read(payload).map_err(|fault| {
+    T::read(payload).map_err(|error| {
         let message =
-            format!("the server's response could not be parsed: {}", fault.into_parts().1);
+            format!("the server's response could not be parsed: {}", error.into_parts().1);
         Error::new(Code::Refused(ErrorCode::Internal), &message)
     })
 }

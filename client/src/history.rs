@@ -4,7 +4,7 @@ use rollcall_shared::id::{Prefix, RoomName};
 use rollcall_shared::message::api::Rooms;
 use rollcall_shared::wire::{DeleteMessage, Deleted, GetMessages, GetRooms, Messages, Request};
 
-use crate::registration::name_in;
+use crate::registration::parse_name;
 use crate::{Client, Error, Revision, RoomChange};
 
 /// A page of a room's history.
@@ -28,8 +28,9 @@ impl Client {
         before: Option<Revision>,
         limit: u32,
     ) -> Result<History, Error> {
-        let request =
-            GetMessages::new(name_in::<RoomName>("room", room)?.into()).before(before).limit(limit);
+        let request = GetMessages::new(parse_name::<RoomName>("room", room)?.into())
+            .before(before)
+            .limit(limit);
         let Messages { messages, more, .. } = self.call(Request::GetMessages(request)).await?;
         let prefix = format!("{room}/");
         let messages = messages.into_iter().map(|it| RoomChange::retained(&prefix, it)).collect();
@@ -48,8 +49,8 @@ impl Client {
         after: Option<&str>,
         limit: u32,
     ) -> Result<Rooms, Error> {
-        let prefix = prefix.map(|it| name_in::<Prefix>("prefix", it)).transpose()?;
-        let after = after.map(|it| name_in::<RoomName>("after", it)).transpose()?;
+        let prefix = prefix.map(|it| parse_name::<Prefix>("prefix", it)).transpose()?;
+        let after = after.map(|it| parse_name::<RoomName>("after", it)).transpose()?;
         self.call(Request::GetRooms(GetRooms::new().prefix(prefix).after(after).limit(limit))).await
     }
 
@@ -58,7 +59,7 @@ impl Client {
     /// # Errors
     /// `not_found` if the room retains no such message, `forbidden` without the `publish` permission.
     pub async fn delete_message(&self, room: &str, revision: Revision) -> Result<Revision, Error> {
-        let request = DeleteMessage::new(name_in::<RoomName>("room", room)?.into(), revision);
+        let request = DeleteMessage::new(parse_name::<RoomName>("room", room)?.into(), revision);
         self.call(Request::DeleteMessage(request)).await.map(|Deleted { revision, .. }| revision)
     }
 }

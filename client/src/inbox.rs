@@ -26,12 +26,12 @@ pub(crate) struct Feed {
 /// The events of a subscription that its reader has not consumed yet.
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    mail: Mutex<Mail>,
+    state: Mutex<InboxState>,
     reader: AtomicWaker,
 }
 
 #[derive(Debug)]
-struct Mail {
+struct InboxState {
     changes: WatchQueue,
     /// Inboxes of further readers, which get the same events.
     forks: Vec<Weak<Inbox>>,
@@ -40,32 +40,32 @@ struct Mail {
 
 impl Inbox {
     pub(crate) fn new(baseline: Baseline) -> Self {
-        Self::with(WatchQueue::new(WHOLE_CHANGES, baseline), None)
+        Self::with(WatchQueue::new(MAX_UNMERGED_CHANGES, baseline), None)
     }
 
     fn with(changes: WatchQueue, ended: Option<Error>) -> Self {
         Self {
-            mail: Mutex::new(Mail { changes, forks: Vec::new(), ended }),
+            state: Mutex::new(InboxState { changes, forks: Vec::new(), ended }),
             reader: AtomicWaker::new(),
         }
     }
 
     /// An independent inbox with the unread events and all later ones.
     pub(crate) fn fork(&self) -> Arc<Self> {
-        let mut mail = self.lock();
-        let fork = Arc::new(Self::with(mail.changes.clone(), mail.ended.clone()));
-        mail.forks.retain(|fork| fork.strong_count() > 0);
-        mail.forks.push(Arc::downgrade(&fork));
+        let mut state = self.lock();
+        let fork = Arc::new(Self::with(state.changes.clone(), state.ended.clone()));
+        state.forks.retain(|fork| fork.strong_count() > 0);
+        state.forks.push(Arc::downgrade(&fork));
         fork
     }
 
     pub(crate) fn push(&self, change: WatchEvent) {
-        let mut mail = self.lock();
-        for fork in mail.forks.iter().filter_map(Weak::upgrade) {
+        let mut state = self.lock();
+        for fork in state.forks.iter().filter_map(Weak::upgrade) {
             fork.push(change.clone());
         }
-        mail.changes.push(change);
-        drop(mail);
+        state.changes.push(change);
+        drop(state);
         self.reader.wake();
     }
 
@@ -73,13 +73,13 @@ impl Inbox {
         self.lock().changes.resync(baseline);
     }
 
-    pub(crate) fn end(&self, why: Error) {
-        let mut mail = self.lock();
-        for fork in mail.forks.iter().filter_map(Weak::upgrade) {
-            fork.end(why.clone());
+    pub(crate) fn end(&self, error: Error) {
+        let mut state = self.lock();
+        for fork in state.forks.iter().filter_map(Weak::upgrade) {
+            fork.end(error.clone());
         }
-        mail.ended.get_or_insert(why);
-        drop(mail);
+        state.ended.get_or_insert(error);
+        drop(state);
         self.reader.wake();
     }
 
@@ -91,10 +91,10 @@ impl Inbox {
     /// subscription has ended and the inbox is empty.
     pub(crate) fn poll_next(&self, cx: &Context<'_>) -> Poll<Option<(WatchEvent, bool)>> {
         self.reader.register(cx.waker());
-        let mut mail = self.lock();
-        let is_replayed = mail.changes.is_replaying();
-        match mail.changes.pop().map(|change| (change, is_replayed)) {
-            None if mail.ended.is_none() => Poll::Pending,
+        let mut state = self.lock();
+        let is_replayed = state.changes.is_replaying();
+        match state.changes.pop().map(|change| (change, is_replayed)) {
+            None if state.ended.is_none() => Poll::Pending,
             next => Poll::Ready(next),
         }
     }
@@ -106,10 +106,10 @@ impl Inbox {
 
     /// The lock is held briefly and never across an `await`. Poisoning is ignored, because a reader that panics
     /// leaves the state consistent.
-    fn lock(&self) -> MutexGuard<'_, Mail> {
-        self.mail.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, InboxState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// How many changes a slow reader may fall behind before they are merged.
-const WHOLE_CHANGES: usize = 1024;
+const MAX_UNMERGED_CHANGES: usize = 1024;

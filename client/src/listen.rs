@@ -4,7 +4,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rollcall_shared::wire::{Filter, Subscribe};
 
-use crate::registration::name_in;
+use crate::registration::parse_name;
 use crate::room::check_history;
 use crate::{Client, Code, Error, ErrorCode, RoomEvents};
 
@@ -62,13 +62,13 @@ impl Listen {
     async fn run(self) -> Result<RoomEvents, Error> {
         check_history(self.history)?;
         let (filter, prefix) = match &self.source {
-            Source::Room(room) => (Filter::Room(name_in("room", room)?), format!("{room}/")),
-            Source::User(user) => (Filter::User(name_in("user", user)?), String::new()),
+            Source::Room(room) => (Filter::Room(parse_name("room", room)?), format!("{room}/")),
+            Source::User(user) => (Filter::User(parse_name("user", user)?), String::new()),
             Source::Subject => (self.own_subject().await?, String::new()),
         };
-        let wanted =
+        let subscription =
             Subscribe::new(filter).messages(self.history).presence(self.presence).deletions(true);
-        Ok(RoomEvents::listening(self.client.watch(wanted, None).await?, prefix))
+        Ok(RoomEvents::listening(self.client.watch(subscription, None).await?, prefix))
     }
 
     async fn own_subject(&self) -> Result<Filter, Error> {

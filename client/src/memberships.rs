@@ -31,10 +31,10 @@ impl Membership {
     }
 
     /// Ends the handle's streams.
-    pub(crate) fn end(&self, why: Error) {
-        let why = self.ended.get_or_init(|| why);
+    pub(crate) fn end(&self, error: Error) {
+        let error = self.ended.get_or_init(|| error);
         if let Some(inbox) = self.inbox.get().and_then(Weak::upgrade) {
-            inbox.end(why.clone());
+            inbox.end(error.clone());
         }
     }
 
@@ -110,10 +110,10 @@ impl Memberships {
     }
 
     /// Ends every handle of a registration that the session has lost.
-    pub(crate) fn end(&mut self, username: &Username, device: &Device, why: &Error) {
+    pub(crate) fn end(&mut self, username: &Username, device: &Device, error: &Error) {
         let shared = self.0.remove(&(username.clone(), device.clone()));
         for handle in shared.into_iter().flat_map(|shared| shared.handles) {
-            handle.end(why.clone());
+            handle.end(error.clone());
         }
     }
 }

@@ -140,7 +140,7 @@ impl<T> Stream for InOrder<T> {
                 return Poll::Pending;
             };
             // Not `start + due`: a very long `patience` would overflow `Instant`.
-            let wait = due.since(now).min(LONGEST_WAIT);
+            let wait = due.since(now).min(MAX_SLEEP);
             let at = tokio::time::Instant::now() + wait;
             let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));
             timer.as_mut().reset(at);
@@ -150,4 +150,4 @@ impl<T> Stream for InOrder<T> {
 }
 
 /// The longest single sleep. After it, the stream checks its deadline again.
-const LONGEST_WAIT: Duration = Duration::from_secs(3600);
+const MAX_SLEEP: Duration = Duration::from_secs(3600);

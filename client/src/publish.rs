@@ -9,19 +9,19 @@ use serde::Serialize;
 
 use crate::driver::Command;
 use crate::handle::parse;
-use crate::registration::{json, name_in};
+use crate::registration::{json, parse_name};
 use crate::{Client, Data, Error, Revision, Sent, Speaker};
 
 impl Client {
     /// Publishes to a room without joining it. Requires the `publish` permission.
     pub fn publish(&self, room: &str, data: impl Serialize) -> Publish {
-        let publish = |it: wire::Publish| Ok(it.room(name_in::<RoomName>("room", room)?));
+        let publish = |it: wire::Publish| Ok(it.room(parse_name::<RoomName>("room", room)?));
         Publish { client: self.clone(), request: untargeted(data).and_then(publish) }
     }
 
     /// Publishes to the [`Client::notifications`] of a token subject. Requires the `publish_users` permission.
     pub fn publish_to_user(&self, user: &str, data: impl Serialize) -> Publish {
-        let publish = |it: wire::Publish| Ok(it.user(name_in::<Subject>("user", user)?));
+        let publish = |it: wire::Publish| Ok(it.user(parse_name::<Subject>("user", user)?));
         Publish { client: self.clone(), request: untargeted(data).and_then(publish) }
     }
 }
@@ -42,13 +42,13 @@ pub struct Publish {
 impl Publish {
     /// Sets the application's name for the message, 1 to 200 bytes.
     pub fn event(self, event: &str) -> Self {
-        let set = |it: wire::Publish| Ok(it.event(name_in::<EventName>("event", event)?));
+        let set = |it: wire::Publish| Ok(it.event(parse_name::<EventName>("event", event)?));
         Self { request: self.request.and_then(set), ..self }
     }
 
     /// Sets the sender's name, without a slash. The default is `server`.
     pub fn from(self, name: &str) -> Self {
-        let set = |it: wire::Publish| Ok(it.from(name_in::<Username>("from", name)?));
+        let set = |it: wire::Publish| Ok(it.from(parse_name::<Username>("from", name)?));
         Self { request: self.request.and_then(set), ..self }
     }
 
@@ -66,7 +66,7 @@ impl IntoFuture for Publish {
         async move {
             let request =
                 Request::Publish(self.request?).checked().map_err(client_session::Error::from)?;
-            revision(&self.client.ask(|done| Command::Call { request, done }).await?)
+            revision(&self.client.execute(|done| Command::Call { request, done }).await?)
         }
         .boxed()
     }
@@ -89,7 +89,7 @@ impl Outgoing {
 
     /// Sets the application's name for the message, 1 to 200 bytes.
     pub fn event(self, event: &str) -> Self {
-        let set = |it: SendMessage| Ok(it.event(name_in::<EventName>("event", event)?));
+        let set = |it: SendMessage| Ok(it.event(parse_name::<EventName>("event", event)?));
         Self { request: self.request.and_then(set), ..self }
     }
 

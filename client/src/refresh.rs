@@ -21,7 +21,7 @@ impl Client {
     /// `unauthenticated` if the callback fails or its token is refused; the previous token then stays in use.
     /// `invalid_argument` without [`Builder::get_token`](crate::Builder::get_token).
     pub async fn refresh_token(&self) -> Result<(), Error> {
-        self.ask(|done| Command::RefreshToken { done }).await
+        self.execute(|done| Command::RefreshToken { done }).await
     }
 
     /// Repeats a forbidden attempt once, with a token that was fetched after the attempt began.

@@ -63,7 +63,7 @@ impl Registration {
     }
 
     /// Validates the registration and converts it to a `ConnectUser` request for `name`.
-    pub(crate) fn of(self, name: &str) -> Result<ConnectUser, Error> {
+    pub(crate) fn into_request(self, name: &str) -> Result<ConnectUser, Error> {
         let (ip, port) = self.address.unzip();
         if port == Some(0) {
             return Err(Error::invalid("port", "port must be from 1 to 65535, got 0".to_owned()));
@@ -75,23 +75,25 @@ impl Registration {
 
 pub(crate) fn username(name: &str) -> Result<Username, Error> {
     Username::new(name)
-        .map_err(|why| Error::invalid("username", format!("the username {name:?} {why}")))
+        .map_err(|problem| Error::invalid("username", format!("the username {name:?} {problem}")))
 }
 
 /// Parses a name, and attributes any error to the caller's `argument`.
-pub(crate) fn name_in<T: FromStr<Err = InvalidName>>(
+pub(crate) fn parse_name<T: FromStr<Err = InvalidName>>(
     argument: &str,
     name: &str,
 ) -> Result<T, Error> {
-    name.parse().map_err(|why| Error::invalid(argument, format!("{argument} {name:?} {why}")))
+    name.parse()
+        .map_err(|problem| Error::invalid(argument, format!("{argument} {name:?} {problem}")))
 }
 
 pub(crate) fn device(device: Option<&str>) -> Result<Device, Error> {
     device.map_or_else(
         || Ok(Device::default()),
         |name| {
-            Device::new(name)
-                .map_err(|why| Error::invalid("device", format!("the device {name:?} {why}")))
+            Device::new(name).map_err(|problem| {
+                Error::invalid("device", format!("the device {name:?} {problem}"))
+            })
         },
     )
 }
@@ -104,9 +106,9 @@ pub(crate) fn json<T>(
 ) -> Result<T, Error> {
     let text = serde_json::to_string(&value);
     let text = text.map_err(|error| Error::invalid(field, error.to_string()))?;
-    check(&text).map_err(|why| {
-        let error = Error::invalid(field, format!("{field} {why}"));
-        match why {
+    check(&text).map_err(|problem| {
+        let error = Error::invalid(field, format!("{field} {problem}"));
+        match problem {
             InvalidMeta::TooLarge(_) => Error { code: Code::Refused(ErrorCode::TooLarge), ..error },
             _ => error,
         }
@@ -118,7 +120,7 @@ mod tests {
     use super::*;
 
     fn check(name: &str, registration: Registration, expected: Result<&str, (&str, &str)>) {
-        let got = registration.of(name);
+        let got = registration.into_request(name);
         match (&got, expected) {
             (Ok(request), Ok(text)) => assert_eq!(rollcall_shared::json::text(request), text),
             (Err(error), Err((code, field))) => {

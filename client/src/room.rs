@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use crate::driver::Command;
 use crate::handle::parse;
 use crate::memberships::Membership;
-use crate::registration::{json, name_in};
+use crate::registration::{json, parse_name};
 use crate::room_events::by_name;
 use crate::{
     Client, Code, Data, Error, ErrorCode, History, Listener, Outgoing, Registration, Revision,
@@ -75,38 +75,39 @@ impl Join {
     async fn run(self) -> Result<Room, Error> {
         let Self { client, room, name, history, exact, mut registration } = self;
         registration.device.get_or_insert_with(|| client.device().as_str().to_owned());
-        name_in::<Username>("room", &room)?;
-        name_in::<Username>("name", &name)?;
+        parse_name::<Username>("room", &room)?;
+        parse_name::<Username>("name", &name)?;
         if exact && name.contains('/') {
             let message = format!("name {name:?} must not contain a slash in an exact join");
             return Err(Error::invalid("name", message));
         }
         let prefix = format!("{room}/");
         let longer = if room.len() > name.len() { "room" } else { "name" };
-        let username: Username = name_in(longer, &format!("{prefix}{name}"))?;
+        let username: Username = parse_name(longer, &format!("{prefix}{name}"))?;
         check_history(history)?;
         let filter = if exact {
-            Filter::Room(name_in("room", &room)?)
+            Filter::Room(parse_name("room", &room)?)
         } else {
-            Filter::Prefix(name_in("room", &prefix)?)
+            Filter::Prefix(parse_name("room", &prefix)?)
         };
         let replaces = registration.has_details();
-        let request = registration.of(username.as_str())?;
-        let wanted = Subscribe::new(filter).messages(history).inbox(username).deletions(true);
+        let request = registration.into_request(username.as_str())?;
+        let subscription = Subscribe::new(filter).messages(history).inbox(username).deletions(true);
 
         let me = Arc::new(Membership::new(&request));
         let guard = LeaveOnDrop(Speaker {
             client,
             prefix: prefix.clone(),
             device: me.device.clone(),
-            me: Arc::clone(&me),
+            membership: Arc::clone(&me),
         });
         let client = &guard.0.client;
         let attempt = || {
-            let (handle, request, wanted) = (Arc::clone(&me), request.clone(), wanted.clone());
+            let (handle, request, subscription) =
+                (Arc::clone(&me), request.clone(), subscription.clone());
             async move {
-                client.ask(|done| Command::Join { handle, request, replaces, done }).await?;
-                client.ask(|done| Command::Subscribe { wanted, since: None, done }).await
+                client.execute(|done| Command::Join { handle, request, replaces, done }).await?;
+                client.execute(|done| Command::Subscribe { subscription, since: None, done }).await
             }
         };
         let feed = client.retry_forbidden(attempt).await.map_err(|it| with_argument(it, &name))?;
@@ -145,7 +146,7 @@ struct LeaveOnDrop(Speaker);
 
 impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
-        let Speaker { client, me, .. } = &self.0;
+        let Speaker { client, membership: me, .. } = &self.0;
         me.end(me.left_error());
         client.try_send(Command::Leave { handle: Arc::clone(me), done: oneshot::channel().0 });
     }
@@ -181,7 +182,7 @@ pub struct Speaker {
     prefix: String,
     device: Device,
     /// This handle's share of the client's registration in the room.
-    me: Arc<Membership>,
+    membership: Arc<Membership>,
 }
 
 impl Speaker {
@@ -204,7 +205,7 @@ impl Speaker {
 
     /// Builds a message with options: `room.message(point).event("cursor").store(false).await`.
     pub fn message(&self, data: impl Serialize) -> Outgoing {
-        let (username, device) = (self.me.username.clone(), self.me.device.clone());
+        let (username, device) = (self.membership.username.clone(), self.membership.device.clone());
         let request = |data| SendMessage::new(username, device, data);
         Outgoing { speaker: self.clone(), request: json("data", data, Data::new).map(request) }
     }
@@ -216,7 +217,7 @@ impl Speaker {
     pub async fn history(&self, before: Option<Revision>, limit: u32) -> Result<History, Error> {
         let room = self.prefix.strip_suffix('/').unwrap_or_default();
         let mut page = self.client.get_messages(room, before, limit).await?;
-        let me = self.me.username.as_str().strip_prefix(&self.prefix);
+        let me = self.membership.username.as_str().strip_prefix(&self.prefix);
         for message in &mut page.messages {
             message.own = !message.published && me == Some(&message.name);
         }
@@ -228,8 +229,14 @@ impl Speaker {
     /// # Errors
     /// See [`Client::connect_user`].
     pub async fn update(&self, registration: Registration) -> Result<Registered, Error> {
-        let registration = registration.device(self.me.device.as_str());
-        parse(&self.call(Request::ConnectUser(registration.of(self.me.username.as_str())?)).await?)
+        let registration = registration.device(self.membership.device.as_str());
+        parse(
+            &self
+                .call(Request::ConnectUser(
+                    registration.into_request(self.membership.username.as_str())?,
+                ))
+                .await?,
+        )
     }
 
     /// The device name under which this client joined the room.
@@ -239,13 +246,13 @@ impl Speaker {
     }
 
     pub(crate) fn recipient(&self, name: &str) -> Result<Username, Error> {
-        name_in::<Username>("to", name)?;
-        name_in("to", &format!("{}{name}", self.prefix))
+        parse_name::<Username>("to", name)?;
+        parse_name("to", &format!("{}{name}", self.prefix))
     }
 
     pub(crate) async fn call(&self, request: Request) -> Result<String, Error> {
-        let handle = Arc::clone(&self.me);
-        self.client.ask(|done| Command::RoomCall { handle, request, done }).await
+        let handle = Arc::clone(&self.membership);
+        self.client.execute(|done| Command::RoomCall { handle, request, done }).await
     }
 }
 
@@ -273,7 +280,7 @@ impl Room {
 
     /// The members after the last event received, whether or not the stream is read. This sends no request.
     pub async fn current_members(&self) -> BTreeMap<String, User> {
-        let users = self.client.ask(|done| Command::Users { watch: self.watch, done }).await;
+        let users = self.client.execute(|done| Command::Users { watch: self.watch, done }).await;
         by_name(&self.prefix, users.ok().filter(|_| self.ended().is_none()).unwrap_or_default())
     }
 
@@ -323,9 +330,9 @@ impl Room {
     /// # Errors
     /// As [`Client::disconnect_user`], except `closed` and `forbidden`. The room is left in any case.
     pub async fn leave(self) -> Result<(), Error> {
-        self.me.end(self.me.left_error());
-        let handle = Arc::clone(&self.me);
-        match self.client.ask(|done| Command::Leave { handle, done }).await {
+        self.membership.end(self.membership.left_error());
+        let handle = Arc::clone(&self.membership);
+        match self.client.execute(|done| Command::Leave { handle, done }).await {
             // After a revocation, the server has already ended the registration.
             Err(Error { code: Code::Closed | Code::Refused(ErrorCode::Forbidden), .. }) => Ok(()),
             result => result,

@@ -148,8 +148,8 @@ impl RoomEvents {
     /// The error that ended the stream. Leaving the room is not an error.
     #[must_use]
     pub fn ended(&self) -> Option<Error> {
-        let why = self.left_because().cloned().or_else(|| self.inbox.ended());
-        why.filter(|why| self.membership.as_ref().is_none_or(|it| *why != it.left_error()))
+        let error = self.left_because().cloned().or_else(|| self.inbox.ended());
+        error.filter(|error| self.membership.as_ref().is_none_or(|it| *error != it.left_error()))
     }
 
     fn left_because(&self) -> Option<&Error> {

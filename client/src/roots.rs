@@ -26,11 +26,11 @@ struct Inner {
 /// The port of a URL, or its scheme's default: 443 for `wss` and `https`, otherwise 80.
 #[must_use]
 pub fn port_of(url: &Uri) -> u16 {
-    let usual = if speaks_tls(url) { 443 } else { 80 };
-    url.port_u16().unwrap_or(usual)
+    let default_port = if uses_tls(url) { 443 } else { 80 };
+    url.port_u16().unwrap_or(default_port)
 }
 
-fn speaks_tls(url: &Uri) -> bool {
+fn uses_tls(url: &Uri) -> bool {
     matches!(url.scheme_str(), Some("wss" | "https"))
 }
 
@@ -46,7 +46,7 @@ impl Roots {
     /// # Errors
     /// The connection or the TLS handshake failed. Certificate errors include the fix.
     pub async fn connect(&self, url: &Uri) -> io::Result<MaybeTlsStream<TcpStream>> {
-        let tls = speaks_tls(url);
+        let tls = uses_tls(url);
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let stream = TcpStream::connect((host.as_str(), port_of(url))).await?;
         // Disable Nagle's algorithm, which would delay small messages.
@@ -60,7 +60,7 @@ impl Roots {
             .connect(name, stream)
             .await
             .map(MaybeTlsStream::Rustls)
-            .map_err(|why| explain(&why))
+            .map_err(|cause| with_hint(&cause))
     }
 
     fn config(&self) -> io::Result<Arc<ClientConfig>> {
@@ -69,7 +69,7 @@ impl Roots {
         }
         let certificates = match &self.0.file {
             Some(file) => rollcall_config_files::pem::certificates(file)
-                .map_err(|why| io::Error::other(format!("{}: {why}", file.display())))?,
+                .map_err(|cause| io::Error::other(format!("{}: {cause}", file.display())))?,
             None => rustls_native_certs::load_native_certs().certs,
         };
         let mut roots = RootCertStore::empty();
@@ -88,9 +88,9 @@ impl Roots {
 }
 
 /// Appends a suggested fix to common TLS errors.
-fn explain(why: &io::Error) -> io::Error {
-    let fault = why.get_ref().and_then(|why| why.downcast_ref::<rustls::Error>());
-    let help = match fault {
+fn with_hint(cause: &io::Error) -> io::Error {
+    let tls_error = cause.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    let help = match tls_error {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         )) => {
@@ -104,7 +104,7 @@ fn explain(why: &io::Error) -> io::Error {
         }
         _ => "",
     };
-    io::Error::new(why.kind(), format!("{why}{help}"))
+    io::Error::new(cause.kind(), format!("{cause}{help}"))
 }
 
 #[cfg(test)]

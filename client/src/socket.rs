@@ -33,14 +33,14 @@ pub(crate) struct Socket {
 enum Stage {
     Opening(Pin<Box<dyn Future<Output = Result<Stream, String>> + Send>>),
     Open(Box<Stream>),
-    Over,
+    Closed,
 }
 
 type Stream = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
 /// An event from a WebSocket.
 #[derive(Debug)]
-pub(crate) enum Happened {
+pub(crate) enum SocketEvent {
     /// The WebSocket handshake completed.
     Opened,
     /// A text message arrived.
@@ -65,22 +65,22 @@ impl Socket {
     }
 
     /// Writes the queued messages and polls for the next socket event.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Happened> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SocketEvent> {
         match &mut self.stage {
-            Stage::Over => Poll::Pending,
+            Stage::Closed => Poll::Pending,
             Stage::Opening(opening) => Poll::Ready(match ready!(opening.as_mut().poll(cx)) {
                 Ok(stream) => {
                     self.stage = Stage::Open(Box::new(stream));
-                    Happened::Opened
+                    SocketEvent::Opened
                 }
-                Err(why) => self.closed(NO_CLOSE_FRAME, why),
+                Err(reason) => self.closed(NO_CLOSE_FRAME, reason),
             }),
             Stage::Open(_) => {
                 let written = self.poll_write(cx);
                 match (self.poll_read(cx), written) {
                     // Report a write error only when nothing is left to read: a close frame may give the cause.
-                    (Poll::Pending, Poll::Ready(Err(why))) => {
-                        Poll::Ready(self.closed(NO_CLOSE_FRAME, why))
+                    (Poll::Pending, Poll::Ready(Err(reason))) => {
+                        Poll::Ready(self.closed(NO_CLOSE_FRAME, reason))
                     }
                     (read, _) => read,
                 }
@@ -106,29 +106,29 @@ impl Socket {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Happened> {
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<SocketEvent> {
         let Stage::Open(stream) = &mut self.stage else {
             return Poll::Pending;
         };
         Poll::Ready(match ready!(stream.poll_next_unpin(cx)) {
-            Some(Ok(Message::Text(text))) => Happened::Text(text),
+            Some(Ok(Message::Text(text))) => SocketEvent::Text(text),
             Some(Ok(Message::Close(frame))) => {
                 let (code, reason) = frame.map_or_else(
                     || (1005, String::new()),
                     |frame| (u16::from(frame.code), frame.reason.to_string()),
                 );
                 self.finish(None);
-                Happened::Closed(code, reason)
+                SocketEvent::Closed(code, reason)
             }
-            Some(Ok(_)) => Happened::Alive,
+            Some(Ok(_)) => SocketEvent::Alive,
             Some(Err(error)) => self.closed(NO_CLOSE_FRAME, error.to_string()),
             None => self.closed(NO_CLOSE_FRAME, "ended without a close frame".to_owned()),
         })
     }
 
-    fn closed(&mut self, code: u16, reason: String) -> Happened {
-        self.stage = Stage::Over;
-        Happened::Closed(code, reason)
+    fn closed(&mut self, code: u16, reason: String) -> SocketEvent {
+        self.stage = Stage::Closed;
+        SocketEvent::Closed(code, reason)
     }
 
     /// Spawns a task that writes the queued messages and a close frame, with a timeout.
@@ -137,12 +137,12 @@ impl Socket {
     }
 
     fn finish(&mut self, code: Option<u16>) -> Option<tokio::task::JoinHandle<()>> {
-        let Stage::Open(mut stream) = std::mem::replace(&mut self.stage, Stage::Over) else {
+        let Stage::Open(mut stream) = std::mem::replace(&mut self.stage, Stage::Closed) else {
             return None;
         };
         let outbox = std::mem::take(&mut self.outbox);
         Some(tokio::spawn(async move {
-            let goodbye = async {
+            let handshake = async {
                 if let Some(code) = code {
                     for message in outbox {
                         stream.feed(message).await?;
@@ -155,7 +155,7 @@ impl Socket {
                 Ok::<_, Error>(())
             };
             // The connection is closed either way, so ignore errors and timeouts.
-            let _ = tokio::time::timeout(GOODBYE, goodbye).await;
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, handshake).await;
         }))
     }
 }
@@ -179,11 +179,11 @@ async fn connect(url: &str, roots: &Roots) -> Result<Stream, String> {
     tokio_tungstenite::client_async_with_config(request, stream, Some(config))
         .await
         .map(|(stream, _)| stream)
-        .map_err(|error| format!("{url}: {error}{}", advice(&error)))
+        .map_err(|error| format!("{url}: {error}{}", response_detail(&error)))
 }
 
 /// The first line of the response body of a rejected upgrade, if it arrived, as a suffix for the error message.
-fn advice(error: &Error) -> String {
+fn response_detail(error: &Error) -> String {
     let Error::Http(response) = error else { return String::new() };
     let text = response.body().as_deref().map(String::from_utf8_lossy).unwrap_or_default();
     let line = text.lines().next().filter(|line| !line.contains(char::is_control));
@@ -196,4 +196,4 @@ const NO_CLOSE_FRAME: u16 = 1006;
 /// thousands of clients.
 const BUFFER_BYTES: usize = 4 * 1024;
 /// The timeout of the close handshake.
-const GOODBYE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

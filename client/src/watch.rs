@@ -95,10 +95,10 @@ impl Watch {
     /// # Errors
     /// `closed` if the client is closed. The subscription ends in any case.
     pub async fn unsubscribe(self) -> Result<(), Error> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         let client = self.client.clone();
         client.send(Command::Unsubscribe { watch: self.id, done: Some(done) }).await?;
-        Ok(answer.await.unwrap_or(Ok(()))?)
+        Ok(response.await.unwrap_or(Ok(()))?)
     }
 
     /// The next event. Unlike the stream, this includes deletions and the `event` and `published` fields of messages.

@@ -29,7 +29,7 @@ impl Server {
     }
 
     async fn accept(&self) -> Link {
-        let (tcp, _) = within(self.0.accept()).await.unwrap();
+        let (tcp, _) = with_timeout(self.0.accept()).await.unwrap();
         #[expect(clippy::result_large_err, reason = "the signature is tungstenite's")]
         let choose = |request: &Request, mut response: Response| {
             let offered = request.headers().get("sec-websocket-protocol").unwrap();
@@ -63,7 +63,7 @@ impl Server {
 
 impl Link {
     async fn request(&mut self, tag: &str) -> Value {
-        let message = within(self.0.next()).await.unwrap().unwrap();
+        let message = with_timeout(self.0.next()).await.unwrap().unwrap();
         let message: Value = serde_json::from_str(message.to_text().unwrap()).unwrap();
         assert_eq!(message["type"], tag, "{message}");
         message
@@ -89,7 +89,7 @@ impl Link {
     }
 }
 
-async fn within<T>(work: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(10), work).await.expect("it takes no 10 s")
 }
 
@@ -126,21 +126,21 @@ async fn calls_succeed_and_close_unregisters_the_user() {
         link.reply(&request, "SequenceNumber", json!({"first": 7, "count": 1})).await;
         let request = link.request("DisconnectUser").await;
         link.reply(&request, "Disconnected", registered("ann")).await;
-        match within(link.0.next()).await {
+        match with_timeout(link.0.next()).await {
             Some(Ok(Message::Close(Some(frame)))) => assert_eq!(u16::from(frame.code), 1000),
             other => panic!("{other:?}"),
         }
     };
-    let asked = async {
+    let calls = async {
         let registered =
             client.connect_user("ann", Registration::new(Ip::Observed, 1)).await.unwrap();
         assert_eq!(registered.revision.0, 5);
-        let answer = client.get_user_address(["bob"]).await.unwrap();
-        assert_eq!(answer.unknown[0].as_str(), "bob");
+        let lookup = client.get_user_address(["bob"]).await.unwrap();
+        assert_eq!(lookup.unknown[0].as_str(), "bob");
         assert_eq!(client.get_sequence_number().await.unwrap(), 7);
-        within(client.close()).await;
+        with_timeout(client.close()).await;
     };
-    tokio::join!(served, asked);
+    tokio::join!(served, calls);
     assert_eq!(client.ping().await.unwrap_err().code.as_str(), "closed");
     assert_eq!(client.state(), State::Closed);
 }
@@ -159,7 +159,7 @@ async fn lost_connection_reconnects_and_emits_state_events() {
     pong.unwrap();
     let mut states = Vec::new();
     while states.len() < 3 {
-        if let Event::State { state, retry_in, .. } = within(events.next()).await.unwrap() {
+        if let Event::State { state, retry_in, .. } = with_timeout(events.next()).await.unwrap() {
             assert_eq!(retry_in.is_some(), state == State::Disconnected);
             states.push(state);
         }
@@ -173,10 +173,10 @@ async fn a_final_close_code_ends_the_client() {
     let (client, link) = connected(&server).await;
     let mut events = client.events();
     link.close(4100).await;
-    let event = within(events.next()).await.unwrap();
+    let event = with_timeout(events.next()).await.unwrap();
     assert!(matches!(event, Event::State { state: State::Closed, .. }), "{event:?}");
     assert_eq!(client.ping().await.unwrap_err().code.as_str(), "unauthenticated");
-    assert!(within(events.next()).await.is_none());
+    assert!(with_timeout(events.next()).await.is_none());
 }
 
 #[tokio::test]
@@ -185,11 +185,11 @@ async fn connecting_to_a_closed_port_fails_as_unreachable() {
     let url = server.url();
     drop(server);
     let builder = || Client::builder().servers([url.clone()]).timeout(Duration::from_millis(300));
-    let error = within(builder().connect()).await.unwrap_err();
+    let error = with_timeout(builder().connect()).await.unwrap_err();
     assert_eq!(error.code.as_str(), "unreachable");
     assert!(error.message.contains(&url), "{error}");
-    let client = within(builder().lazy(true).connect()).await.unwrap();
-    assert_eq!(within(client.ping()).await.unwrap_err().code.as_str(), "unreachable");
+    let client = with_timeout(builder().lazy(true).connect()).await.unwrap();
+    assert_eq!(with_timeout(client.ping()).await.unwrap_err().code.as_str(), "unreachable");
 }
 
 #[tokio::test]
@@ -214,7 +214,7 @@ async fn a_slow_reader_gets_the_net_changes() {
     });
     pong.unwrap();
     for (name, revision) in [("ann", CHANGES), ("bob", CHANGES + 1)] {
-        let change = within(watch.next()).await.unwrap();
+        let change = with_timeout(watch.next()).await.unwrap();
         assert_eq!(change.kind, ChangeKind::Connected);
         assert_eq!((change.change.username.as_str(), change.change.revision.0), (name, revision));
         assert_eq!(change.origin, "server/1");
@@ -238,5 +238,5 @@ async fn dropping_the_last_handle_closes_the_link() {
     });
     pong.unwrap();
     drop(other);
-    assert!(!matches!(within(link.0.next()).await, Some(Ok(Message::Text(_)))));
+    assert!(!matches!(with_timeout(link.0.next()).await, Some(Ok(Message::Text(_)))));
 }

@@ -6,11 +6,11 @@ use futures::{FutureExt as _, StreamExt as _};
 use rollcall_client::order::{Config, Event, InOrder, Tag};
 use std::{task::Poll, time::Duration};
 
-fn receiver(patience: Duration) -> InOrder<&'static str> {
-    InOrder::new(Config { begin: Some(1), patience, ..Config::default() })
+fn receiver(timeout: Duration) -> InOrder<&'static str> {
+    InOrder::new(Config { begin: Some(1), patience: timeout, ..Config::default() })
 }
 
-fn given(event: Option<Event<&'static str>>) -> String {
+fn describe(event: Option<Event<&'static str>>) -> String {
     match event.expect("the stream goes on") {
         Event::Message { message, .. } => message.to_owned(),
         Event::Missing(gap) => format!("missing {}", gap.last),
@@ -24,13 +24,13 @@ async fn missing_message_is_reported_after_the_timeout() {
     let mut order = receiver(Duration::from_millis(700));
     order.push(Tag::dense(1), "one").unwrap();
     order.push(Tag::dense(3), "three").unwrap();
-    assert_eq!(given(order.next().await), "one");
+    assert_eq!(describe(order.next().await), "one");
     assert_eq!(start.elapsed(), Duration::ZERO);
-    assert_eq!(given(order.next().await), "missing 2");
+    assert_eq!(describe(order.next().await), "missing 2");
     assert!((700..702).contains(&start.elapsed().as_millis()), "{:?}", start.elapsed());
-    assert_eq!(given(order.next().await), "three");
+    assert_eq!(describe(order.next().await), "three");
     order.push(Tag::dense(2), "two").unwrap();
-    assert_eq!(given(order.next().await), "late two");
+    assert_eq!(describe(order.next().await), "late two");
     assert!(order.next().now_or_never().is_none());
 }
 
@@ -43,8 +43,8 @@ async fn infinite_timeout_waits_until_end_is_called() {
     let day = Duration::from_secs(24 * 3600);
     assert!(tokio::time::timeout(day, order.next()).await.is_err());
     order.end();
-    assert_eq!(given(order.next().await), "missing 1");
-    assert_eq!(given(order.next().await), "two");
+    assert_eq!(describe(order.next().await), "missing 1");
+    assert_eq!(describe(order.next().await), "two");
     assert_eq!(order.next().await, None);
 }
 
@@ -65,5 +65,5 @@ async fn push_wakes_a_waiting_reader() {
         event = reading => event,
         () = pushing => None,
     };
-    assert_eq!(given(event), "one");
+    assert_eq!(describe(event), "one");
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::ServerConfig;
 
-use crate::auth::{Auth, Mark, mark};
+use crate::auth::{Auth, FileStamp, file_stamp};
 use crate::config::{Config, pusher};
 use crate::error::StartError;
 use crate::net::tls::{self, TlsError};
@@ -18,16 +18,16 @@ pub(crate) struct Access {
     /// The TLS configuration for clients, or `None` if TLS is off.
     pub(crate) tls: Option<Arc<ServerConfig>>,
     /// Set if the certificate has expired or is not valid yet.
-    pub(crate) is_outdated: Option<TlsError>,
+    pub(crate) validity_error: Option<TlsError>,
     /// The certificate's expiry, in Unix seconds.
-    pub(crate) tls_ends: Option<u64>,
+    pub(crate) tls_expires_at: Option<u64>,
     /// Browser origins that may connect, in addition to the cluster's own.
     pub(crate) allow_origins: Vec<String>,
     pub(crate) pusher: Apps,
     /// The settings needed to reload the files.
     source: Source,
     /// The files that are reloaded automatically, each with its modification time and size at the last load.
-    files: Vec<(PathBuf, Option<Mark>)>,
+    files: Vec<(PathBuf, Option<FileStamp>)>,
 }
 
 /// The configuration values from which the access settings are loaded.
@@ -67,7 +67,7 @@ impl Access {
     fn read(source: Source, pusher: Apps) -> Result<Self, Vec<StartError>> {
         // Record the file stamps before reading, so that a concurrent change triggers another reload.
         let certificate = source.tls.iter().flat_map(|(cert, key)| [cert, key]);
-        let mut files: Vec<_> = certificate.map(|file| (file.clone(), mark(file))).collect();
+        let mut files: Vec<_> = certificate.map(|file| (file.clone(), file_stamp(file))).collect();
         let auth = Auth::from_files(source.auth.as_deref(), source.tokens.as_deref());
         let load = |(cert, key): &(PathBuf, PathBuf)| tls::load(cert, key);
         let tls = source.tls.as_ref().map(load).transpose();
@@ -82,20 +82,21 @@ impl Access {
         // A server that only serves Pusher apps accepts no token.
         let auth = auth.or_else(|| source.requires_token.then(Auth::default));
         files.extend(auth.iter().flat_map(|auth| auth.files.clone()));
-        let tls_ends = tls.as_ref().and_then(|it| it.ends);
-        let (tls, is_outdated) = tls.map(|it| (it.config, it.is_outdated)).unzip();
-        let (is_outdated, allow_origins) = (is_outdated.flatten(), source.allow_origins.clone());
-        Ok(Self { auth, tls, is_outdated, tls_ends, allow_origins, pusher, source, files })
+        let tls_expires_at = tls.as_ref().and_then(|it| it.expires_at);
+        let (tls, validity_error) = tls.map(|it| (it.config, it.validity_error)).unzip();
+        let (validity_error, allow_origins) =
+            (validity_error.flatten(), source.allow_origins.clone());
+        Ok(Self { auth, tls, validity_error, tls_expires_at, allow_origins, pusher, source, files })
     }
 
     /// Reloads the settings if a key or certificate file has changed. Returns `None` otherwise.
-    pub(crate) fn follow(&self) -> Option<Result<Self, Vec<StartError>>> {
-        let changed = self.files.iter().any(|(file, before)| mark(file) != *before);
+    pub(crate) fn reload_if_changed(&self) -> Option<Result<Self, Vec<StartError>>> {
+        let changed = self.files.iter().any(|(file, before)| file_stamp(file) != *before);
         changed.then(|| Self::read(self.source.clone(), self.pusher.clone()))
     }
 
     /// Whether these settings can replace `before`. Authentication and TLS cannot be turned on or off at run time.
-    pub(crate) fn can_follow(&self, before: &Self) -> bool {
+    pub(crate) fn can_replace(&self, before: &Self) -> bool {
         self.auth.is_some() == before.auth.is_some() && self.tls.is_some() == before.tls.is_some()
     }
 }

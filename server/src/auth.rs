@@ -27,7 +27,7 @@ use claims::{Claims, Rules};
 use jwks::RemoteKeys;
 use jwt::Verifier;
 use rights::Defaults;
-pub(crate) use rights::{Permissions, may_watch, names};
+pub(crate) use rights::{Permissions, matches_any, may_watch};
 
 /// The tokens that a server accepts.
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(crate) struct Auth {
     /// Patterns for the rooms that clients may read without a token.
     public_rooms: Vec<String>,
     /// The key files, each with its state before it was read.
-    pub(crate) files: Vec<(PathBuf, Option<Mark>)>,
+    pub(crate) files: Vec<(PathBuf, Option<FileStamp>)>,
     /// Static tokens by their SHA-256.
     tokens: HashMap<Digest, (Subject, Arc<Permissions>)>,
     /// The tokens of the deprecated `--tokens` file.
@@ -74,7 +74,7 @@ impl From<String> for Rejection {
 }
 
 /// A file's modification time and size, used to detect changes.
-pub(crate) type Mark = (SystemTime, u64);
+pub(crate) type FileStamp = (SystemTime, u64);
 
 type Digest = [u8; digest::SHA256_OUTPUT_LEN];
 
@@ -85,7 +85,7 @@ pub(crate) struct Grant {
     pub(crate) subject: Option<Subject>,
     pub(crate) rights: Arc<Permissions>,
     /// The token's expiry, in Unix milliseconds.
-    pub(crate) ends_at_ms: Option<u64>,
+    pub(crate) expires_at_ms: Option<u64>,
     proof: Proof,
 }
 
@@ -95,9 +95,9 @@ enum Proof {
     /// No token. Allowed if there are public rooms.
     Anonymous,
     /// This server's operator key.
-    Key,
+    OperatorKey,
     /// A static token with this SHA-256.
-    Known(Digest),
+    Static(Digest),
     /// The `--tokens` file lists a token with this SHA-256.
     Legacy(Digest),
     /// A JWT signed by the key with this fingerprint.
@@ -108,7 +108,7 @@ impl Grant {
     /// The grant for this server's operator key.
     pub(crate) fn of_operator() -> Self {
         let rights = Arc::new(Permissions::unrestricted(true));
-        Self { subject: None, rights, ends_at_ms: None, proof: Proof::Key }
+        Self { subject: None, rights, expires_at_ms: None, proof: Proof::OperatorKey }
     }
 
     /// Whether the client may see the version and the counts in `Status`.
@@ -118,7 +118,7 @@ impl Grant {
 
     /// A warning if the token's expiry looks like a mistake by its issuer.
     pub(crate) fn warning(&self) -> Option<String> {
-        claims::expiry_warning(self.ends_at_ms?)
+        claims::expiry_warning(self.expires_at_ms?)
     }
 
     /// The subject, or a label for the operator or an anonymous client.
@@ -158,7 +158,7 @@ impl Grant {
 
     /// The time until the token expires, or `None` if it never does.
     pub(crate) fn time_left(&self, now_ms: u64) -> Option<Duration> {
-        Some(Duration::from_millis(self.ends_at_ms?.saturating_sub(now_ms)))
+        Some(Duration::from_millis(self.expires_at_ms?.saturating_sub(now_ms)))
     }
 }
 
@@ -167,12 +167,12 @@ impl Grant {
 pub struct AuthError {
     file: PathBuf,
     table: &'static str,
-    fault: String,
+    detail: String,
 }
 
 impl fmt::Display for AuthError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: [{}] {}", self.file.display(), self.table, self.fault.trim_end())
+        write!(f, "{}: [{}] {}", self.file.display(), self.table, self.detail.trim_end())
     }
 }
 
@@ -200,10 +200,10 @@ impl Auth {
     /// Returns all errors found, not only the first.
     pub(crate) fn load(file: &Path) -> Result<Self, Vec<AuthError>> {
         let text = rollcall_config_files::read_text(file).map_err(|error| vec![error.to_string()]);
-        text.and_then(|text| Self::parse(&text)).map_err(|faults| {
-            faults
+        text.and_then(|text| Self::parse(&text)).map_err(|errors| {
+            errors
                 .into_iter()
-                .map(|fault| AuthError { file: file.to_owned(), table: "auth", fault })
+                .map(|detail| AuthError { file: file.to_owned(), table: "auth", detail })
                 .collect()
         })
     }
@@ -235,7 +235,7 @@ impl Auth {
     }
 
     pub(crate) fn is_public(&self, room: &RoomName) -> bool {
-        names(&self.public_rooms, "", room.as_str())
+        matches_any(&self.public_rooms, "", room.as_str())
     }
 
     pub(crate) fn public_rooms(&self) -> &[String] {
@@ -245,12 +245,12 @@ impl Auth {
     /// The grant of a client without a token, if there are public rooms.
     pub(crate) fn anonymous(&self) -> Option<Grant> {
         let proof = (!self.public_rooms.is_empty()).then_some(Proof::Anonymous)?;
-        Some(Grant { subject: None, rights: Arc::default(), ends_at_ms: None, proof })
+        Some(Grant { subject: None, rights: Arc::default(), expires_at_ms: None, proof })
     }
 
     /// Validates a token at `now_ms` and returns its grant. Does not check revocations.
     pub(crate) fn check(&self, token: &str, now_ms: u64) -> Result<Grant, Rejection> {
-        if let Some(grant) = self.known(token) {
+        if let Some(grant) = self.check_static(token) {
             return Ok(grant);
         }
         if token.len() > TOKEN_BYTES {
@@ -259,40 +259,40 @@ impl Auth {
             );
         }
         let (claims, key) = self.verifier.verify(token)?;
-        let Claims { subject, rights, issued_at_s, ends_at_ms } =
+        let Claims { subject, rights, issued_at_s, expires_at_ms } =
             self.rules.check(&claims, now_ms)?;
         Ok(Grant {
             subject: Some(subject),
             rights: Arc::new(Permissions::new(rights, self.defaults)),
-            ends_at_ms: Some(ends_at_ms),
+            expires_at_ms: Some(expires_at_ms),
             proof: Proof::Signed { key, issued_at_s },
         })
     }
 
     /// The grant of a static token, or `None` for any other token. Cheap, because no signature is verified.
-    pub(crate) fn known(&self, token: &str) -> Option<Grant> {
+    pub(crate) fn check_static(&self, token: &str) -> Option<Grant> {
         self.static_grant(sha256(token))
     }
 
     /// `[auth.tokens]` takes precedence, so tokens can move there from the `--tokens` file one by one.
     fn static_grant(&self, digest: Digest) -> Option<Grant> {
         let (subject, rights, proof) = match self.tokens.get(&digest) {
-            Some((subject, rights)) => (subject, Arc::clone(rights), Proof::Known(digest)),
+            Some((subject, rights)) => (subject, Arc::clone(rights), Proof::Static(digest)),
             None => (
                 self.legacy.get(&digest)?,
                 Arc::new(Permissions::for_all_names()),
                 Proof::Legacy(digest),
             ),
         };
-        Some(Grant { subject: Some(subject.clone()), rights, ends_at_ms: None, proof })
+        Some(Grant { subject: Some(subject.clone()), rights, expires_at_ms: None, proof })
     }
 
     /// Re-evaluates a grant against the current keys and tokens. Returns `None` if its token is no longer accepted.
     pub(crate) fn renew(&self, grant: &Grant) -> Option<Grant> {
         match &grant.proof {
             Proof::Anonymous => self.anonymous(),
-            Proof::Key => Some(grant.clone()),
-            Proof::Known(digest) | Proof::Legacy(digest) => {
+            Proof::OperatorKey => Some(grant.clone()),
+            Proof::Static(digest) | Proof::Legacy(digest) => {
                 self.static_grant(*digest).filter(|renewed| renewed.subject == grant.subject)
             }
             Proof::Signed { key, .. } => self.verifier.trusts(key).then(|| {
@@ -304,7 +304,7 @@ impl Auth {
 }
 
 /// The file's modification time and size, or `None` if the file is missing.
-pub(crate) fn mark(file: &Path) -> Option<Mark> {
+pub(crate) fn file_stamp(file: &Path) -> Option<FileStamp> {
     let found = std::fs::metadata(file).ok()?;
     Some((found.modified().ok()?, found.len()))
 }

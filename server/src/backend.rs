@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use rollcall_replica::directory::Bounds;
-use rollcall_replica::history::Kept as _;
+use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{
     ClientInput, ClientOutput, Directory, History, LinkId, MemberChange, ReadId, Unchanged, Users,
 };
@@ -34,7 +34,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) use announcement::Announcement;
 use calls::CallPort;
 pub(crate) use calls::{Calls, WebhookView};
-pub(crate) use shards::{Due, Shards};
+pub(crate) use shards::{RoundOutput, Shards};
 
 use crate::config::Config;
 use crate::error::RunError;
@@ -71,7 +71,7 @@ impl State {
         for step in steps {
             match step {
                 Step::Changed(announcement) => self.history.push(announcement.clone()),
-                Step::Installed(revision) => self.history.begin_anew(*revision),
+                Step::Installed(revision) => self.history.reset(*revision),
             }
         }
         self.users = users;
@@ -80,18 +80,18 @@ impl State {
 
 /// Whether a shard needs every change as it happens. A shard without subscribers is not woken for changes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Follows(Arc<AtomicBool>);
+pub(crate) struct ChangeInterest(Arc<AtomicBool>);
 
-impl Follows {
+impl ChangeInterest {
     /// Requests delivery of every change that is not in the state published after this call. Returns true if
     /// delivery was off.
-    pub(crate) fn begin(&self) -> bool {
+    pub(crate) fn enable(&self) -> bool {
         let is_new = !self.0.swap(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         is_new
     }
 
-    pub(crate) fn end(&self) {
+    pub(crate) fn disable(&self) {
         self.0.store(false, Ordering::SeqCst);
     }
 
@@ -105,7 +105,7 @@ impl Follows {
 /// The backend's channel to one shard.
 pub(crate) struct ToShard {
     pub(crate) deliveries: mpsc::Sender<Delivery>,
-    pub(crate) follows: Follows,
+    pub(crate) interest: ChangeInterest,
 }
 
 /// What a shard receives after one or more rounds of the node: the new state, its changes and the responses.
@@ -119,7 +119,7 @@ pub(crate) struct Delivery {
     /// Responses for the shard's connections and reads, in order.
     pub(crate) outputs: Vec<ClientOutput>,
     /// Whether the backend has stopped and will send no more responses.
-    pub(crate) over: bool,
+    pub(crate) stopped: bool,
 }
 
 /// A transition from one state to the next.
@@ -143,14 +143,14 @@ impl Step {
     /// The approximate cost of this step in work and memory, where a presence event counts as 1.
     pub(crate) fn weight(&self) -> usize {
         match self {
-            Self::Changed(announcement) => 1 + announcement.memory_bytes() / LIGHT_BYTES,
+            Self::Changed(announcement) => 1 + announcement.memory_bytes() / BYTES_PER_WEIGHT,
             Self::Installed(_) => 1,
         }
     }
 }
 
 /// Bytes per unit of step weight. A presence event is smaller than this.
-const LIGHT_BYTES: usize = 4096;
+const BYTES_PER_WEIGHT: usize = 4096;
 
 /// A backend that has been opened but not started.
 pub(crate) trait Source: Send {
@@ -162,17 +162,17 @@ pub(crate) trait Source: Send {
 
     /// Starts the backend's own threads. Returns a function that creates the backend's main future, which must run
     /// on the thread that calls it.
-    fn start(self: Box<Self>, ends: Ends) -> io::Result<Run>;
+    fn start(self: Box<Self>, ends: Channels) -> io::Result<Run>;
 }
 
 /// Creates the backend's main future, which cannot move to another thread.
 pub(crate) type Run = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 
 /// Why the backend stopped: `Ok` after a requested shutdown.
-pub(crate) type Over = Result<(), RunError>;
+pub(crate) type StopResult = Result<(), RunError>;
 
 /// The channels that connect a running backend to the rest of the server.
-pub(crate) struct Ends {
+pub(crate) struct Channels {
     /// Client inputs from the shards. The backend exits once all shards have dropped their senders.
     pub(crate) requests: mpsc::Receiver<Batch>,
     /// The delivery channel to each shard.
@@ -180,7 +180,7 @@ pub(crate) struct Ends {
     /// Closes during shutdown, once all clients have been notified and their requests answered.
     pub(crate) clients: mpsc::Receiver<Infallible>,
     /// Receives the result when the backend stops serving requests.
-    pub(crate) over: oneshot::Sender<Over>,
+    pub(crate) stopped: oneshot::Sender<StopResult>,
 }
 
 /// The service's view of the replicated state and the cluster.
@@ -240,7 +240,7 @@ pub(crate) struct Cluster {
     /// On a gateway, the time since it last knew that it had read the whole log. Zero in the built-in cluster.
     pub(crate) behind: Duration,
     /// How many servers a client should connect to: all of the built-in cluster, or a few of the gateways.
-    pub(crate) linked: usize,
+    pub(crate) client_links: usize,
     /// The cluster's servers, ordered by id.
     pub(crate) members: Vec<Member>,
     /// The peer URLs that operators configured for the servers; empty if there are none.
@@ -257,7 +257,7 @@ pub(crate) struct Member {
 }
 
 /// Timeout for a leadership transfer. Longer than the replica's own timeout.
-pub(crate) const HAND_OVER: Duration = Duration::from_secs(2);
+pub(crate) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Capacity of the channel from the shards to the backend, in batches. A shard waits when it is full.
 pub(crate) const BATCHES: usize = 64;
 /// Capacity of the channel to a shard. Further deliveries are merged into one.

@@ -92,16 +92,16 @@ impl Config {
     #[must_use]
     pub const fn requires_token(&self) -> bool {
         let is_for_pusher =
-            self.tuning.pusher_apps.is_some() && !self.open_to_all && !self.listens_here_only();
+            self.tuning.pusher_apps.is_some() && !self.open_to_all && !self.is_loopback_only();
         self.auth.is_some() || self.tuning.tokens.is_some() || is_for_pusher
     }
 
     /// Validates the settings and their combinations. Returns all errors.
     #[must_use]
     pub fn faults(&self) -> Vec<InvalidConfig> {
-        let mut faults = Vec::new();
+        let mut errors = Vec::new();
         let mut check = |key, checked: Result<(), String>| {
-            faults.extend(checked.err().map(|reason| InvalidConfig { key, reason }));
+            errors.extend(checked.err().map(|reason| InvalidConfig { key, reason }));
         };
         check("id", must(self.id.0 > 0, "must be 1 or more"));
         for (index, (id, url)) in self.members.iter().enumerate() {
@@ -120,16 +120,16 @@ impl Config {
                 format!("has too many entries: a cluster has at most {MAX_MEMBERS} servers"),
             ),
         );
-        let is_private = self.listens_here_only();
+        let is_private = self.is_loopback_only();
         let on_loopback = is_private
-            && self.members.iter().all(|(_, url)| is_here(url))
+            && self.members.iter().all(|(_, url)| is_plain_loopback(url))
             && (self.members.is_empty() || !self.is_behind_proxy());
         let is_alone = self.members.is_empty() && self.log.is_none();
-        let may_lack = is_alone || on_loopback || self.cluster_secret.is_some();
-        let lacking = "must be given if the cluster is reachable from other machines, including through a \
+        let secret_is_ok = is_alone || on_loopback || self.cluster_secret.is_some();
+        let secret_required = "must be given if the cluster is reachable from other machines, including through a \
             proxy (trust_proxies, advertise); save the output of `openssl rand -hex 32` to a file \
             and pass it to every server with --cluster-secret";
-        check("cluster_secret", must(may_lack, lacking));
+        check("cluster_secret", must(secret_is_ok, secret_required));
         let guarded = is_private || self.requires_token() || self.open_to_all;
         let unguarded = "must be given if the server is reachable from other machines; configure authentication \
             with an [auth] table in the --config file, or pass --open-to-all to accept \
@@ -158,7 +158,7 @@ impl Config {
         for text in &self.allow_origins {
             check("allow_origins", origin(text).map(drop));
         }
-        faults
+        errors
     }
 }
 
@@ -183,9 +183,9 @@ impl Log {
     fn check(&self, check: &mut impl FnMut(&'static str, Result<(), String>)) {
         let both = self.cert.is_some() == self.key.is_some();
         check("store_cert", must(both, "and store_key must be given together"));
-        let is_asked =
+        let has_user =
             self.password_file.is_none() || self.user.is_some() || self.address.has_user();
-        check("store_password_file", must(is_asked, "must be given with store_user"));
+        check("store_password_file", must(has_user, "must be given with store_user"));
     }
 }
 
@@ -194,13 +194,13 @@ impl Config {
     /// reachable only through loopback, and either has no authentication or has configured peers.
     pub(crate) fn trusts_this_machine(&self) -> bool {
         let expects = !self.requires_token() || !self.members.is_empty();
-        let is_private = self.listens_here_only() && !self.is_behind_proxy();
+        let is_private = self.is_loopback_only() && !self.is_behind_proxy();
         self.cluster_secret.is_none() && is_private && expects
     }
 
     /// Whether the server runs without authentication and is reachable only through loopback.
     pub(crate) fn is_local_and_open(&self) -> bool {
-        !self.requires_token() && self.listens_here_only() && !self.is_behind_proxy()
+        !self.requires_token() && self.is_loopback_only() && !self.is_behind_proxy()
     }
 
     /// Whether the settings imply a proxy, which may run on this machine and forward requests from anywhere.
@@ -210,16 +210,16 @@ impl Config {
     }
 
     /// Whether the server listens only on loopback addresses.
-    const fn listens_here_only(&self) -> bool {
+    const fn is_loopback_only(&self) -> bool {
         self.listen.ip().is_loopback()
             && !matches!(self.listen_inside, Some(inside) if !inside.ip().is_loopback())
     }
 
     fn check_number_of_urls(&self) -> Result<(), String> {
-        let is_nowhere = self.advertise.is_empty() && self.listen.ip().is_unspecified();
+        let has_no_url = self.advertise.is_empty() && self.listen.ip().is_unspecified();
         let unnamed = "must be given if a gateway listens on all interfaces; set it to the URL that clients \
             use to reach this gateway";
-        must(!is_nowhere || self.log.is_none(), unnamed)?;
+        must(!has_no_url || self.log.is_none(), unnamed)?;
         must(self.advertise.len() <= MAX_URLS, format!("must be at most {MAX_URLS} URLs"))
     }
 }
@@ -284,7 +284,7 @@ pub fn peer_url(text: &str) -> Result<String, String> {
 }
 
 /// Whether a peer URL points to loopback and does not use TLS.
-pub(crate) fn is_here(url: &str) -> bool {
+pub(crate) fn is_plain_loopback(url: &str) -> bool {
     let Ok(uri) = url.parse::<Uri>() else { return true };
     uri.scheme_str() == Some("ws") && leads_here(&uri)
 }
@@ -377,11 +377,11 @@ pub const DRAIN_MS_RANGE: RangeInclusive<u64> = 0..=3_600_000;
 mod tests {
     use super::*;
 
-    fn faulty(change: impl FnOnce(&mut Config)) -> String {
+    fn errors_after(change: impl FnOnce(&mut Config)) -> String {
         let mut config = Config::default();
         change(&mut config);
-        let faults: Vec<_> = config.faults().iter().map(ToString::to_string).collect();
-        faults.join("; ")
+        let errors: Vec<_> = config.faults().iter().map(ToString::to_string).collect();
+        errors.join("; ")
     }
 
     #[test]
@@ -393,11 +393,11 @@ mod tests {
     fn members_must_be_distinct_and_exclude_this_server() {
         let member = |id| (NodeId(id), "ws://127.0.0.1:7102/peer".to_owned());
         assert_eq!(
-            faulty(|config| config.members = vec![member(1)]),
+            errors_after(|config| config.members = vec![member(1)]),
             "members must name the other servers, not this one (1)"
         );
         assert_eq!(
-            faulty(|config| config.members = vec![member(2), member(2)]),
+            errors_after(|config| config.members = vec![member(2), member(2)]),
             "members lists server 2 twice; remove one entry"
         );
         let config = Config { members: vec![member(2), member(3)], ..Config::default() };
@@ -406,8 +406,8 @@ mod tests {
 
     #[test]
     fn values_from_code_are_checked_too() {
-        assert_eq!(faulty(|config| config.id = NodeId(0)), "id must be 1 or more");
-        assert!(faulty(|config| config.advertise = vec!["example".into()]).contains("ws://"));
+        assert_eq!(errors_after(|config| config.id = NodeId(0)), "id must be 1 or more");
+        assert!(errors_after(|config| config.advertise = vec!["example".into()]).contains("ws://"));
     }
 
     #[test]
@@ -449,50 +449,51 @@ mod tests {
 
     #[test]
     fn a_cluster_that_is_not_on_one_machine_needs_a_secret() {
-        let lacks = |listen: &str, member: &str| {
+        let needs_secret = |listen: &str, member: &str| {
             let mut config = Config::new(NodeId(1), listen.parse().unwrap());
             config.members = vec![(NodeId(2), member.to_owned())];
-            let lacks = config.faults().iter().any(|fault| fault.key == "cluster_secret");
+            let needs_secret = config.faults().iter().any(|error| error.key == "cluster_secret");
             (config.cluster_secret, config.auth) = (Some("secret".into()), Some("auth".into()));
             assert!(config.faults().is_empty());
-            lacks
+            needs_secret
         };
-        assert!(!lacks("127.0.0.1:1", "ws://[::1]:2/peer"));
-        assert!(!lacks("127.0.0.1:1", "ws://localhost:2/peer"));
-        assert!(lacks("0.0.0.0:1", "ws://127.0.0.1:2/peer"));
-        assert!(lacks("127.0.0.1:1", "ws://b.example:2/peer"));
-        assert!(lacks("127.0.0.1:1", "wss://127.0.0.1:2/peer"));
+        assert!(!needs_secret("127.0.0.1:1", "ws://[::1]:2/peer"));
+        assert!(!needs_secret("127.0.0.1:1", "ws://localhost:2/peer"));
+        assert!(needs_secret("0.0.0.0:1", "ws://127.0.0.1:2/peer"));
+        assert!(needs_secret("127.0.0.1:1", "ws://b.example:2/peer"));
+        assert!(needs_secret("127.0.0.1:1", "wss://127.0.0.1:2/peer"));
     }
 
     #[test]
     fn a_cluster_behind_a_local_proxy_needs_a_secret() {
-        let lacks = |members: &[&str], url: &str, proxies: &[&str]| {
-            let faults = faulty(|config| {
+        let needs_secret = |members: &[&str], url: &str, proxies: &[&str]| {
+            let errors = errors_after(|config| {
                 config.members = members.iter().map(|url| (NodeId(2), (*url).to_owned())).collect();
                 config.advertise = vec![url.to_owned()];
                 config.trust_proxies = proxies.iter().map(|net| net.parse().unwrap()).collect();
             });
-            faults.starts_with("cluster_secret must be given")
+            errors.starts_with("cluster_secret must be given")
         };
         let (others, here) = (&["ws://127.0.0.1:2/peer"], "ws://localhost:7101/ws");
-        assert!(!lacks(others, here, &[]));
-        assert!(lacks(others, here, &["127.0.0.1/32"]));
-        assert!(lacks(others, "wss://rollcall.example/ws", &[]));
+        assert!(!needs_secret(others, here, &[]));
+        assert!(needs_secret(others, here, &["127.0.0.1/32"]));
+        assert!(needs_secret(others, "wss://rollcall.example/ws", &[]));
         // A single server behind a proxy accepts no peers, so it needs no secret.
-        assert!(!lacks(&[], "wss://rollcall.example/ws", &["127.0.0.1/32"]));
+        assert!(!needs_secret(&[], "wss://rollcall.example/ws", &["127.0.0.1/32"]));
     }
 
     #[test]
     fn a_public_listener_needs_auth_or_open_to_all() {
         let open = |config: &mut Config| config.listen = "0.0.0.0:1".parse().unwrap();
-        assert!(faulty(open).starts_with("auth must be given"));
-        assert_eq!(faulty(|config| (open(config), config.open_to_all = true).0), "");
-        assert_eq!(faulty(|config| (open(config), config.auth = Some("a".into())).0), "");
+        assert!(errors_after(open).starts_with("auth must be given"));
+        assert_eq!(errors_after(|config| (open(config), config.open_to_all = true).0), "");
+        assert_eq!(errors_after(|config| (open(config), config.auth = Some("a".into())).0), "");
         let inside = |config: &mut Config| config.listen_inside = "0.0.0.0:1".parse().ok();
-        assert!(faulty(inside).starts_with("auth must be given"));
-        let both = faulty(|config| (config.open_to_all, config.auth) = (true, Some("a".into())));
+        assert!(errors_after(inside).starts_with("auth must be given"));
+        let both =
+            errors_after(|config| (config.open_to_all, config.auth) = (true, Some("a".into())));
         assert!(both.starts_with("open_to_all"), "{both}");
-        assert!(faulty(|config| config.tls_key = Some("a".into())).starts_with("tls_cert"));
+        assert!(errors_after(|config| config.tls_key = Some("a".into())).starts_with("tls_cert"));
     }
 
     #[test]
@@ -505,7 +506,7 @@ mod tests {
             cert: None,
             key: None,
         };
-        let half = |log| faulty(|config| config.log = Some(log));
+        let half = |log| errors_after(|config| config.log = Some(log));
         assert_eq!(half(log()), "");
         assert!(half(Log { key: Some("a".into()), ..log() }).starts_with("store_cert"));
         let without_user = half(Log { password_file: Some("a".into()), ..log() });

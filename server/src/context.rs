@@ -48,7 +48,7 @@ impl Context {
         let commit = config.commit;
         let access = Access::load(&config).map_err(first)?;
         let endpoints = webhooks::load(&config, &access.pusher).map_err(first)?;
-        warn_of(&access);
+        log_warnings(&access);
         Ok(Self {
             access: watch::Sender::new(Arc::new(access)),
             origin: format!("server/{}", config.id),
@@ -87,8 +87,8 @@ impl Context {
     /// Waits until a drain starts.
     pub(crate) async fn drain_begins(&self) -> Drain {
         let mut drain = self.drain.subscribe();
-        let begun = drain.wait_for(Option::is_some).await;
-        begun.expect("its sender is here").expect("it was waited for")
+        let started = drain.wait_for(Option::is_some).await;
+        started.expect("its sender is here").expect("it was waited for")
     }
 
     pub(crate) const fn node(&self) -> NodeId {
@@ -96,13 +96,13 @@ impl Context {
     }
 
     /// Whether clients must send a token.
-    pub(crate) const fn wants_token(&self) -> bool {
+    pub(crate) const fn requires_token(&self) -> bool {
         self.config.requires_token()
     }
 
     /// Whether the server listens on loopback without authentication. It then allows local pages on any port.
     pub(crate) const fn is_for_this_machine(&self) -> bool {
-        self.config.listen.ip().is_loopback() && !self.wants_token()
+        self.config.listen.ip().is_loopback() && !self.requires_token()
     }
 
     /// The current access settings.
@@ -120,7 +120,7 @@ impl Context {
         if let (Some(auth), Some(previous)) = (&mut access.auth, &self.access().auth) {
             auth.inherit_keys(previous);
         }
-        warn_of(&access);
+        log_warnings(&access);
         self.access.send_replace(Arc::new(access));
     }
 
@@ -130,11 +130,11 @@ impl Context {
     }
 }
 
-fn warn_of(access: &Access) {
+fn log_warnings(access: &Access) {
     for warning in access.warnings() {
         tracing::warn!("{warning}");
     }
-    if let Some(why) = &access.is_outdated {
+    if let Some(why) = &access.validity_error {
         tracing::warn!(error = %why, "clients will reject the TLS certificate; replace it");
     }
 }

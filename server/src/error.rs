@@ -83,39 +83,39 @@ impl StartError {
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Config(fault) => fault.fmt(f),
-            Self::Auth(fault) => fault.fmt(f),
-            Self::Tls(fault) => fault.fmt(f),
+            Self::Config(error) => error.fmt(f),
+            Self::Auth(error) => error.fmt(f),
+            Self::Tls(error) => error.fmt(f),
             Self::OnlyAtStart => {
                 f.write_str("enabling or disabling authentication or TLS requires a restart")
             }
-            Self::Secret(fault) => fault.fmt(f),
-            Self::Listen(address, fault) if fault.kind() == io::ErrorKind::AddrInUse => {
+            Self::Secret(error) => error.fmt(f),
+            Self::Listen(address, error) if error.kind() == io::ErrorKind::AddrInUse => {
                 write!(
                     f,
                     "{address} is in use; stop the process that listens there or choose another --listen"
                 )
             }
-            Self::Listen(address, fault) => write!(f, "cannot listen on {address}: {fault}"),
-            Self::Log(fault) => fault.fmt(f),
-            Self::Thread(fault) => write!(f, "cannot start a thread: {fault}"),
+            Self::Listen(address, error) => write!(f, "cannot listen on {address}: {error}"),
+            Self::Log(error) => error.fmt(f),
+            Self::Thread(error) => write!(f, "cannot start a thread: {error}"),
             Self::OpenFiles(limit) => write!(
                 f,
                 "the limit of {limit} open files is too low to accept clients; raise it with \
                  `ulimit -n` or systemd's LimitNOFILE"
             ),
-            Self::Randomness(fault) => {
-                write!(f, "cannot get random bytes from the operating system: {fault}")
+            Self::Randomness(error) => {
+                write!(f, "cannot get random bytes from the operating system: {error}")
             }
-            Self::Folder(fault) => fault.fmt(f),
-            Self::Storage(path, fault @ OpenError::Damage(_)) => write!(
+            Self::Folder(error) => error.fmt(f),
+            Self::Storage(path, error @ OpenError::Damage(_)) => write!(
                 f,
-                "{}: {fault}. The server does not start with corrupt data. If the other servers \
+                "{}: {error}. The server does not start with corrupt data. If the other servers \
                  are healthy, run `rollcall readmit` to rebuild this server from them; see \
                  `rollcall help readmit`",
                 path.display()
             ),
-            Self::Storage(path, fault) => write!(f, "{}: {fault}", path.display()),
+            Self::Storage(path, error) => write!(f, "{}: {error}", path.display()),
             Self::RestoredElsewhere(path, first) => write!(
                 f,
                 "{} contains a restored backup, but the server with the highest id, {first}, \
@@ -168,9 +168,9 @@ pub enum LogError {
 impl fmt::Display for LogError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Open(fault) => fault.fmt(f),
-            Self::Password(file, fault) => {
-                write!(f, "store_password_file {}: {fault}", file.display())
+            Self::Open(error) => error.fmt(f),
+            Self::Password(file, error) => {
+                write!(f, "store_password_file {}: {error}", file.display())
             }
             Self::ThereBefore => f.write_str(
                 "this directory already exists in the log store, so the restored backup cannot \
@@ -189,14 +189,14 @@ impl fmt::Display for LogError {
 impl std::error::Error for LogError {}
 
 impl From<LogError> for StartError {
-    fn from(fault: LogError) -> Self {
-        Self::Log(fault)
+    fn from(error: LogError) -> Self {
+        Self::Log(error)
     }
 }
 
 /// The first of several errors, for callers that report only one.
-pub(crate) fn first<E>(faults: Vec<E>) -> E {
-    faults.into_iter().next().expect("what failed has a reason")
+pub(crate) fn first<E>(errors: Vec<E>) -> E {
+    errors.into_iter().next().expect("what failed has a reason")
 }
 
 /// Why a server stopped without being asked to.
@@ -218,7 +218,7 @@ pub enum RunError {
 impl fmt::Display for RunError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Thread(fault) => write!(f, "cannot start a thread: {fault}"),
+            Self::Thread(error) => write!(f, "cannot start a thread: {error}"),
             Self::Superseded => f.write_str(
                 "the cluster has admitted another server with this id, which replaces this one; \
                  restart this server only with an empty data directory",

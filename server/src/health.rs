@@ -9,11 +9,11 @@ pub use crate::compat::Checkup;
 
 /// `answered` says whether the server has just answered a lookup successfully.
 pub(crate) fn check(status: Status, answered: bool) -> wire::Checkup {
-    let (health, why) = judge(&status, answered);
+    let (health, why) = assess(&status, answered);
     wire::Checkup::new(health, why, status)
 }
 
-fn judge(status: &Status, answered: bool) -> (Health, String) {
+fn assess(status: &Status, answered: bool) -> (Health, String) {
     let Census { missing, blank, present } = Census::of(status);
     let total = status.members.len();
     let majority = total / 2 + 1;
@@ -41,7 +41,7 @@ fn judge(status: &Status, answered: bool) -> (Health, String) {
         vec![format!("Electing: {count}, no leader yet"), down]
     } else {
         let lost = are(&blank, "missing data and cannot vote");
-        let way_out = if total - blank.len() < majority {
+        let advice = if total - blank.len() < majority {
             // No quorum can readmit the blank servers, even if all servers were up.
             let those = named(&present);
             format!(
@@ -52,7 +52,7 @@ fn judge(status: &Status, answered: bool) -> (Health, String) {
             let needed = format!("{majority} of {total}");
             format!("Reads and writes are unavailable until {needed} are connected")
         };
-        vec![format!("No quorum: {count}"), down, lost, way_out]
+        vec![format!("No quorum: {count}"), down, lost, advice]
     };
     (Health::Unavailable, sentences(&why))
 }
@@ -105,9 +105,9 @@ fn are(nodes: &[NodeId], what: &str) -> String {
 
 /// Joins the non-empty parts as sentences.
 fn sentences(parts: &[String]) -> String {
-    let said: Vec<&str> =
+    let non_empty: Vec<&str> =
         parts.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
-    said.join(". ")
+    non_empty.join(". ")
 }
 
 #[cfg(test)]
@@ -151,19 +151,19 @@ mod tests {
 
     #[track_caller]
     fn check(members: &str, expected: &str) {
-        let (health, why) = judge(&status(members), true);
+        let (health, why) = assess(&status(members), true);
         assert_eq!(why, expected);
-        let of_its_words = match expected.split(':').next() {
+        let expected_health = match expected.split(':').next() {
             Some("Healthy") => Health::Healthy,
             Some("Degraded") => Health::Degraded,
             _ => Health::Unavailable,
         };
-        assert_eq!(health, of_its_words, "{why}");
+        assert_eq!(health, expected_health, "{why}");
     }
 
     #[test]
     fn failed_lookups_mean_unavailable_despite_a_leader() {
-        let (health, why) = judge(&status("BLF"), false);
+        let (health, why) = assess(&status("BLF"), false);
         assert_eq!(health, Health::Unavailable);
         assert_eq!(why, "Lookups unavailable: 2 of 3, server 2 leads. Server 1 is catching up");
     }
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_new_cluster_is_reported_as_starting() {
-        let blank = |members| judge(&status(members).cluster(String::new()), false).1;
+        let blank = |members| assess(&status(members).cluster(String::new()), false).1;
         assert_eq!(
             blank("B-B"),
             "Starting: 2 of 3 servers. Server 2 is down. A new cluster starts once all its servers are connected"

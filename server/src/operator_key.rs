@@ -58,22 +58,25 @@ impl OperatorKey {
     }
 
     /// Whether a presented key is the operator key.
-    pub(crate) fn opens(&self, shown: &str) -> bool {
+    pub(crate) fn matches(&self, presented: &str) -> bool {
         // Compare all bytes, so that timing does not reveal how many are correct.
-        let differences = self.secret.bytes().zip(shown.bytes()).filter(|(a, b)| a != b).count();
-        shown.len() == self.secret.len() && differences == 0
+        let differences =
+            self.secret.bytes().zip(presented.bytes()).filter(|(a, b)| a != b).count();
+        presented.len() == self.secret.len() && differences == 0
     }
 
     /// Whether the request headers contain a [`Question`].
-    pub(crate) fn is_asked_for(asked: &HeaderMap) -> bool {
-        asked.contains_key(QUESTION)
+    pub(crate) fn has_challenge(request: &HeaderMap) -> bool {
+        request.contains_key(CHALLENGE)
     }
 
     /// Adds the key file's path to a response. If the request has a [`Question`], also adds a proof that this
     /// server, reached at `at`, knows the key.
-    pub(crate) fn tell(&self, asked: &HeaderMap, at: SocketAddr, answer: &mut HeaderMap) {
+    pub(crate) fn add_proof(&self, request: &HeaderMap, at: SocketAddr, answer: &mut HeaderMap) {
         let file = HeaderValue::from_bytes(self.file.as_os_str().as_bytes()).ok();
-        let proof = asked.get(QUESTION).map(|question| code(&self.secret, question.as_bytes(), at));
+        let proof = request
+            .get(CHALLENGE)
+            .map(|question| compute_proof(&self.secret, question.as_bytes(), at));
         let proof = proof.and_then(|proof| proof.parse().ok());
         answer.extend(file.map(|file| (FILE, file)));
         answer.extend(proof.map(|proof| (PROOF, proof)));
@@ -106,7 +109,7 @@ impl Question {
     /// A `HEAD` request with this challenge, to be sent to `/healthz`.
     #[must_use]
     pub fn request(&self) -> Builder {
-        Request::builder().method(Method::HEAD).header(QUESTION, &self.0)
+        Request::builder().method(Method::HEAD).header(CHALLENGE, &self.0)
     }
 
     /// Reads the key file that the response names. Returns the key only if the response proves that the server at
@@ -121,7 +124,7 @@ impl Question {
         let file = Path::new(std::ffi::OsStr::from_bytes(file.as_bytes()));
         let key = read(file)
             .map_err(|why| io::Error::new(why.kind(), format!("{}: {why}", file.display())))?;
-        let is_known = code(&key, self.0.as_bytes(), at).as_bytes() == proof.as_bytes();
+        let is_known = compute_proof(&key, self.0.as_bytes(), at).as_bytes() == proof.as_bytes();
         Ok(Some(key).filter(|_| is_known))
     }
 }
@@ -143,7 +146,7 @@ fn read(file: &Path) -> io::Result<String> {
     // Only a file shaped like a key is read, or a fake server could guess the content of any short file.
     let length = 2 * BYTES;
     if let Some(file) =
-        platform::open_if(file, |about| about.is_file() && about.len() == length as u64)?
+        platform::open_if(file, |metadata| metadata.is_file() && metadata.len() == length as u64)?
     {
         let text = io::read_to_string(file)?;
         if text.len() == length && text.bytes().all(|it| it.is_ascii_hexdigit()) {
@@ -154,7 +157,7 @@ fn read(file: &Path) -> io::Result<String> {
 }
 
 /// The HMAC that proves knowledge of the key for this challenge and server address.
-fn code(secret: &str, question: &[u8], at: SocketAddr) -> String {
+fn compute_proof(secret: &str, question: &[u8], at: SocketAddr) -> String {
     let at = SocketAddr::new(at.ip().to_canonical(), at.port()).to_string();
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     hex(hmac::sign(&key, &[at.as_bytes(), b" ", question].concat()).as_ref())
@@ -177,7 +180,7 @@ const DEPRECATED_NAME: &str = "backup-key";
 /// The number of random bytes in a key, which is stored as hex.
 const BYTES: usize = 16;
 /// The request header with the client's challenge.
-const QUESTION: HeaderName = HeaderName::from_static("rollcall-key-question");
+const CHALLENGE: HeaderName = HeaderName::from_static("rollcall-key-question");
 /// The response header with the path of the key file.
 const FILE: HeaderName = HeaderName::from_static("rollcall-key-file");
 /// The response header with the proof that the server knows the key.
@@ -195,10 +198,10 @@ mod tests {
         for folder in [None, Some(folder.path()), Some(Path::new("/nowhere"))] {
             let key = OperatorKey::new(folder);
             let secret = fs::read_to_string(key.file()).unwrap();
-            assert!(key.opens(&secret) && secret.len() == 2 * BYTES);
+            assert!(key.matches(&secret) && secret.len() == 2 * BYTES);
             let zeros = secret.replace(|c: char| c.is_ascii_hexdigit(), "0");
             for wrong in ["", &secret[1..], &zeros] {
-                assert!(!key.opens(wrong), "{wrong}");
+                assert!(!key.matches(wrong), "{wrong}");
             }
             let file = key.file().to_owned();
             assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
@@ -211,10 +214,10 @@ mod tests {
     fn the_key_is_returned_only_for_a_valid_proof_and_address() {
         let (key, question) = (OperatorKey::new(None), Question::new().unwrap());
         let [here, other] = ["127.0.0.1:7101", "127.0.0.1:7102"].map(|at| at.parse().unwrap());
-        let asked = HeaderMap::from_iter([(QUESTION, question.0.parse().unwrap())]);
+        let request = HeaderMap::from_iter([(CHALLENGE, question.0.parse().unwrap())]);
         let answer = |key: &OperatorKey, at| {
             let mut answer = HeaderMap::new();
-            key.tell(&asked, at, &mut answer);
+            key.add_proof(&request, at, &mut answer);
             answer
         };
         let honest = answer(&key, here);

@@ -28,7 +28,7 @@ use crate::runtime::clock;
 use crate::runtime::threads::{Started, Threads};
 use crate::service::Service;
 use crate::service::url_at;
-use crate::transport::placement::{Connection, Newcomer};
+use crate::transport::placement::{Connection, NewConnection};
 use crate::webhooks;
 
 /// A server that is bound to its port and ready to run.
@@ -53,7 +53,7 @@ impl Reloader {
     /// The configuration is invalid or needs a restart. The previous settings stay in effect.
     pub fn reload(&self, config: &Config) -> Result<(), StartError> {
         let access = Access::load(config).map_err(first)?;
-        if !access.can_follow(&self.0.access()) {
+        if !access.can_replace(&self.0.access()) {
             return Err(StartError::OnlyAtStart);
         }
         self.0.webhooks.reload(webhooks::load(config, &access.pusher).map_err(first)?);
@@ -95,25 +95,25 @@ impl Server {
         let secret = ClusterSecret::load(config.cluster_secret.as_deref());
         let secret = secret.err().map(StartError::Secret);
         let log = gateway::check(config).err().map(StartError::Log);
-        let faults = config.faults().into_iter().map(StartError::Config);
+        let errors = config.faults().into_iter().map(StartError::Config);
         let webhooks = webhooks::load(config, &apps).err().into_iter().flatten();
-        faults.chain(access).chain(webhooks).chain(secret).chain(log).collect()
+        errors.chain(access).chain(webhooks).chain(secret).chain(log).collect()
     }
 
     /// Further problems for a configuration check: a certificate outside its validity period, which does not
     /// prevent a start, and an unusable data directory. Modifies nothing.
     #[must_use]
     pub fn doubts(config: &Config) -> Vec<StartError> {
-        let outdated = Access::load(config).ok().and_then(|access| access.is_outdated);
+        let outdated = Access::load(config).ok().and_then(|access| access.validity_error);
         let folder =
-            if config.faults().is_empty() { cluster::check_folder(config) } else { Ok(()) };
+            if config.faults().is_empty() { cluster::check_data_dir(config) } else { Ok(()) };
         outdated.map(StartError::Tls).into_iter().chain(folder.err()).collect()
     }
 
     /// A hint if the member list stored in the data directory differs from the configured one.
     #[must_use]
     pub fn hint(config: &Config) -> Option<String> {
-        cluster::hint_of_folder(config)
+        cluster::membership_hint(config)
     }
 
     /// Settings that are valid but probably unintended. A server logs the same at start-up.
@@ -127,18 +127,18 @@ impl Server {
     /// # Errors
     /// [`StartError`] says what to change.
     pub async fn bind(mut config: Config) -> Result<Self, StartError> {
-        if let Some(fault) = config.faults().into_iter().next() {
-            return Err(StartError::Config(fault));
+        if let Some(error) = config.faults().into_iter().next() {
+            return Err(StartError::Config(error));
         }
         if config.tuning.threads == 0 {
             config.tuning.threads = thread::available_parallelism().map_or(2, |it| it.get().max(2));
         }
-        let most = connections::ConnectionLimits::allowed(
+        let limits = connections::ConnectionLimits::allowed(
             config.tuning.threads,
             config.tuning.max_connections,
         );
-        let most = most.map_err(StartError::OpenFiles)?;
-        config.tuning.max_connections = most.links;
+        let limits = limits.map_err(StartError::OpenFiles)?;
+        config.tuning.max_connections = limits.links;
         let listener = open_port(config.listen)?;
         let inside = config.listen_inside.map(open_port).transpose()?;
         let local = listener.local_addr().map_err(|why| StartError::Listen(config.listen, why))?;
@@ -147,14 +147,14 @@ impl Server {
         if urls.is_empty() && !local.ip().is_unspecified() {
             urls.push(url_at(local, config.tls_cert.is_some()));
         }
-        let place = gateway::Place::take(&mut config, &urls).await?;
+        let joined_log = gateway::JoinedLog::acquire(&mut config, &urls).await?;
         let context = Arc::new(Context::new(config, urls)?);
-        let source: Box<dyn Source> = match place {
-            Some(place) => Box::new(Gateway::new(Arc::clone(&context), place)),
+        let source: Box<dyn Source> = match joined_log {
+            Some(joined_log) => Box::new(Gateway::new(Arc::clone(&context), joined_log)),
             None => Box::new(Member::open(Arc::clone(&context))?),
         };
         let service = Service::new(Arc::clone(&context), source.backend());
-        let slots = ConnectionSlots::new(most.others);
+        let slots = ConnectionSlots::new(limits.http);
         Ok(Self {
             listeners: Listeners { listener, inside },
             local,
@@ -200,14 +200,14 @@ impl Server {
     /// clients on this machine.
     #[must_use]
     pub fn url(&self) -> String {
-        let here = || {
+        let loopback_url = || {
             let ip: IpAddr = match self.local {
                 SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
                 SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
             };
             url_at(SocketAddr::new(ip, self.local.port()), self.context.config.tls_cert.is_some())
         };
-        self.context.urls.first().cloned().unwrap_or_else(here)
+        self.context.urls.first().cloned().unwrap_or_else(loopback_url)
     }
 
     /// A handle for reloading the configuration while the server runs.
@@ -229,30 +229,30 @@ impl Server {
         let Self { listeners, slots, context, service, source, .. } = self;
         let (stop, stopped) = watch::channel(false);
         let mut threads = Threads::default();
-        let Started { newcomers, mut over } =
+        let Started { incoming, stop_result: mut over } =
             threads.start(&service, source, &stopped).map_err(RunError::Thread)?;
         let leave = async {
             let notice = shutdown.await;
             context.leaving.store(true, Ordering::Relaxed);
             tokio::time::sleep(notice).await;
         };
-        let emptied = async {
+        let drained = async {
             let drain = context.drain_begins().await;
-            let nobody = context.metrics.connections() == 0;
-            let over = if nobody { Duration::ZERO } else { drain.left(clock::now()) };
+            let has_no_clients = context.metrics.connections() == 0;
+            let over = if has_no_clients { Duration::ZERO } else { drain.left(clock::now()) };
             // Leave time to respond to the operator who requested the drain.
-            tokio::time::sleep(over.max(MOMENT)).await;
+            tokio::time::sleep(over.max(MIN_DRAIN)).await;
         };
         let early = tokio::select! {
             biased;
             // Check the node's result before the threads, because some of them exit when it stops.
             over = &mut over => Some(over.expect("the node says why it stops")),
-            never = accept(&listeners, &slots, &newcomers, &context) => match never {},
+            never = accept(&listeners, &slots, &incoming, &context) => match never {},
             never = crate::key_refresh::run(&context) => match never {},
-            never = follow_files(&context) => match never {},
-            never = context.throttled_log.sum_up() => match never {},
+            never = reload_changed_files(&context) => match never {},
+            never = context.throttled_log.report_suppressed() => match never {},
             () = leave => None,
-            () = emptied => None,
+            () = drained => None,
             _ = threads.next() => panic!("a server thread exited unexpectedly"),
         };
         assert!(!matches!(early, Some(Ok(()))), "nobody has asked the server to end");
@@ -263,7 +263,7 @@ impl Server {
         let ended = async { while threads.next().await.is_some() {} };
         tokio::select! {
             () = ended => {}
-            never = turn_away(&listeners) => match never {},
+            never = reject_connections(&listeners) => match never {},
         }
         early.or_else(|| over.try_recv().ok()).unwrap_or(Ok(()))
     }
@@ -279,14 +279,14 @@ fn open_port(address: SocketAddr) -> Result<TcpListener, StartError> {
         socket.bind(address)?;
         socket.listen(u16::MAX.into())
     };
-    open().map_err(|fault| StartError::Listen(address, fault))
+    open().map_err(|error| StartError::Listen(address, error))
 }
 
 /// Reloads the keys and the certificate whenever their files change.
-async fn follow_files(context: &Context) -> Infallible {
+async fn reload_changed_files(context: &Context) -> Infallible {
     loop {
-        tokio::time::sleep(FOLLOW).await;
-        match context.access().follow() {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        match context.access().reload_if_changed() {
             None => {}
             Some(Ok(access)) => {
                 tracing::info!("reloaded changed keys or certificate");
@@ -307,12 +307,12 @@ async fn follow_files(context: &Context) -> Infallible {
 async fn accept(
     listeners: &Listeners,
     slots: &Arc<ConnectionSlots>,
-    shards: &[mpsc::Sender<Newcomer>],
+    shards: &[mpsc::Sender<NewConnection>],
     context: &Context,
 ) -> Infallible {
     let mut shards = shards.iter().cycle();
     loop {
-        let slot = slots.enter().await;
+        let slot = slots.acquire().await;
         let (stream, peer, is_inside) = loop {
             match listeners.accept().await {
                 Ok(accepted) => break accepted,
@@ -328,14 +328,14 @@ async fn accept(
         if let (Ok(stream), Some(shard)) = (stream.into_std(), shards.next()) {
             let connection = Connection { stream, peer, is_inside, slot };
             // Sending fails only if the shard has exited, which `Server::run` detects.
-            let _ = shard.send(Newcomer::Connection(connection)).await;
+            let _ = shard.send(NewConnection::Connection(connection)).await;
         }
     }
 }
 
 /// Closes new connections during shutdown. The port stays bound while any client is served, so that no other
 /// process can take it and impersonate this server.
-async fn turn_away(listeners: &Listeners) -> Infallible {
+async fn reject_connections(listeners: &Listeners) -> Infallible {
     loop {
         if listeners.accept().await.is_err() {
             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -344,8 +344,8 @@ async fn turn_away(listeners: &Listeners) -> Infallible {
 }
 
 /// The minimum duration of a drain.
-const MOMENT: Duration = Duration::from_millis(500);
+const MIN_DRAIN: Duration = Duration::from_millis(500);
 /// How often the key and certificate files are checked for changes.
-const FOLLOW: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::{fs, io};
 
 fn main() -> io::Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/schema");
-    fs::create_dir_all(&folder)?;
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/schema");
+    fs::create_dir_all(&dir)?;
     for (name, content) in rollcall_shared::documents::all() {
-        fs::write(folder.join(name), content)?;
+        fs::write(dir.join(name), content)?;
     }
     Ok(())
 }

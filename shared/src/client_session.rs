@@ -4,7 +4,6 @@
 //! It has no sockets, clock or randomness, and passes response payloads through as JSON text. The Rust and
 //! JavaScript clients are thin drivers around it.
 
-mod answers;
 mod backoff;
 mod buffer;
 mod calls;
@@ -23,6 +22,7 @@ mod probes;
 mod registrations;
 mod renewal;
 mod requests;
+mod responses;
 mod round_trips;
 mod servers;
 mod standby;
@@ -257,20 +257,20 @@ impl Session {
         call
     }
 
-    /// Subscribes to the matching users and, if `wanted` asks for them, their messages. Once the call is done,
+    /// Subscribes to the matching users and, if `request` asks for them, their messages. Once the call is done,
     /// [`Session::view`] has the snapshot, and the [`Event::Change`]s that follow keep it current across reconnects
     /// and failovers.
     ///
-    /// The subscription first replays the events after `since`, or else after `wanted.since`.
+    /// The subscription first replays the events after `since`, or else after `request.since`.
     pub fn subscribe(
         &mut self,
         now: Instant,
-        wanted: Subscribe,
+        request: Subscribe,
         since: Option<Cursor>,
     ) -> (CallId, WatchId) {
-        let since = since.or_else(|| wanted.since.map(Cursor::from));
+        let since = since.or_else(|| request.since.map(Cursor::from));
         self.now = now;
-        let usernames: &[_] = match &wanted.filter {
+        let usernames: &[_] = match &request.filter {
             Filter::Usernames(usernames) => usernames,
             _ => &[],
         };
@@ -278,7 +278,7 @@ impl Session {
         if !self.admit(call, usernames) {
             return (call, WatchId(0));
         }
-        let watch = self.watches.insert(wanted, since, call);
+        let watch = self.watches.insert(request, since, call);
         self.calls.insert(call, now, self.config.timeout, Stage::Subscribing(watch));
         self.reconcile();
         (call, watch)
@@ -314,7 +314,7 @@ impl Session {
     pub fn close(&mut self, now: Instant) {
         if matches!(self.lifecycle, Lifecycle::Running) {
             self.now = now;
-            self.lifecycle = Lifecycle::Closing(now + GOODBYE);
+            self.lifecycle = Lifecycle::Closing(now + CLOSE_TIMEOUT);
             self.fail_all(&closed_by_application());
             self.registrations.release_all();
             self.reconcile();
@@ -333,7 +333,7 @@ impl Session {
         match token {
             _ if self.refresh.awaits(link) => self.handle_refreshed_token(token),
             Ok(token) => self.token_ready(link, token),
-            Err(why) => self.handle_token_failure(link, &why),
+            Err(cause) => self.handle_token_failure(link, &cause),
         }
         self.reconcile();
     }
@@ -352,7 +352,7 @@ impl Session {
     /// Reports that a WebSocket has opened.
     pub fn handle_opened(&mut self, now: Instant, link: LinkId) {
         self.now = now;
-        self.greet(link);
+        self.start_handshake(link);
         self.reconcile();
     }
 
@@ -379,7 +379,7 @@ impl Session {
         if let Some(ready) = self.ready_mut(link)
             && (is_primary || ready.standby_heartbeat.is_none())
         {
-            ready.liveness.handle_heard(now);
+            ready.liveness.handle_received(now);
         }
         self.reconcile();
     }
@@ -390,7 +390,7 @@ impl Session {
         self.now = now;
         self.servers.retry_all(now);
         self.next_open = now;
-        self.check_links(Link::handle_hint);
+        self.check_links(Link::handle_network_change);
         self.reconcile();
     }
 
@@ -400,7 +400,7 @@ impl Session {
             return;
         };
         self.now = now;
-        if now.since(due) > LATE {
+        if now.since(due) > SLEEP_THRESHOLD {
             self.wakes.spent = self.wakes.last.unwrap_or_default();
             self.wakes.last = Some(now);
             self.check_links(Link::handle_wake);
@@ -421,13 +421,13 @@ impl Session {
             return;
         }
         let failover = self.choose_primary();
-        if self.has_said_goodbye() {
+        if self.is_done_closing() {
             return self.end(closed_by_application());
         }
         self.open_probe();
         self.open_links();
         self.plan_probe();
-        self.tell_state();
+        self.update_state();
         if let Some(failover) = failover {
             self.event(failover);
         }
@@ -522,24 +522,24 @@ impl Session {
     }
 
     /// Whether a closing session has removed its registrations, lost its primary connection or run out of time.
-    fn has_said_goodbye(&self) -> bool {
+    fn is_done_closing(&self) -> bool {
         matches!(self.lifecycle, Lifecycle::Closing(deadline)
             if self.registrations.is_empty() || self.primary.is_none() || deadline <= self.now)
     }
 
     /// Closes all connections, fails all calls and marks the session as closed.
-    fn end(&mut self, why: Error) {
+    fn end(&mut self, cause: Error) {
         self.primary = None;
         while let Some((link, _)) = self.links.pop_first() {
-            self.output(Output::Close { link, code: NORMAL });
+            self.output(Output::Close { link, code: NORMAL_CLOSURE });
         }
-        self.fail_all(&why);
-        self.lifecycle = Lifecycle::Closed(why);
+        self.fail_all(&cause);
+        self.lifecycle = Lifecycle::Closed(cause);
         self.set_state(State::Closed);
     }
 
     /// Recomputes the connection state, and emits an event if it changed.
-    fn tell_state(&mut self) {
+    fn update_state(&mut self) {
         self.set_state(match self.primary {
             Some(_) => State::Connected,
             None if self.links.is_empty() => State::Disconnected,
@@ -575,8 +575,8 @@ fn closed_by_application() -> Error {
 }
 
 /// The WebSocket close code for a normal closure.
-const NORMAL: u16 = 1000;
+const NORMAL_CLOSURE: u16 = 1000;
 /// A timer that fires more than this long after its deadline indicates that the driver slept.
-const LATE: Duration = Duration::from_secs(2);
+const SLEEP_THRESHOLD: Duration = Duration::from_secs(2);
 /// How long a closing session waits for its registrations to be removed.
-const GOODBYE: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -33,17 +33,17 @@ pub fn all() -> [(&'static str, String); 4] {
 /// The JSON Schema that covers all client and server messages.
 fn schema(requests: &[Message], sent: &[Message], named: &Map<String, Value>) -> Value {
     let mut definitions = named.clone();
-    for (name, about, messages) in [
+    for (name, description, messages) in [
         ("ClientMessage", "A message from a client to a server.", requests),
         ("ServerMessage", "A message from a server to a client.", sent),
     ] {
         let schemas: Vec<_> = messages.iter().map(|message| &message.schema).collect();
-        definitions.insert(name.into(), json!({ "description": about, "oneOf": schemas }));
+        definitions.insert(name.into(), json!({ "description": description, "oneOf": schemas }));
     }
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "Rollcall protocol messages",
-        "description": ABOUT,
+        "description": DESCRIPTION,
         "oneOf": [{ "$ref": "#/$defs/ClientMessage" }, { "$ref": "#/$defs/ServerMessage" }],
         "$defs": definitions,
     })
@@ -53,11 +53,12 @@ fn schema(requests: &[Message], sent: &[Message], named: &Map<String, Value>) ->
 fn asyncapi(requests: &[Message], sent: &[Message], named: Map<String, Value>) -> Value {
     let link = json!({ "$ref": "#/channels/link" });
     let on_link = |name: &str| json!({ "$ref": format!("#/channels/link/messages/{name}") });
-    let (mut messages, mut places, mut operations) = (Map::new(), Map::new(), Map::new());
+    let (mut messages, mut message_refs, mut operations) = (Map::new(), Map::new(), Map::new());
     for Message { name, sort, schema } in requests.iter().chain(sent) {
         let message = json!({ "summary": schema["description"], "payload": schema });
         messages.insert((*name).into(), message);
-        places.insert((*name).into(), json!({ "$ref": format!("#/components/messages/{name}") }));
+        message_refs
+            .insert((*name).into(), json!({ "$ref": format!("#/components/messages/{name}") }));
         let Sort::Request { reply, .. } = *sort else { continue };
         let mut replies = vec![on_link(reply), on_link(tag::ERROR)];
         if [tag::USER_ADDRESS, tag::SUBSCRIBED].contains(&reply) {
@@ -85,13 +86,13 @@ fn asyncapi(requests: &[Message], sent: &[Message], named: Map<String, Value>) -
     );
     json!({
         "asyncapi": "3.0.0",
-        "info": { "title": "Rollcall", "version": VERSION, "description": ABOUT },
+        "info": { "title": "Rollcall", "version": VERSION, "description": DESCRIPTION },
         "defaultContentType": "application/json",
         "servers": { "local": { "host": "127.0.0.1:7101", "protocol": "ws" } },
         "channels": { "link": {
             "address": "/ws",
             "description": "A WebSocket connection with one message per text frame.",
-            "messages": places,
+            "messages": message_refs,
         } },
         "operations": operations,
         "components": { "messages": messages, "schemas": named },
@@ -134,7 +135,7 @@ fn text(document: &Value) -> String {
     }
 }
 
-const ABOUT: &str = "A WebSocket server for presence and pub/sub messaging. See \
+const DESCRIPTION: &str = "A WebSocket server for presence and pub/sub messaging. See \
     docs/reference/websocket-protocol.md for the guarantees and limits that a schema cannot express.";
 /// The protocol version. Only an incompatible change increases it.
 const VERSION: &str = "1";

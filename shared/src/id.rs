@@ -446,10 +446,10 @@ mod tests {
 
     #[test]
     fn error_names_the_bad_character_and_escapes_controls() {
-        let said = |text| Username::new(text).expect_err("it is refused").to_string();
-        assert_eq!(said("a b"), "has \" \" as character 2, which is not allowed");
-        assert_eq!(said("a\x1b[2J"), "has \"\\u{1b}\" as character 2, which is not allowed");
-        assert_eq!(said(&"x".repeat(129)), "is longer than 128 bytes");
+        let error_text = |text| Username::new(text).expect_err("it is refused").to_string();
+        assert_eq!(error_text("a b"), "has \" \" as character 2, which is not allowed");
+        assert_eq!(error_text("a\x1b[2J"), "has \"\\u{1b}\" as character 2, which is not allowed");
+        assert_eq!(error_text(&"x".repeat(129)), "is longer than 128 bytes");
     }
 
     #[test]

@@ -73,8 +73,8 @@ impl Fault {
     #[cold]
     #[inline(never)]
     #[must_use]
-    pub fn new(what: &str) -> Self {
-        Self(Box::new((String::new(), what.to_owned())))
+    pub fn new(problem: &str) -> Self {
+        Self(Box::new((String::new(), problem.to_owned())))
     }
 
     /// Prefixes the error's path with `name`, which is an object member or a list index such as `[3]`.
@@ -277,8 +277,8 @@ impl<T: Json> Json for Vec<T> {
         let read = parts(text, [b'[', b']'], &mut |reader| {
             match T::read(reader.raw_value()?) {
                 Ok(item) => list.push(item),
-                Err(why) => {
-                    fault = Some(in_list(list.len(), why));
+                Err(cause) => {
+                    fault = Some(in_list(list.len(), cause));
                     return None;
                 }
             }
@@ -310,11 +310,11 @@ impl<T: Json> Json for Vec<T> {
 /// type.
 #[cold]
 #[inline(never)]
-fn in_list(at: usize, why: Fault) -> Fault {
-    let mut place = String::from("[");
-    (at as u64).write(&mut place);
-    place.push(']');
-    why.within(&place)
+fn in_list(at: usize, cause: Fault) -> Fault {
+    let mut index = String::from("[");
+    (at as u64).write(&mut index);
+    index.push(']');
+    cause.within(&index)
 }
 
 /// Appends `text` to `out` as a quoted and escaped JSON string.

@@ -37,7 +37,7 @@ impl fmt::Display for InvalidMeta {
         match self {
             Self::NotAnObject => f.write_str("is not a JSON object"),
             Self::NotJson => f.write_str("is not interoperable JSON"),
-            Self::TooLarge(most) => write!(f, "is larger than {most} bytes in compact form"),
+            Self::TooLarge(max) => write!(f, "is larger than {max} bytes in compact form"),
             Self::TooDeep => write!(f, "is nested deeper than {} levels", limits::META_DEPTH),
         }
     }
@@ -72,15 +72,15 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
         if depth > limits::META_DEPTH {
             return Err(InvalidMeta::TooDeep);
         }
-        let wrong = if OBJECT { InvalidMeta::NotAnObject } else { InvalidMeta::NotJson };
+        let invalid = if OBJECT { InvalidMeta::NotAnObject } else { InvalidMeta::NotJson };
         // A full parse rejects what the scan above accepts and other parsers do not: out-of-range numbers and lone
         // surrogates. It reads the original text, because removing whitespace could merge two tokens into a valid
         // one.
         if serde_json::from_str::<Readable>(&self.0).is_err() || OBJECT && !text.starts_with('{') {
-            return Err(wrong);
+            return Err(invalid);
         }
         let Some(compact) = compact else { return Ok(self) };
-        serde_json::from_str::<&RawValue>(&compact).map_err(|_| wrong)?;
+        serde_json::from_str::<&RawValue>(&compact).map_err(|_| invalid)?;
         Ok(Self(Arc::from(compact)))
     }
 
@@ -259,9 +259,9 @@ mod tests {
         for bad in ["", "nul", "1e999", "[1 2]", r#""\ud800""#, "1 2"] {
             assert_eq!(Data::new(bad), Err(InvalidMeta::NotJson), "{bad}");
         }
-        let most = format!("\"{}\"", "x".repeat(limits::DATA_BYTES - 2));
-        assert!(Data::new(&most).is_ok());
-        let more = most.replace("xx\"", "xxx\"");
+        let max = format!("\"{}\"", "x".repeat(limits::DATA_BYTES - 2));
+        assert!(Data::new(&max).is_ok());
+        let more = max.replace("xx\"", "xxx\"");
         assert_eq!(Data::new(&more), Err(InvalidMeta::TooLarge(limits::DATA_BYTES)));
     }
 }

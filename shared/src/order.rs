@@ -167,10 +167,10 @@ pub struct Order<T> {
     /// Numbers up to this one are ignored. Without `Config::begin`, it is unknown until the first delivery.
     base: Option<u64>,
     /// The largest number delivered or reported missing. A message at or below it is late.
-    given: u64,
+    delivered: u64,
     chains: Vec<Chain>,
     /// The largest `through` of any evicted sender. A new sender's chain starts here.
-    forgotten: u64,
+    evicted_through: u64,
     /// Buffered messages, sorted by number.
     held: VecDeque<Held<T>>,
     /// Late messages that have not been polled yet.
@@ -198,9 +198,9 @@ impl<T> Order<T> {
             patience: config.patience,
             capacity: config.capacity.max(1),
             base,
-            given: base.unwrap_or(0),
+            delivered: base.unwrap_or(0),
             chains: Vec::new(),
-            forgotten: 0,
+            evicted_through: 0,
             held: VecDeque::new(),
             late: VecDeque::new(),
             lost: VecDeque::new(),
@@ -218,13 +218,13 @@ impl<T> Order<T> {
         if self.base.is_some_and(|base| number <= base) {
             return Ok(());
         }
-        let place = self.held.partition_point(|held| held.number < number);
-        if self.held.get(place).is_some_and(|held| held.number == number) {
+        let index = self.held.partition_point(|held| held.number < number);
+        if self.held.get(index).is_some_and(|held| held.number == number) {
             return Ok(());
         }
         let was_lost = self.find_lost(tag);
         let known = self.chains.iter().find(|chain| *chain.from == *tag.from);
-        let late = was_lost.is_some() || number <= self.given;
+        let late = was_lost.is_some() || number <= self.delivered;
         if late && was_lost.is_none() && known.is_some_and(|chain| chain.covers(number)) {
             return Ok(()); // a duplicate of a delivered message
         }
@@ -235,14 +235,14 @@ impl<T> Order<T> {
         let from = Arc::clone(&chain.from);
         chain.add(Piece { previous: tag.previous, number, since: now, note: false });
         if let Some(at) = was_lost {
-            self.found(at, tag);
+            self.split_lost_gap(at, tag);
         }
         if late {
             self.late.push_back(Event::Late { number, from, message });
         } else {
-            let behind = self.held.get(place).map(|held| held.since);
+            let behind = self.held.get(index).map(|held| held.since);
             let since = behind.map_or(now, |since| since.min(now));
-            self.held.insert(place, Held { number, from, since, message });
+            self.held.insert(index, Held { number, from, since, message });
         }
         Ok(())
     }
@@ -311,7 +311,7 @@ impl<T> Order<T> {
                     None
                 }
             }
-            (_, Some(number)) if forced || self.is_next(number) => self.give(),
+            (_, Some(number)) if forced || self.is_next(number) => self.deliver(),
             _ => None,
         }
     }
@@ -354,19 +354,19 @@ impl<T> Order<T> {
         // Besides one gap per buffered message, each sender's notes can add two gaps, and each late message adds
         // one until the timeout.
         let gaps: usize = self.chains.iter().map(Chain::gaps).sum();
-        self.len() >= self.capacity || gaps > self.capacity.saturating_add(2 * SENDERS)
+        self.len() >= self.capacity || gaps > self.capacity.saturating_add(2 * MAX_SENDERS)
     }
 
     /// Whether no message with a smaller number can still arrive.
     fn is_next(&self, number: u64) -> bool {
         // `number` belongs to this message, so a sender that has passed `number - 1` has passed it too.
         let passed = |chain: &Chain| !chain.awaited || chain.through + 1 >= number;
-        let follows = number == self.given + 1;
+        let follows = number == self.delivered + 1;
         self.base.is_some() && (follows || self.chains.iter().all(passed))
     }
 
     /// Delivers the buffered message with the smallest number.
-    fn give(&mut self) -> Option<Event<T>> {
+    fn deliver(&mut self) -> Option<Event<T>> {
         let Held { number, from, message, .. } = self.held.pop_front()?;
         if self.base.is_none() {
             self.base = Some(number - 1);
@@ -374,7 +374,7 @@ impl<T> Order<T> {
                 chain.raise(number - 1);
             }
         }
-        self.given = number;
+        self.delivered = number;
         Some(Event::Message { number, from, message })
     }
 
@@ -383,14 +383,14 @@ impl<T> Order<T> {
         let ends = |chain: &Chain| chain.first_gap().is_some_and(|(end, _)| end == last);
         let chain = self.chains.iter_mut().find(|chain| ends(chain))?;
         let (first, last) = chain.give_up()?;
-        self.given = self.given.max(last);
+        self.delivered = self.delivered.max(last);
         let gap = Gap { from: Arc::clone(&chain.from), first, last };
         self.remember(gap.clone());
         Some(Event::Missing(gap))
     }
 
     fn remember(&mut self, gap: Gap) {
-        if self.lost.len() >= GAPS {
+        if self.lost.len() >= MAX_LOST_GAPS {
             self.lost.pop_front();
         }
         self.lost.push_back(gap);
@@ -403,7 +403,7 @@ impl<T> Order<T> {
     }
 
     /// Splits a reported gap around a message of it that arrived late.
-    fn found(&mut self, at: usize, tag: Tag<'_>) {
+    fn split_lost_gap(&mut self, at: usize, tag: Tag<'_>) {
         let Some(gap) = self.lost.remove(at) else {
             return;
         };
@@ -421,10 +421,10 @@ impl<T> Order<T> {
         let at = match at {
             Some(at) => at,
             None => {
-                if self.chains.len() >= SENDERS {
-                    self.forget()?;
+                if self.chains.len() >= MAX_SENDERS {
+                    self.evict_sender()?;
                 }
-                let base = self.base.unwrap_or(0).max(self.forgotten);
+                let base = self.base.unwrap_or(0).max(self.evicted_through);
                 self.chains.push(Chain::new(from.into(), base));
                 self.chains.len() - 1
             }
@@ -433,12 +433,12 @@ impl<T> Order<T> {
     }
 
     /// Evicts the sender without gaps that has been silent longest, preferring one that has left.
-    fn forget(&mut self) -> Option<()> {
-        let whole = self.chains.iter().enumerate().filter(|(_, chain)| chain.gaps() == 0);
-        let oldest = whole.min_by_key(|(_, chain)| (chain.awaited, chain.through));
+    fn evict_sender(&mut self) -> Option<()> {
+        let gapless = self.chains.iter().enumerate().filter(|(_, chain)| chain.gaps() == 0);
+        let oldest = gapless.min_by_key(|(_, chain)| (chain.awaited, chain.through));
         let at = oldest.map(|(at, _)| at)?;
         let chain = self.chains.swap_remove(at);
-        self.forgotten = self.forgotten.max(chain.through);
+        self.evicted_through = self.evicted_through.max(chain.through);
         Some(())
     }
 }
@@ -456,7 +456,7 @@ fn check(tag: Tag<'_>) -> Result<(), Refused> {
 }
 
 /// Maximum number of senders tracked.
-const SENDERS: usize = 1024;
+const MAX_SENDERS: usize = 1024;
 
 /// Maximum number of reported gaps remembered. A late message of an older gap is ignored like a duplicate.
-const GAPS: usize = 1024;
+const MAX_LOST_GAPS: usize = 1024;

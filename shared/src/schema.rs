@@ -25,7 +25,7 @@ impl<T: Schema + Field> Member for T {
     fn describe(object: &mut Fields<'_>, name: &'static str, about: &str) {
         let schema = described(T::schema(object.known), about);
         object.properties.insert(name.to_owned(), schema);
-        if !may_lack::<T>(name, object.known.of_clients) {
+        if !is_optional::<T>(name, object.known.from_client) {
             object.required.push(name);
         }
     }
@@ -33,12 +33,12 @@ impl<T: Schema + Field> Member for T {
 
 /// Whether a field is optional. Clients may omit any field with a default, except lists, which must not be empty. A
 /// server's field is optional only if its default is not written.
-fn may_lack<T: Field>(name: &str, of_clients: bool) -> bool {
-    let nothing = Object::read("{}").expect("it is an object");
-    let Ok(default) = T::find(&nothing, name) else { return false };
+fn is_optional<T: Field>(name: &str, from_client: bool) -> bool {
+    let empty = Object::read("{}").expect("it is an object");
+    let Ok(default) = T::find(&empty, name) else { return false };
     let mut written = String::new();
     default.put(&mut Members::new(&mut written), name);
-    written.is_empty() || of_clients && !written.ends_with("[]")
+    written.is_empty() || from_client && !written.ends_with("[]")
 }
 
 /// The registry of named schemas that `$ref` can point to.
@@ -46,7 +46,7 @@ fn may_lack<T: Field>(name: &str, of_clients: bool) -> bool {
 pub(crate) struct Known {
     pub(crate) named: Map<String, Value>,
     /// Whether the message being described is sent by clients.
-    of_clients: bool,
+    from_client: bool,
 }
 
 /// A builder for the schema of an object.
@@ -106,7 +106,7 @@ impl Known {
         about: &str,
         payload: &[Describe],
     ) -> Message {
-        self.of_clients = matches!(sort, Sort::Request { .. });
+        self.from_client = matches!(sort, Sort::Request { .. });
         let payload = self.object(payload);
         let (origin, mut required) = match sort {
             Sort::Request { .. } => ("^client/[A-Za-z0-9._-]{1,64}$", vec!["type", "id"]),
@@ -116,7 +116,7 @@ impl Known {
             }
             Sort::Answer | Sort::Push => ("^server/[0-9]+$", vec!["type", "origin", "payload"]),
         };
-        if self.of_clients && payload["required"] != json!([]) {
+        if self.from_client && payload["required"] != json!([]) {
             required.push("payload");
         }
         let mut properties = json!({
@@ -125,9 +125,9 @@ impl Known {
             "payload": payload,
         });
         if sort != Sort::Push {
-            let most = limits::REQUEST_ID;
+            let max_id = limits::REQUEST_ID;
             properties["id"] =
-                json!({ "type": "integer", "format": "int64", "minimum": 1, "maximum": most });
+                json!({ "type": "integer", "format": "int64", "minimum": 1, "maximum": max_id });
         }
         if name == "Hello" {
             properties["part_bytes"] = json!({

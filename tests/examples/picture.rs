@@ -38,7 +38,10 @@ async fn main() {
     for (index, (name, device)) in PEOPLE.into_iter().enumerate() {
         let url = cluster.url(index as u64 % 3 + 1);
         let client = Client::connect([url]).await.expect("the server runs");
-        client.connect_user(name, place(index).device(device)).await.expect("the name is free");
+        client
+            .connect_user(name, registration(index).device(device))
+            .await
+            .expect("the name is free");
         clients.push((name, device, client));
         // Spread the joins over real time, so that the chart of the last minute shows a curve.
         sleep(Duration::from_millis(if index < 24 { 40 } else { 900 + 311 * (index as u64 % 5) }))
@@ -50,20 +53,23 @@ async fn main() {
         sleep(Duration::from_millis(1300)).await;
     }
     let (name, device, client) = &clients[8];
-    client.connect_user(name, place(70).device(device)).await.expect("it is held");
+    client.connect_user(name, registration(70).device(device)).await.expect("it is held");
     clients.remove(21); // Dropped without closing, so its session expires.
     sleep(Duration::from_millis(3500)).await;
     for index in [3, 28] {
         let (name, device, client) = &clients[index];
-        client.connect_user(name, place(index).device(device)).await.expect("the name is free");
+        client
+            .connect_user(name, registration(index).device(device))
+            .await
+            .expect("the name is free");
         sleep(Duration::from_millis(1400)).await;
     }
-    page.picture(Path::new(&path)).await;
+    page.screenshot(Path::new(&path)).await;
     page.close().await;
 }
 
 /// A registration with an address from the documentation ranges and sample metadata.
-fn place(index: usize) -> Registration {
+fn registration(index: usize) -> Registration {
     let last = u8::try_from(11 + index * 5 % 240).expect("it is below 251");
     let network = [[203, 0, 113], [198, 51, 100], [192, 0, 2]][index % 3];
     let ip = Ipv4Addr::new(network[0], network[1], network[2], last);

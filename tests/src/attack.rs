@@ -37,9 +37,9 @@ pub enum Attack {
     /// Subscribes to all users and never reads.
     Unread,
     /// Sends tokens signed with the wrong key.
-    Guesses,
+    ForgedTokens,
     /// Requests sequence numbers as fast as possible.
-    Greed,
+    SequenceFlood,
 }
 
 impl Attack {
@@ -50,8 +50,8 @@ impl Attack {
         Self::EmptyFrames,
         Self::Fragments,
         Self::Unread,
-        Self::Guesses,
-        Self::Greed,
+        Self::ForgedTokens,
+        Self::SequenceFlood,
     ];
 
     /// Starts `count` attackers, which run until the returned set is dropped.
@@ -87,8 +87,8 @@ impl Attack {
         let mut stream = TcpStream::connect(server).await?;
         match self {
             Self::HalfOpen => {
-                let said: &[u8] = if number.is_multiple_of(2) { b"" } else { b"\x16\x03\x01" };
-                stream.write_all(said).await?;
+                let bytes: &[u8] = if number.is_multiple_of(2) { b"" } else { b"\x16\x03\x01" };
+                stream.write_all(bytes).await?;
             }
             Self::DrippingHeaders => {
                 stream.write_all(b"GET / HTTP/1.1\r\n").await?;
@@ -132,21 +132,21 @@ impl Attack {
                 stream.write_all(&request(2, "Subscribe", &json!({ "all": true }))).await?;
                 return std::future::pending().await;
             }
-            Self::Guesses => {
+            Self::ForgedTokens => {
                 upgrade(&mut stream, &json!({ "token": tokens.forged })).await?;
             }
-            Self::Greed => {
+            Self::SequenceFlood => {
                 upgrade(&mut stream, &json!({ "token": tokens.good })).await?;
                 let (mut answers, mut requests) = stream.into_split();
                 let mut sink = sink();
-                let ask = async {
+                let requesting = async {
                     for id in 2.. {
                         requests.write_all(&request(id, "GetSequenceNumber", &json!({}))).await?;
                     }
                     Ok::<_, io::Error>(())
                 };
                 tokio::select! {
-                    asked = ask => return asked,
+                    outcome = requesting => return outcome,
                     read = copy(&mut answers, &mut sink) => return read.map(drop),
                 }
             }

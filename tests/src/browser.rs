@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use url::{ParseError, Url};
 
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 use process::Driver;
 
 /// A Chromium instance with a temporary profile.
@@ -45,8 +45,8 @@ impl Browser {
 
     /// Starts a browser with a normal user's settings: timer throttling in hidden pages and the back/forward cache
     /// stay enabled.
-    pub async fn open_everyday(name: &str, url: &str) -> Self {
-        Self::start(name, url, &process::COMFORTS).await
+    pub async fn open_with_user_defaults(name: &str, url: &str) -> Self {
+        Self::start(name, url, &process::BACKGROUND_SWITCHES).await
     }
 
     async fn start(name: &str, url: &str, without: &[&str]) -> Self {
@@ -55,8 +55,8 @@ impl Browser {
         let Value::Object(capabilities) = capabilities else { unreachable!("it is an object") };
         let mut builder = ClientBuilder::new(HttpConnector::new());
         builder.capabilities(capabilities);
-        let Ok(session) = timeout(PATIENCE, builder.connect(&driver.url())).await else {
-            panic!("{name}: Chromium did not start in {PATIENCE:?}");
+        let Ok(session) = timeout(TEST_TIMEOUT, builder.connect(&driver.url())).await else {
+            panic!("{name}: Chromium did not start in {TEST_TIMEOUT:?}");
         };
         let client = session.unwrap_or_else(|error| {
             panic!("{name}: Chromium did not start: {error}\n{}", process::HOW_TO_INSTALL)
@@ -108,7 +108,7 @@ impl Browser {
         script: &str,
         check: impl Fn(&Value) -> Result<T, String>,
     ) -> T {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             // Scripts can fail while a page is loading, so retry on errors.
@@ -120,7 +120,7 @@ impl Browser {
             match found {
                 Ok(found) => return found,
                 Err(why) if Instant::now() >= deadline => {
-                    self.fail(&format!("{what} did not come in {PATIENCE:?}: {why}")).await
+                    self.fail(&format!("{what} did not come in {TEST_TIMEOUT:?}: {why}")).await
                 }
                 Err(_) => sleep(POLL).await,
             }
@@ -150,7 +150,7 @@ impl Browser {
 
     /// Takes the browser console's errors since the last call: uncaught exceptions, failed loads, content security
     /// policy violations and `console.error` calls.
-    pub async fn complaints(&self) -> Vec<String> {
+    pub async fn console_errors(&self) -> Vec<String> {
         let entries = self.run("read the console", self.client.issue_cmd(ReadConsole)).await;
         let entries = entries.as_array().cloned().unwrap_or_default();
         let serious = entries.iter().filter(|entry| entry["level"] == "SEVERE");
@@ -158,15 +158,15 @@ impl Browser {
     }
 
     /// Fails if the browser console has any errors.
-    pub async fn assert_no_complaints(&self) {
-        let complaints = self.complaints().await;
-        if !complaints.is_empty() {
-            self.fail(&format!("the page complained:\n{}", complaints.join("\n"))).await;
+    pub async fn assert_no_console_errors(&self) {
+        let errors = self.console_errors().await;
+        if !errors.is_empty() {
+            self.fail(&format!("the page complained:\n{}", errors.join("\n"))).await;
         }
     }
 
     /// Saves a screenshot of the page to `path`.
-    pub async fn picture(&self, path: &Path) {
+    pub async fn screenshot(&self, path: &Path) {
         let picture = self.run("take a picture", self.client.screenshot()).await;
         fs::write(path, picture).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
@@ -191,23 +191,23 @@ impl Browser {
     /// Panics with the page's state and the path of a screenshot.
     pub async fn fail(&self, why: &str) -> ! {
         let state = self.describe().await;
-        let picture = self.keep_picture().await;
+        let picture = self.save_screenshot().await;
         panic!("{}: {why}\nthe page: {state}\nits picture: {picture}", self.name);
     }
 
     async fn describe(&self) -> String {
         let script = "return {url: location.href, body: {...document.body.dataset}, \
                       text: document.body.innerText.slice(0, 1500)}";
-        let complaints = timeout(LAST_WORDS, self.client.issue_cmd(ReadConsole)).await;
-        match timeout(LAST_WORDS, self.client.execute(script, vec![])).await {
-            Ok(Ok(state)) => format!("{state:#}\nits console: {complaints:?}"),
+        let errors = timeout(DIAGNOSTICS_TIMEOUT, self.client.issue_cmd(ReadConsole)).await;
+        match timeout(DIAGNOSTICS_TIMEOUT, self.client.execute(script, vec![])).await {
+            Ok(Ok(state)) => format!("{state:#}\nits console: {errors:?}"),
             other => format!("says nothing ({other:?})"),
         }
     }
 
-    async fn keep_picture(&self) -> String {
-        let path = pictures().join(format!("{}.png", self.name));
-        match timeout(LAST_WORDS, self.client.screenshot()).await {
+    async fn save_screenshot(&self) -> String {
+        let path = screenshot_dir().join(format!("{}.png", self.name));
+        match timeout(DIAGNOSTICS_TIMEOUT, self.client.screenshot()).await {
             Ok(Ok(picture)) => match fs::write(&path, picture) {
                 Ok(()) => path.display().to_string(),
                 Err(error) => format!("could not be written to {}: {error}", path.display()),
@@ -222,7 +222,7 @@ impl Browser {
         what: &str,
         act: impl Fn(Element) -> F,
     ) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             let done = match self.client.find(Locator::Css(css)).await {
                 Ok(element) => act(element).await,
@@ -238,10 +238,10 @@ impl Browser {
     }
 
     async fn run<T>(&self, what: &str, due: impl Future<Output = Result<T, CmdError>>) -> T {
-        match timeout(PATIENCE, due).await {
+        match timeout(TEST_TIMEOUT, due).await {
             Ok(Ok(done)) => done,
             Ok(Err(error)) => self.fail(&format!("could not {what}: {error}")).await,
-            Err(_) => self.fail(&format!("could not {what} in {PATIENCE:?}")).await,
+            Err(_) => self.fail(&format!("could not {what} in {TEST_TIMEOUT:?}")).await,
         }
     }
 }
@@ -261,7 +261,7 @@ impl WebDriverCompatibleCommand for ReadConsole {
 }
 
 /// The directory for screenshots of failed tests.
-fn pictures() -> PathBuf {
+fn screenshot_dir() -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/e2e");
     fs::create_dir_all(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     folder.canonicalize().unwrap_or(folder)
@@ -271,4 +271,4 @@ fn pictures() -> PathBuf {
 const POLL: Duration = Duration::from_millis(50);
 
 /// The timeout for each step of collecting diagnostics from a failed page.
-const LAST_WORDS: Duration = Duration::from_secs(5);
+const DIAGNOSTICS_TIMEOUT: Duration = Duration::from_secs(5);

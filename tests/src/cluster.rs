@@ -9,8 +9,8 @@ use crate::{
     command::run,
     http,
     proxy::{Network, Proxy},
-    roaming::{Place, ask_once},
-    server::{Keeps, PATIENT, Server, free_port, log_flag},
+    roaming::{ServerEndpoint, request_once},
+    server::{LONG_TIMEOUT_FLAGS, Server, StorageMode, free_port, log_flag},
     wire::eventually,
 };
 
@@ -19,7 +19,7 @@ use crate::{
 pub struct Cluster {
     members: BTreeMap<u64, Member>,
     /// One proxy for each ordered pair of servers, keyed by dialer and target.
-    ways: BTreeMap<(u64, u64), Proxy>,
+    routes: BTreeMap<(u64, u64), Proxy>,
     /// Runs the proxies. Declared last, so that it outlives the servers.
     _network: Network,
 }
@@ -54,19 +54,23 @@ impl Cluster {
 
     /// Starts `size` servers, each with its own data directory, and waits until all are ready.
     pub async fn on_disk(size: u64, flags: &[&str]) -> Self {
-        Self::keeping(size, flags, |_| Keeps::OnDisk).await
+        Self::with_storage(size, flags, |_| StorageMode::OnDisk).await
     }
 
     /// Starts `size` servers with a storage mode chosen per id, and waits until all are ready.
-    pub async fn keeping(size: u64, flags: &[&str], keeps: impl Fn(u64) -> Keeps) -> Self {
-        let cluster = Self::begin_keeping(size, flags, keeps).await;
+    pub async fn with_storage(
+        size: u64,
+        flags: &[&str],
+        storage: impl Fn(u64) -> StorageMode,
+    ) -> Self {
+        let cluster = Self::begin_with_storage(size, flags, storage).await;
         cluster.wait_ready().await;
         cluster
     }
 
     /// Starts `size` servers and waits until all listen, but not until they are ready.
     pub async fn begin(size: u64, flags: &[&str]) -> Self {
-        Self::begin_keeping(size, flags, |_| Keeps::Memory).await
+        Self::begin_with_storage(size, flags, |_| StorageMode::Memory).await
     }
 
     /// Starts `size` servers with the default client heartbeat timeout, and waits until all are ready. Use it with
@@ -88,8 +92,8 @@ impl Cluster {
 
     /// Starts `size` servers that connect directly, without proxies, and waits until all are ready. Their
     /// connections run at full speed but cannot be partitioned.
-    pub async fn direct(size: u64, keeps: Keeps) -> Self {
-        let mut cluster = Self::begin_direct(size, &keeps);
+    pub async fn direct(size: u64, storage: StorageMode) -> Self {
+        let mut cluster = Self::begin_direct(size, &storage);
         for member in cluster.members.values_mut() {
             member.server.listens().await;
         }
@@ -98,7 +102,7 @@ impl Cluster {
     }
 
     /// Starts directly connected servers without waiting for them.
-    pub fn begin_direct(size: u64, keeps: &Keeps) -> Self {
+    pub fn begin_direct(size: u64, storage: &StorageMode) -> Self {
         let ports: BTreeMap<u64, u16> = (1..=size).map(|id| (id, free_port())).collect();
         // All servers get the same member list.
         let listed = ports.iter().filter(|_| size > 1).flat_map(|(id, port)| {
@@ -106,42 +110,42 @@ impl Cluster {
         });
         let listed: Vec<String> = listed.collect();
         let begin = |(&id, &port): (&u64, &u16)| {
-            let server = Server::begin_at(id, port, keeps.clone(), listed.clone());
+            let server = Server::begin_at(id, port, storage.clone(), listed.clone());
             (id, Member { server, state: State::Running })
         };
         let members = ports.iter().map(begin).collect();
-        Self { members, ways: BTreeMap::new(), _network: Network::new() }
+        Self { members, routes: BTreeMap::new(), _network: Network::new() }
     }
 
     /// Starts a new server and adds it to a directly connected cluster.
-    pub async fn join(&mut self, id: u64, keeps: Keeps) {
+    pub async fn join(&mut self, id: u64, storage: StorageMode) {
         let port = free_port();
         let known = self.members.iter().map(|(id, member)| (*id, member.server.address().port()));
         let listed = known.chain([(id, port)]).flat_map(|(id, port)| {
             ["--member".to_owned(), format!("{id}=ws://127.0.0.1:{port}/peer")]
         });
-        let mut server = Server::begin_at(id, port, keeps, listed.collect());
+        let mut server = Server::begin_at(id, port, storage, listed.collect());
         server.listens().await;
         // Check that a server waiting to join can be restarted after copying the log.
-        let place = Place { id, address: server.address() };
+        let place = ServerEndpoint { id, address: server.address() };
         eventually("the new server copies", async || {
-            let reply = ask_once(place, "GetStatus", &json!({})).await.ok_or("it is silent")?;
+            let reply = request_once(place, "GetStatus", &json!({})).await.ok_or("it is silent")?;
             let commit = reply["payload"]["commit"].as_u64();
             if commit > Some(0) { Ok(()) } else { Err(reply.to_string()) }
         })
         .await;
-        server.begin_again();
+        server.begin_restart();
         server.listens().await;
         self.change(&["add", &format!("{id}=ws://127.0.0.1:{port}/peer")]).await;
         self.members.insert(id, Member { server, state: State::Running });
-        self.is_admitted(id).await;
+        self.wait_admitted(id).await;
     }
 
     /// Removes a server from the cluster and, if it is running, waits for it to exit.
     pub async fn leave(&mut self, id: u64) {
         self.change(&["remove", &id.to_string()]).await;
         if self.member(id).state == State::Running {
-            let log = self.gives_up(id).await;
+            let log = self.wait_for_failure(id).await;
             assert!(log.contains("was removed from the cluster"), "{log}");
         }
         self.members.remove(&id);
@@ -154,22 +158,28 @@ impl Cluster {
     }
 
     /// Starts `size` servers with a storage mode chosen per id, and waits until all listen.
-    pub async fn begin_keeping(size: u64, flags: &[&str], keeps: impl Fn(u64) -> Keeps) -> Self {
-        let flags = [PATIENT, flags].concat();
-        Self::spawn(size, &flags, |id, flags| Server::begin_keeping(id, keeps(id), flags)).await
+    pub async fn begin_with_storage(
+        size: u64,
+        flags: &[&str],
+        storage: impl Fn(u64) -> StorageMode,
+    ) -> Self {
+        let flags = [LONG_TIMEOUT_FLAGS, flags].concat();
+        Self::spawn(size, &flags, |id, flags| Server::begin_with_storage(id, storage(id), flags))
+            .await
     }
 
     /// Starts one gateway per log address, and waits until all are ready. The addresses may be equal.
-    pub async fn of_gateways(logs: &[String], keeps: Keeps) -> Self {
+    pub async fn of_gateways(logs: &[String], storage: StorageMode) -> Self {
         let mut members = BTreeMap::new();
         for (id, log) in (1..).zip(logs) {
-            let flags = PATIENT.iter().map(ToString::to_string).chain([format!("--log={log}")]);
-            let mut server = Server::begin_keeping(id, keeps.clone(), flags.collect());
+            let flags =
+                LONG_TIMEOUT_FLAGS.iter().map(ToString::to_string).chain([format!("--log={log}")]);
+            let mut server = Server::begin_with_storage(id, storage.clone(), flags.collect());
             // Start gateways one at a time, because node ids are assigned in join order.
             server.listens().await;
             members.insert(id, Member { server, state: State::Running });
         }
-        let cluster = Self { members, ways: BTreeMap::new(), _network: Network::new() };
+        let cluster = Self { members, routes: BTreeMap::new(), _network: Network::new() };
         cluster.wait_ready().await;
         cluster
     }
@@ -178,17 +188,17 @@ impl Cluster {
         let network = Network::new();
         let ids = 1..=size;
         let pairs = ids.clone().flat_map(|from| (1..=size).map(move |to| (from, to)));
-        let ways: BTreeMap<_, _> =
+        let routes: BTreeMap<_, _> =
             pairs.filter(|(from, to)| from != to).map(|pair| (pair, network.open())).collect();
         let log = log_flag();
         let mut members = BTreeMap::new();
         for id in ids {
             let of_cluster = match &log {
                 Some(log) => vec![log.clone()],
-                None => member_flags(id, &ways),
+                None => member_flags(id, &routes),
             };
-            let told = flags.iter().map(ToString::to_string);
-            let mut server = begin(id, of_cluster.into_iter().chain(told).collect());
+            let extra = flags.iter().map(ToString::to_string);
+            let mut server = begin(id, of_cluster.into_iter().chain(extra).collect());
             if log.is_some() {
                 // Start gateways one at a time, because node ids are assigned in join order.
                 server.listens().await;
@@ -198,10 +208,10 @@ impl Cluster {
         for member in members.values_mut().filter(|_| log.is_none()) {
             member.server.listens().await;
         }
-        for ((_, to), way) in &ways {
-            way.lead_to(members[to].server.address());
+        for ((_, to), route) in &routes {
+            route.set_target(members[to].server.address());
         }
-        Self { members, ways, _network: network }
+        Self { members, routes, _network: network }
     }
 
     /// Waits until every running server reports that it is ready.
@@ -240,7 +250,7 @@ impl Cluster {
         &self.members.get(&id).unwrap_or_else(|| panic!("there is no server {id}")).server
     }
 
-    /// Gives access to a server to start or stop it manually. Call [`Self::is_started`] after starting it.
+    /// Gives access to a server to start or stop it manually. Call [`Self::mark_started`] after starting it.
     pub fn server_mut(&mut self, id: u64) -> &mut Server {
         &mut self.member(id).server
     }
@@ -266,18 +276,18 @@ impl Cluster {
     }
 
     /// A server's id and client address.
-    pub fn place(&self, id: u64) -> Place {
-        Place { id, address: self.address(id) }
+    pub fn endpoint(&self, id: u64) -> ServerEndpoint {
+        ServerEndpoint { id, address: self.address(id) }
     }
 
     /// The ids and client addresses of all servers, including stopped ones.
-    pub fn places(&self) -> Vec<Place> {
-        self.members.keys().map(|id| self.place(*id)).collect()
+    pub fn endpoints(&self) -> Vec<ServerEndpoint> {
+        self.members.keys().map(|id| self.endpoint(*id)).collect()
     }
 
     /// A server's `Status` payload, or `None` if it does not respond.
     pub async fn status(&self, id: u64) -> Option<Value> {
-        let reply = ask_once(self.place(id), "GetStatus", &json!({})).await?;
+        let reply = request_once(self.endpoint(id), "GetStatus", &json!({})).await?;
         assert_eq!(reply["type"], "Status", "GetStatus was answered {reply}");
         Some(reply["payload"].clone())
     }
@@ -307,14 +317,14 @@ impl Cluster {
 
     /// Waits until a server that restarted empty is a voter and answers lookups. It need not hold a read lease
     /// (`readable`), which a CPU-starved server may never get.
-    pub async fn is_admitted(&self, id: u64) {
-        self.takes_part(id).await;
+    pub async fn wait_admitted(&self, id: u64) {
+        self.wait_voting(id).await;
         self.wait_ready_of(id).await;
     }
 
     /// Waits until a server is a voter and knows a leader. Does not wait for it to catch up, which can take long on
     /// a busy machine.
-    pub async fn takes_part(&self, id: u64) {
+    pub async fn wait_voting(&self, id: u64) {
         eventually("the server takes part", async || {
             let state = self.status(id).await.ok_or_else(|| format!("server {id} is silent"))?;
             let has_role = state["role"] == "follower" || state["role"] == "leader";
@@ -342,7 +352,7 @@ impl Cluster {
 
     /// Shuts a server down gracefully and restarts it with another binary.
     pub async fn replace(&mut self, id: u64, binary: &Path) {
-        self.restart_as(id, |server| server.become_build(binary)).await;
+        self.restart_as(id, |server| server.set_binary(binary)).await;
     }
 
     async fn restart_as(&mut self, id: u64, change: impl FnOnce(&mut Server)) {
@@ -356,7 +366,7 @@ impl Cluster {
     /// Restarts several servers at once, with the same ports and flags.
     pub async fn restart_all(&mut self, ids: &[u64]) {
         for id in ids {
-            self.member(*id).server.begin_again();
+            self.member(*id).server.begin_restart();
         }
         for id in ids {
             let member = self.member(*id);
@@ -366,15 +376,15 @@ impl Cluster {
     }
 
     /// Waits for a server to exit by itself with status 1, and returns its log.
-    pub async fn gives_up(&mut self, id: u64) -> String {
+    pub async fn wait_for_failure(&mut self, id: u64) -> String {
         let member = self.member(id);
-        let log = member.server.gives_up().await;
+        let log = member.server.wait_for_failure().await;
         member.state = State::Ended;
         log
     }
 
     /// Marks a manually started server as running.
-    pub fn is_started(&mut self, id: u64) {
+    pub fn mark_started(&mut self, id: u64) {
         self.member(id).state = State::Running;
     }
 
@@ -406,8 +416,8 @@ impl Cluster {
 
     /// Partitions two groups of servers silently, in both directions.
     pub fn cut(&self, some: &[u64], others: &[u64]) {
-        for way in self.ways_between(some, others) {
-            way.cut();
+        for route in self.routes_between(some, others) {
+            route.cut();
         }
     }
 
@@ -418,34 +428,34 @@ impl Cluster {
 
     /// Blocks traffic from `from` to `to`, but not in the opposite direction.
     pub fn cut_one_way(&self, from: u64, to: u64) {
-        self.ways[&(from, to)].cut_forth();
-        self.ways[&(to, from)].cut_back();
+        self.routes[&(from, to)].block_to_target();
+        self.routes[&(to, from)].block_from_target();
     }
 
     /// Permanently stalls the current connection between two servers. A new connection works.
     pub fn stall(&self, one: u64, other: u64) {
-        self.ways[&(one.max(other), one.min(other))].stall();
+        self.routes[&(one.max(other), one.min(other))].stall();
     }
 
     /// Stalls the connection between two servers after `bytes` more bytes.
     pub fn stall_after(&self, one: u64, other: u64, bytes: u64) {
-        self.ways[&(one.max(other), one.min(other))].stall_after(bytes);
+        self.routes[&(one.max(other), one.min(other))].stall_after(bytes);
     }
 
     /// Number of bytes exchanged between two servers.
     pub fn carried(&self, one: u64, other: u64) -> u64 {
-        self.ways[&(one.max(other), one.min(other))].carried()
+        self.routes[&(one.max(other), one.min(other))].carried()
     }
 
     /// Redirects new connections from `from` to `to` to another address.
-    pub fn mislead(&self, from: u64, to: u64, address: SocketAddr) {
-        self.ways[&(from, to)].lead_to(address);
+    pub fn redirect(&self, from: u64, to: u64, address: SocketAddr) {
+        self.routes[&(from, to)].set_target(address);
     }
 
     /// Heals all partitions.
     pub fn heal(&self) {
-        for way in self.ways.values() {
-            way.heal();
+        for route in self.routes.values() {
+            route.heal();
         }
     }
 
@@ -454,7 +464,7 @@ impl Cluster {
         self.members.keys().copied().filter(|other| *other != id).collect()
     }
 
-    fn ways_between<'a>(
+    fn routes_between<'a>(
         &'a self,
         some: &'a [u64],
         others: &'a [u64],
@@ -462,7 +472,7 @@ impl Cluster {
         let across = |(from, to): &(u64, u64)| {
             some.contains(from) && others.contains(to) || some.contains(to) && others.contains(from)
         };
-        self.ways.iter().filter(move |(pair, _)| across(pair)).map(|(_, way)| way)
+        self.routes.iter().filter(move |(pair, _)| across(pair)).map(|(_, route)| route)
     }
 
     fn member(&mut self, id: u64) -> &mut Member {
@@ -471,10 +481,10 @@ impl Cluster {
 }
 
 /// The `--member` flags of server `id`, which point at its proxies to the other servers.
-fn member_flags(id: u64, ways: &BTreeMap<(u64, u64), Proxy>) -> Vec<String> {
-    let own = ways.iter().filter(|((from, _), _)| *from == id);
-    own.flat_map(|((_, to), way)| {
-        ["--member".to_owned(), format!("{to}=ws://{}/peer", way.address())]
+fn member_flags(id: u64, routes: &BTreeMap<(u64, u64), Proxy>) -> Vec<String> {
+    let own = routes.iter().filter(|((from, _), _)| *from == id);
+    own.flat_map(|((_, to), route)| {
+        ["--member".to_owned(), format!("{to}=ws://{}/peer", route.address())]
     })
     .collect()
 }

@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use crate::{
-    PATIENCE,
+    TEST_TIMEOUT,
     server::{bare_command, new_directory, send_signal},
 };
 
@@ -40,7 +40,7 @@ pub async fn run(arguments: &[&str]) -> Finished {
 }
 
 /// Runs a command to completion with `input` on its standard input.
-pub async fn run_fed(arguments: &[&str], input: &str) -> Finished {
+pub async fn run_with_stdin(arguments: &[&str], input: &str) -> Finished {
     let directory = new_directory();
     let mut command = Command::from(bare_command(directory.path()));
     command.args(arguments).stdin(Stdio::piped());
@@ -64,7 +64,7 @@ async fn finish(arguments: &[&str], mut command: Command, input: &str) -> Finish
     if let Some(mut stdin) = child.stdin.take() {
         stdin.write_all(input.as_bytes()).await.expect("it reads");
     }
-    let Ok(output) = timeout(PATIENCE, child.wait_with_output()).await else {
+    let Ok(output) = timeout(TEST_TIMEOUT, child.wait_with_output()).await else {
         panic!("rollcall {arguments:?} did not end");
     };
     let output = output.expect("the command can be waited for");
@@ -105,7 +105,7 @@ impl Running {
 
     /// Waits for the command's next line on standard output.
     pub async fn line(&mut self) -> String {
-        let Ok(line) = timeout(PATIENCE, self.lines.next_line()).await else {
+        let Ok(line) = timeout(TEST_TIMEOUT, self.lines.next_line()).await else {
             panic!("no line came; standard error: {}", self.errors_so_far().await);
         };
         match line.expect("it prints UTF-8") {
@@ -127,12 +127,12 @@ impl Running {
     /// Waits for the command to exit, and returns its exit code and remaining output.
     pub async fn finished(mut self) -> Finished {
         let mut stdout = String::new();
-        while let Ok(Ok(Some(line))) = timeout(PATIENCE, self.lines.next_line()).await {
+        while let Ok(Ok(Some(line))) = timeout(TEST_TIMEOUT, self.lines.next_line()).await {
             stdout.push_str(&line);
             stdout.push('\n');
         }
         let stderr = self.errors_so_far().await;
-        let Ok(status) = timeout(PATIENCE, self.child.wait()).await else {
+        let Ok(status) = timeout(TEST_TIMEOUT, self.child.wait()).await else {
             panic!("it did not end; standard error: {stderr}");
         };
         let code = status.expect("it can be waited for").code();

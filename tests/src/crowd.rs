@@ -29,7 +29,7 @@ use crate::{
     cluster::Cluster,
     wire::{eventually, within},
 };
-use follower::{COUNTING, Directory, FLEETING, Followed, Follower, directory};
+use follower::{COUNTING, Directory, Followed, Follower, TEMPORARY_PREFIX, directory};
 use waits::{Call, Waits};
 
 /// A running workload. Dropping it stops the clients.
@@ -90,7 +90,7 @@ pub async fn connect(urls: Vec<String>) -> Client {
 
 /// The WebSocket URLs of all servers in a cluster.
 pub fn urls(cluster: &Cluster) -> Vec<String> {
-    cluster.places().iter().map(|place| cluster.url(place.id)).collect()
+    cluster.endpoints().iter().map(|place| cluster.url(place.id)).collect()
 }
 
 /// A registration with the observed IP address and the given port.
@@ -126,7 +126,7 @@ impl Crowd {
         for (at, client) in crowd.clients.iter().enumerate() {
             crowd.callers.spawn(work(Arc::clone(&crowd.shared), client.clone(), at));
         }
-        crowd.goes_on().await;
+        crowd.wait_for_progress().await;
         crowd
     }
 
@@ -135,17 +135,17 @@ impl Crowd {
     }
 
     /// Adds a subscriber whose view is compared with the directory at the end.
-    pub fn is_watched_by(&mut self, follower: Follower) {
+    pub fn add_follower(&mut self, follower: Follower) {
         self.followers.push(follower);
     }
 
     /// Labels the period that starts now, usually with a fault's name, for the latency table.
-    pub fn suffers(&self, what: &'static str) {
+    pub fn label_period(&self, what: &'static str) {
         self.shared.state().waits.begin(what, self.shared.start.elapsed());
     }
 
     /// Waits until every caller has started and completed a new round.
-    pub async fn goes_on(&self) {
+    pub async fn wait_for_progress(&self) {
         let phase = {
             let mut state = self.shared.state();
             state.phase += 1;
@@ -182,7 +182,7 @@ impl Crowd {
         let mut failures = state.failures;
         let mut followed = Vec::new();
         for (at, follower) in self.followers.into_iter().enumerate() {
-            let one = follower.until_it_shows(&there, revision).await;
+            let one = follower.wait_for_view(&there, revision).await;
             failures.extend(one.faults.iter().map(|fault| format!("follower {at}: {fault}")));
             followed.push(one);
         }
@@ -227,7 +227,7 @@ impl Outcome {
     /// Asserts that each write changed the directory once and that the sequence numbers have no gaps. Valid only if
     /// no other client wrote, and `numbers` includes those issued to other clients.
     #[track_caller]
-    pub fn nothing_was_done_twice(&self) {
+    pub fn assert_applied_once(&self) {
         assert_eq!(self.applied, self.writes, "changes of the directory, and writes");
         let (first, last) = (self.numbers.first(), self.numbers.last());
         let span = last.zip(first).map_or(0, |(last, first)| last - first + 1);
@@ -342,7 +342,7 @@ fn held(at: usize) -> String {
 }
 
 fn temp(at: usize) -> String {
-    format!("{FLEETING}{at}")
+    format!("{TEMPORARY_PREFIX}{at}")
 }
 
 /// Number of callers that register concurrently during setup.

@@ -23,7 +23,7 @@ pub struct SmallDisk {
     to_shell: Option<ChildStdin>,
     from_shell: BufReader<ChildStdout>,
     /// The mount point.
-    place: TempDir,
+    mount_point: TempDir,
 }
 
 impl SmallDisk {
@@ -39,15 +39,15 @@ impl SmallDisk {
             .expect("unshare is part of every Linux");
         let to_shell = shell.stdin.take();
         let from_shell = BufReader::new(shell.stdout.take().expect("its output is piped"));
-        let mut disk = Self { shell, to_shell, from_shell, place: new_directory() };
-        let place = disk.place.path().display().to_string();
-        disk.run(&format!("mount -t tmpfs -o size={mib}m,mode=0755 rollcall-test '{place}'"));
+        let mut disk = Self { shell, to_shell, from_shell, mount_point: new_directory() };
+        let mount_point = disk.mount_point.path().display().to_string();
+        disk.run(&format!("mount -t tmpfs -o size={mib}m,mode=0755 rollcall-test '{mount_point}'"));
         disk
     }
 
     /// A path to the file system that also works outside its mount namespace.
     pub fn path(&self) -> PathBuf {
-        let seen_by_shell = self.place.path().strip_prefix("/").expect("it is absolute");
+        let seen_by_shell = self.mount_point.path().strip_prefix("/").expect("it is absolute");
         Path::new("/proc").join(self.shell.id().to_string()).join("root").join(seen_by_shell)
     }
 
@@ -71,7 +71,7 @@ impl SmallDisk {
     }
 
     /// Removes the file that `fill` created.
-    pub fn make_room(&self) {
+    pub fn free_space(&self) {
         std::fs::remove_file(self.filler()).expect("it was filled");
     }
 
@@ -80,8 +80,8 @@ impl SmallDisk {
     }
 
     fn remount(&mut self, options: &str) {
-        let place = self.place.path().display().to_string();
-        self.run(&format!("mount -o remount,{options} '{place}'"));
+        let mount_point = self.mount_point.path().display().to_string();
+        self.run(&format!("mount -o remount,{options} '{mount_point}'"));
     }
 
     fn run(&mut self, command: &str) {

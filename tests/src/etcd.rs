@@ -97,28 +97,28 @@ impl Etcd {
     }
 
     /// Restarts a killed member.
-    pub async fn start_again(&mut self, member: usize) {
+    pub async fn restart_member(&mut self, member: usize) {
         self.members[member].start_again();
         self.members[member].listens().await;
         self.running[member] = true;
     }
 
     /// Backs up the data directory of a single-member cluster, which is restarted for the purpose.
-    pub async fn copy(&mut self) -> TempDir {
+    pub async fn backup(&mut self) -> TempDir {
         let copy = new_directory();
         self.kill(0);
-        copy_folder(&self.data(), copy.path());
-        self.start_again(0).await;
+        copy_directory(&self.data(), copy.path());
+        self.restart_member(0).await;
         self.leader().await;
         copy
     }
 
     /// Restores a backup made by `copy` and restarts the member.
-    pub async fn put_back(&mut self, copy: &TempDir) {
+    pub async fn restore(&mut self, copy: &TempDir) {
         self.kill(0);
         fs::remove_dir_all(self.data()).expect("it has been killed");
-        copy_folder(copy.path(), &self.data());
-        self.start_again(0).await;
+        copy_directory(copy.path(), &self.data());
+        self.restart_member(0).await;
     }
 
     fn data(&self) -> PathBuf {
@@ -141,7 +141,7 @@ impl Etcd {
     pub async fn leader(&self) -> usize {
         eventually("etcd has a leader", async || {
             for member in (0..self.members.len()).filter(|member| self.running[*member]) {
-                let status = self.ask(member, "maintenance/status", &json!({})).await;
+                let status = self.request(member, "maintenance/status", &json!({})).await;
                 if status["leader"].is_string() && status["leader"] == status["header"]["member_id"]
                 {
                     return Ok(member);
@@ -155,21 +155,21 @@ impl Etcd {
     /// Compacts etcd's history up to the newest revision, as an operator might.
     pub async fn compact(&self) {
         let leader = self.leader().await;
-        let found = self.ask(leader, "kv/range", &json!({ "key": "AA==" })).await;
+        let found = self.request(leader, "kv/range", &json!({ "key": "AA==" })).await;
         let newest = &found["header"]["revision"];
-        let answer = self.ask(leader, "kv/compaction", &json!({ "revision": newest })).await;
+        let answer = self.request(leader, "kv/compaction", &json!({ "revision": newest })).await;
         assert!(answer.get("error").is_none(), "{found}: {answer}");
     }
 
     /// Sends an etcd API request to a member. For example, `kv/range` goes to `/v3/kv/range`.
-    pub async fn ask(&self, member: usize, request: &str, body: &Value) -> Value {
+    pub async fn request(&self, member: usize, request: &str, body: &Value) -> Value {
         let (address, body) = (self.members[member].address(), body.to_string());
         let answer = fetch(address, &format!("POST /v3/{request}"), "", &body).await;
         serde_json::from_slice(&answer.body).unwrap_or_else(|why| panic!("{answer:?}: {why}"))
     }
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-rT").args([from, to]).status();
     assert!(copied.is_ok_and(|status| status.success()), "{} is not copied", from.display());
 }

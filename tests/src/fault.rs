@@ -48,6 +48,6 @@ impl Fault {
             Self::Stop => cluster.cont(id),
             Self::Cut => cluster.heal(),
         }
-        cluster.takes_part(id).await;
+        cluster.wait_voting(id).await;
     }
 }

@@ -6,7 +6,6 @@
 pub mod api;
 pub mod attack;
 pub mod browser;
-pub mod chance;
 pub mod cluster;
 pub mod command;
 pub mod crowd;
@@ -15,7 +14,7 @@ pub mod etcd;
 pub mod fault;
 pub mod foreign;
 pub mod http;
-pub mod keeper;
+pub mod log_store;
 pub mod model;
 pub mod nginx;
 pub mod packaged;
@@ -26,6 +25,7 @@ pub mod proxy;
 pub mod pusher;
 pub mod raw;
 pub mod released;
+pub mod rng;
 pub mod roaming;
 pub mod schema;
 pub mod server;
@@ -49,7 +49,7 @@ use std::{
 use tokio::signal::unix::{SignalKind, signal};
 
 /// How long a test waits for an expected event before it fails. Generous, to allow for busy machines.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The maximum size of a WebSocket message in bytes (docs/reference/limits.md).
 pub const MESSAGE_BYTES_MAX: usize = 256 * 1024;
@@ -69,7 +69,7 @@ pub fn unix_us() -> u64 {
 ///
 /// # Errors
 /// If no name contains it. The error lists the names.
-pub fn part_of_one(part: &str, names: &[&str]) -> Result<String, String> {
+pub fn validate_name_filter(part: &str, names: &[&str]) -> Result<String, String> {
     match names.iter().any(|name| name.contains(part)) {
         true => Ok(part.to_owned()),
         false => Err(format!("there are {}", names.join(", "))),
@@ -87,7 +87,7 @@ pub async fn interrupted() {
 }
 
 /// Prints a line, or exits successfully if stdout is closed.
-pub fn say(line: impl Display) {
+pub fn print_line(line: impl Display) {
     if writeln!(std::io::stdout().lock(), "{line}").is_err() {
         std::process::exit(0);
     }

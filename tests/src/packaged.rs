@@ -16,7 +16,7 @@ pub fn missing(path: &Path, error: &std::io::Error) -> ! {
 }
 
 /// The result that `work.js` is expected to report.
-pub fn seen() -> Value {
+pub fn expected_result() -> Value {
     json!({
         "nobody": 0,
         "change": ["UserConnected", true, true],

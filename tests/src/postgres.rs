@@ -32,7 +32,7 @@ impl Postgres {
 
     /// Starts a server with TLS and password authentication. `certificates` is a directory from
     /// [`crate::etcd::certificates`].
-    pub async fn guarded(certificates: &Path, password: &str) -> Self {
+    pub async fn with_tls(certificates: &Path, password: &str) -> Self {
         let mut flags = vec!["-l".to_owned()];
         let password_file = certificates.join("password");
         fs::write(&password_file, password).expect("the folder is writable");
@@ -58,12 +58,12 @@ impl Postgres {
         init.args(["--no-sync", "--username=rollcall", "--encoding=UTF8", "--locale=C"]);
         init.args(format!("--auth={auth}").split(' '));
         let made = init.arg("--pgdata").arg(data).current_dir(folder.path());
-        done(made);
+        run_checked(made);
         Self::run(folder, port, flags).await
     }
 
     /// Starts a synchronous standby, which has every later commit and can be promoted.
-    pub async fn copy(&self) -> Self {
+    pub async fn start_standby(&self) -> Self {
         let (folder, port) = (new_directory(), free_port());
         give_to_nobody(folder.path());
         let mut copy = program("pg_basebackup");
@@ -74,7 +74,9 @@ impl Postgres {
             "--username=rollcall",
         ]);
         copy.args(["--host=127.0.0.1", &format!("--port={}", self.0.address().port())]);
-        done(copy.arg("--pgdata").arg(folder.path().join("data")).current_dir(folder.path()));
+        run_checked(
+            copy.arg("--pgdata").arg(folder.path().join("data")).current_dir(folder.path()),
+        );
         let copy = Self::run(folder, port, &[]).await;
         self.configure("synchronous_standby_names", "*").await;
         self.returns(
@@ -135,7 +137,9 @@ impl Postgres {
         let port = self.0.address().port().to_string();
         let mut command = program("psql");
         command.args(["-X", "-h", "127.0.0.1", "-p", &port, "-U", "rollcall", "-d", "postgres"]);
-        done(command.args(["-At", "-v", "ON_ERROR_STOP=1", "-c", statement]).current_dir("/"))
+        run_checked(
+            command.args(["-At", "-v", "ON_ERROR_STOP=1", "-c", statement]).current_dir("/"),
+        )
     }
 
     /// Waits until startup and recovery have finished. The port opens earlier, and refuses logins until then.
@@ -164,7 +168,7 @@ impl Postgres {
 }
 
 /// Runs a command and returns its output.
-fn done(command: &mut Command) -> String {
+fn run_checked(command: &mut Command) -> String {
     let done = command.output().expect("PostgreSQL is installed");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     String::from_utf8_lossy(&done.stdout).into_owned()

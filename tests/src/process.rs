@@ -29,8 +29,8 @@ pub fn resident_kib(pid: u32) -> u64 {
 }
 
 /// The CPU time that a process has used.
-pub fn worked(pid: u32) -> Duration {
-    rollcall_loadgen::worked(pid).expect("the process runs")
+pub fn cpu_time(pid: u32) -> Duration {
+    rollcall_loadgen::cpu_time(pid).expect("the process runs")
 }
 
 /// Number of voluntary context switches of the threads whose names start with `name`.
@@ -46,18 +46,18 @@ pub fn sleeps(pid: u32, name: &str) -> u64 {
 }
 
 /// The CPU time of a process's current threads, summed by thread name.
-pub fn worked_by_thread(pid: u32) -> BTreeMap<String, Duration> {
-    let mut worked = BTreeMap::<_, Duration>::new();
+pub fn cpu_time_by_thread(pid: u32) -> BTreeMap<String, Duration> {
+    let mut totals = BTreeMap::<_, Duration>::new();
     let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the process is there");
     for thread in threads.filter_map(Result::ok) {
         let read = |file| fs::read_to_string(thread.path().join(file)).ok();
         // The thread may have just exited.
         let Some((name, times)) = read("comm").zip(read("schedstat")) else { continue };
         let nanos = times.split(' ').next().and_then(|nanos| nanos.parse().ok());
-        *worked.entry(name.trim_end().to_owned()).or_default() +=
+        *totals.entry(name.trim_end().to_owned()).or_default() +=
             Duration::from_nanos(nanos.expect("a number comes first"));
     }
-    worked
+    totals
 }
 
 /// Raises the open file limit for `wanted` clients with `each` sockets, and returns how many clients fit. Servers

@@ -40,7 +40,7 @@ impl Prometheus {
         let servers = jobs.iter().flat_map(|job| job.servers.iter().map(move |it| (job, it)));
         let scrapes: Vec<_> = servers.map(scrape).collect();
         let config = json!({
-            "global": { "scrape_interval": SCRAPE, "scrape_timeout": SCRAPE, "evaluation_interval": JUDGE },
+            "global": { "scrape_interval": SCRAPE, "scrape_timeout": SCRAPE, "evaluation_interval": EVALUATION },
             "rule_files": ["rules.yml"],
             "scrape_configs": &scrapes,
         });
@@ -73,14 +73,14 @@ impl Prometheus {
     /// Prometheus's response, if the query fails.
     pub async fn query(&self, expression: &str) -> Result<Vec<Value>, String> {
         let query: String = byte_serialize(expression.as_bytes()).collect();
-        let answer = self.ask(&format!("query?query={query}")).await;
+        let answer = self.get(&format!("query?query={query}")).await;
         let result = answer["data"]["result"].as_array().cloned();
         result.ok_or_else(|| format!("{expression}: {answer}"))
     }
 
     /// The firing alerts, as `name of job`. With `pending`, includes those still waiting for their `for` duration.
     pub async fn alerts(&self, pending: bool) -> BTreeSet<String> {
-        let answer = self.ask("alerts").await;
+        let answer = self.get("alerts").await;
         let alerts = answer["data"]["alerts"].as_array().cloned().unwrap_or_default();
         let counts = |alert: &&Value| pending || alert["state"] == "firing";
         alerts.iter().filter(counts).map(|alert| name_of(&alert["labels"])).collect()
@@ -95,12 +95,12 @@ impl Prometheus {
 
     /// The expressions of the loaded rules.
     pub async fn rules(&self) -> Vec<String> {
-        let answer = self.ask("rules").await;
+        let answer = self.get("rules").await;
         let rules = answer["data"]["groups"][0]["rules"].as_array().expect("there is a group");
         rules.iter().filter_map(|rule| rule["query"].as_str().map(str::to_owned)).collect()
     }
 
-    async fn ask(&self, what: &str) -> Value {
+    async fn get(&self, what: &str) -> Value {
         let answer = fetch(self.0.address(), &format!("GET /api/v1/{what}"), "", "").await;
         // While starting, Prometheus responds in plain text that it is not ready.
         serde_json::from_slice(&answer.body).unwrap_or_else(|_| answer.text().into())
@@ -119,11 +119,11 @@ fn name_of(labels: &Value) -> String {
 pub fn check(what: &str, file: &Path) {
     let checked = Command::new("promtool").args(["check", what]).arg(file).output();
     let checked = checked.expect("promtool is part of Debian's package prometheus");
-    let said = String::from_utf8_lossy(&checked.stderr);
-    assert!(checked.status.success(), "{}: {said}", file.display());
+    let errors = String::from_utf8_lossy(&checked.stderr);
+    assert!(checked.status.success(), "{}: {errors}", file.display());
 }
 
 /// The scrape interval and timeout.
 const SCRAPE: &str = "500ms";
 /// The rule evaluation interval.
-const JUDGE: &str = "250ms";
+const EVALUATION: &str = "250ms";

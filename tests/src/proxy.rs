@@ -35,7 +35,7 @@ impl Network {
         Self { runtime: Some(runtime.expect("the system has threads")) }
     }
 
-    /// Opens a proxy. Its connections wait until [`Proxy::lead_to`] sets the target.
+    /// Opens a proxy. Its connections wait until [`Proxy::set_target`] sets the target.
     pub fn open(&self) -> Proxy {
         let runtime = self.runtime.as_ref().expect("it ends when it is dropped");
         Proxy::open(runtime.handle())
@@ -80,12 +80,12 @@ impl Traffic {
 
     /// Counts forwarded bytes, and stalls the connections when the threshold is reached.
     fn add(&self, bytes: usize) {
-        let sum = self.bytes.fetch_add(bytes as u64, Ordering::SeqCst) + bytes as u64;
-        let reached = |at: u64| (at <= sum).then_some(Self::NEVER);
+        let total = self.bytes.fetch_add(bytes as u64, Ordering::SeqCst) + bytes as u64;
+        let reached = |at: u64| (at <= total).then_some(Self::NEVER);
         if self.stall_at.fetch_update(Ordering::SeqCst, Ordering::SeqCst, reached).is_ok()
             && let Some(state) = self.state.upgrade()
         {
-            state.send_modify(|state| state.era += 1);
+            state.send_modify(|state| state.generation += 1);
         }
     }
 }
@@ -98,7 +98,7 @@ struct State {
     /// Whether data flows from the target to the dialer.
     back: bool,
     /// Incremented to stall all existing connections permanently.
-    era: u64,
+    generation: u64,
 }
 
 impl State {
@@ -116,7 +116,7 @@ impl Proxy {
         let listener = TcpListener::from_std(listener).expect("it listens");
         let address = listener.local_addr().expect("it is bound");
         let (state, changes) =
-            watch::channel(State { target: None, forth: true, back: true, era: 0 });
+            watch::channel(State { target: None, forth: true, back: true, generation: 0 });
         let state = Arc::new(state);
         let (bytes, stall_at) = (AtomicU64::new(0), AtomicU64::new(Traffic::NEVER));
         let traffic = Arc::new(Traffic { bytes, stall_at, state: Arc::downgrade(&state) });
@@ -130,7 +130,7 @@ impl Proxy {
     }
 
     /// Sets the target of new connections.
-    pub fn lead_to(&self, target: SocketAddr) {
+    pub fn set_target(&self, target: SocketAddr) {
         self.state.send_modify(|state| state.target = Some(target));
     }
 
@@ -140,18 +140,18 @@ impl Proxy {
     }
 
     /// Blocks traffic from the dialer to the target.
-    pub fn cut_forth(&self) {
+    pub fn block_to_target(&self) {
         self.state.send_modify(|state| state.forth = false);
     }
 
     /// Blocks traffic from the target to the dialer.
-    pub fn cut_back(&self) {
+    pub fn block_from_target(&self) {
         self.state.send_modify(|state| state.back = false);
     }
 
     /// Permanently stalls the existing connections. New connections work.
     pub fn stall(&self) {
-        self.state.send_modify(|state| state.era += 1);
+        self.state.send_modify(|state| state.generation += 1);
     }
 
     /// Stalls the existing connections after `bytes` more bytes. The read that reaches the threshold is not
@@ -184,7 +184,8 @@ async fn accept(listener: TcpListener, state: watch::Receiver<State>, traffic: A
 async fn carry(dialler: TcpStream, mut state: watch::Receiver<State>, traffic: Arc<Traffic>) {
     // A TCP handshake needs both directions.
     let whole = state.wait_for(|state| state.is_whole() && state.target.is_some()).await;
-    let Some((Some(target), era)) = whole.ok().map(|state| (state.target, state.era)) else {
+    let Some((Some(target), generation)) = whole.ok().map(|state| (state.target, state.generation))
+    else {
         return;
     };
     // If the dialer gave up during the partition, the target must never see the connection.
@@ -204,8 +205,20 @@ async fn carry(dialler: TcpStream, mut state: watch::Receiver<State>, traffic: A
     let (forth, back) = (state.clone(), state);
     let traffic = &traffic;
     tokio::join!(
-        pump(from_dialler, to_target, forth, |state| state.forth && state.era == era, traffic),
-        pump(from_target, to_dialler, back, |state| state.back && state.era == era, traffic),
+        pump(
+            from_dialler,
+            to_target,
+            forth,
+            |state| state.forth && state.generation == generation,
+            traffic
+        ),
+        pump(
+            from_target,
+            to_dialler,
+            back,
+            |state| state.back && state.generation == generation,
+            traffic
+        ),
     );
 }
 
@@ -282,7 +295,7 @@ mod tests {
         let proxy = network.open();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
         let dialler = TcpStream::connect(proxy.address()).await.expect("the proxy accepts");
-        proxy.lead_to(listener.local_addr().expect("it is bound"));
+        proxy.set_target(listener.local_addr().expect("it is bound"));
         let (target, _) = within("a connection", listener.accept()).await.expect("it arrives");
         (network, proxy, dialler, target)
     }
@@ -317,14 +330,14 @@ mod tests {
     #[tokio::test]
     async fn one_direction_can_be_cut_alone() {
         let (_network, proxy, mut dialler, mut target) = connection().await;
-        proxy.cut_forth();
+        proxy.block_to_target();
         dialler.write_all(b"forth").await.expect("it is open");
         target.write_all(b"back").await.expect("it is open");
         expect(&mut dialler, b"back").await;
         expect_silence(&mut target).await;
         proxy.heal();
         expect(&mut target, b"forth").await;
-        proxy.cut_back();
+        proxy.block_from_target();
         target.write_all(b"again").await.expect("it is open");
         expect_silence(&mut dialler).await;
         dialler.write_all(b"more").await.expect("it is open");
@@ -359,7 +372,7 @@ mod tests {
     async fn partition_delays_new_connections_and_drops_abandoned_ones() {
         let (_network, proxy, _dialler, _target) = connection().await;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
-        proxy.lead_to(listener.local_addr().expect("it is bound"));
+        proxy.set_target(listener.local_addr().expect("it is bound"));
         proxy.cut();
         let mut gone = TcpStream::connect(proxy.address()).await.expect("the proxy accepts");
         gone.write_all(b"gone").await.expect("it is open");
@@ -378,7 +391,7 @@ mod tests {
     async fn connection_closes_if_the_target_is_not_listening() {
         let (_network, proxy, _dialler, _target) = connection().await;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
-        proxy.lead_to(listener.local_addr().expect("it is bound"));
+        proxy.set_target(listener.local_addr().expect("it is bound"));
         drop(listener);
         let mut dialler = TcpStream::connect(proxy.address()).await.expect("the proxy accepts");
         let end = within("the end", dialler.read(&mut [0])).await;

@@ -8,7 +8,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{PATIENCE, server::Server};
+use crate::{TEST_TIMEOUT, server::Server};
 
 /// A TCP connection to a server.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl RawLink {
     /// Reads more data into the buffer. Returns `false` if the connection has closed or failed.
     async fn fill(&mut self) -> bool {
         let read = self.stream.read_buf(&mut self.buffer);
-        match timeout(PATIENCE, read).await {
+        match timeout(TEST_TIMEOUT, read).await {
             Ok(Ok(count)) => count > 0,
             Ok(Err(_)) => false,
             Err(_) => panic!("nothing came; unread: {} bytes", self.buffer.len()),

@@ -27,7 +27,7 @@ use crate::{random_client_id, wire::check_envelope};
 
 /// A server's id and client address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ServerEndpoint {
     pub id: u64,
     pub address: SocketAddr,
 }
@@ -42,27 +42,27 @@ pub struct Link {
 
 /// The result of waiting for a message.
 #[derive(Debug)]
-pub enum Heard {
+pub enum Received {
     Message(Value),
     /// The connection closed, with the server's close code if it sent one.
     Closed(Option<u16>),
     /// The deadline passed.
-    Nothing,
+    TimedOut,
 }
 
 impl Link {
     /// Connects to a server, with the client id `client` if given. Returns `None` on failure or timeout.
-    pub async fn open(place: Place, client: Option<&str>) -> Option<Self> {
+    pub async fn open(endpoint: ServerEndpoint, client: Option<&str>) -> Option<Self> {
         let opening = async {
-            let stream = TcpStream::connect(place.address).await.ok()?;
+            let stream = TcpStream::connect(endpoint.address).await.ok()?;
             stream.set_nodelay(true).ok()?;
-            let url = format!("ws://{}/ws", place.address);
+            let url = format!("ws://{}/ws", endpoint.address);
             let request = url.into_client_request().expect("a valid URL");
             Some(client_async(request, stream).await.ok()?.0)
         };
         let socket = timeout(ATTEMPT, opening).await.ok().flatten()?;
         let origin = client.map(|id| format!("client/{id}"));
-        Some(Self { socket, server: place.id, origin })
+        Some(Self { socket, server: endpoint.id, origin })
     }
 
     /// Sends a request. A failure shows up as a closed connection on the next receive.
@@ -76,40 +76,45 @@ impl Link {
     }
 
     /// Waits for the next message until the deadline.
-    pub async fn hear(&mut self, deadline: Instant) -> Heard {
+    pub async fn receive(&mut self, deadline: Instant) -> Received {
         loop {
             let Ok(next) = timeout_at(deadline, self.socket.next()).await else {
-                return Heard::Nothing;
+                return Received::TimedOut;
             };
             match next {
                 Some(Ok(Message::Text(text))) => {
                     let message = serde_json::from_str(&text).expect("the server sends JSON");
                     check_envelope(&message, &format!("server/{}", self.server));
-                    return Heard::Message(message);
+                    return Received::Message(message);
                 }
                 Some(Ok(Message::Close(frame))) => {
-                    return Heard::Closed(frame.map(|frame| frame.code.into()));
+                    return Received::Closed(frame.map(|frame| frame.code.into()));
                 }
                 Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => {}
                 Some(Ok(Message::Binary(bytes))) => {
                     panic!("server {} sent {} bytes in binary", self.server, bytes.len())
                 }
-                Some(Err(_)) | None => return Heard::Closed(None),
+                Some(Err(_)) | None => return Received::Closed(None),
             }
         }
     }
 
     /// Sends a request and waits for its reply, merging the parts of a multi-part reply. Discards other messages.
-    pub async fn ask(&mut self, id: u64, kind: &str, payload: &Value) -> Result<Value, Trouble> {
+    pub async fn request(
+        &mut self,
+        id: u64,
+        kind: &str,
+        payload: &Value,
+    ) -> Result<Value, FailoverReason> {
         self.send(id, kind, payload).await;
         let deadline = Instant::now() + ATTEMPT;
         let mut whole: Option<Value> = None;
         loop {
-            let part = match self.hear(deadline).await {
-                Heard::Message(message) if message["id"] == id => message,
-                Heard::Message(_) => continue,
-                Heard::Closed(code) => return Err(Trouble::Closed(code)),
-                Heard::Nothing => return Err(Trouble::Silent),
+            let part = match self.receive(deadline).await {
+                Received::Message(message) if message["id"] == id => message,
+                Received::Message(_) => continue,
+                Received::Closed(code) => return Err(FailoverReason::Closed(code)),
+                Received::TimedOut => return Err(FailoverReason::Silent),
             };
             let more = part["payload"]["more"] == true;
             match &mut whole {
@@ -137,13 +142,13 @@ fn add_part(whole: &mut Value, mut part: Value) {
 }
 
 /// Sends one request on a new connection. Returns `None` if the server does not respond.
-pub async fn ask_once(place: Place, kind: &str, payload: &Value) -> Option<Value> {
-    Link::open(place, None).await?.ask(1, kind, payload).await.ok()
+pub async fn request_once(endpoint: ServerEndpoint, kind: &str, payload: &Value) -> Option<Value> {
+    Link::open(endpoint, None).await?.request(1, kind, payload).await.ok()
 }
 
 /// Why a client fails over to another server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum FailoverReason {
     Unreachable,
     Closed(Option<u16>),
     Silent,
@@ -152,10 +157,10 @@ pub enum Trouble {
 }
 
 /// The reply's error, if the request may be retried on another server.
-pub fn refusal(reply: &Value) -> Option<Trouble> {
+pub fn refusal(reply: &Value) -> Option<FailoverReason> {
     let code = reply["payload"]["code"].as_str().filter(|_| reply["type"] == "Error")?;
     let again = ["no_quorum", "overloaded", "rate_limited", "outcome_unknown"].contains(&code);
-    again.then(|| Trouble::Refused(code.to_owned()))
+    again.then(|| FailoverReason::Refused(code.to_owned()))
 }
 
 /// A client's identity, which outlives its connections.
@@ -179,19 +184,22 @@ impl Session {
     ///
     /// # Errors
     /// The server has lost the session, or did not respond with `Welcome`.
-    pub async fn connect(&mut self, place: Place) -> Result<Result<Link, Trouble>, String> {
-        let Some(mut link) = Link::open(place, Some(&self.client_id)).await else {
-            return Ok(Err(Trouble::Unreachable));
+    pub async fn connect(
+        &mut self,
+        endpoint: ServerEndpoint,
+    ) -> Result<Result<Link, FailoverReason>, String> {
+        let Some(mut link) = Link::open(endpoint, Some(&self.client_id)).await else {
+            return Ok(Err(FailoverReason::Unreachable));
         };
         self.last_id += 1;
         let payload = match &self.resume {
             Value::Null => json!({}),
             session => json!({ "session": session }),
         };
-        let reply = link.ask(self.last_id, "Hello", &payload).await;
+        let reply = link.request(self.last_id, "Hello", &payload).await;
         let welcome = match reply.and_then(|reply| refusal(&reply).map_or(Ok(reply), Err)) {
             Ok(welcome) => welcome,
-            Err(trouble) => return Ok(Err(trouble)),
+            Err(reason) => return Ok(Err(reason)),
         };
         if welcome["type"] != "Welcome" {
             return Err(format!("Hello was answered {welcome}"));
@@ -200,7 +208,7 @@ impl Session {
         if !self.resume.is_null() && welcome["resumed"] != true {
             return Err(format!(
                 "server {} lost the session of {}: {welcome}",
-                place.id, self.client_id
+                endpoint.id, self.client_id
             ));
         }
         self.resume = welcome["session"].clone();
@@ -212,7 +220,7 @@ impl Session {
 #[derive(Debug)]
 pub struct Roaming {
     session: Session,
-    places: Vec<Place>,
+    endpoints: Vec<ServerEndpoint>,
     at: usize,
     link: Option<Link>,
     notes: Notes,
@@ -220,21 +228,25 @@ pub struct Roaming {
 
 impl Roaming {
     /// Creates a client that tries the servers in order.
-    pub fn new(places: Vec<Place>, notes: Notes) -> Self {
-        Self { session: Session::default(), places, at: 0, link: None, notes }
+    pub fn new(endpoints: Vec<ServerEndpoint>, notes: Notes) -> Self {
+        Self { session: Session::default(), endpoints, at: 0, link: None, notes }
     }
 
     /// Drops the connection and selects the next server.
-    pub fn move_on(&mut self) {
+    pub fn switch_server(&mut self) {
         self.link = None;
-        self.at = (self.at + 1) % self.places.len();
+        self.at = (self.at + 1) % self.endpoints.len();
     }
 
     /// Sends a request, retrying until it gets a final reply.
     ///
     /// # Errors
     /// If the client's session was lost, which must not happen after a short disconnect.
-    pub async fn insist(&mut self, kind: &str, payload: &Value) -> Result<Value, String> {
+    pub async fn request_with_retries(
+        &mut self,
+        kind: &str,
+        payload: &Value,
+    ) -> Result<Value, String> {
         self.session.last_id += 1;
         self.repeat(self.session.last_id, kind, payload).await
     }
@@ -242,15 +254,15 @@ impl Roaming {
     /// Sends a request with the given id, retrying until it gets a final reply.
     ///
     /// # Errors
-    /// If the session was lost, as in [`Self::insist`].
+    /// If the session was lost, as in [`Self::request_with_retries`].
     pub async fn repeat(&mut self, id: u64, kind: &str, payload: &Value) -> Result<Value, String> {
         loop {
             match self.attempt(id, kind, payload).await? {
                 Ok(reply) => return Ok(reply),
-                Err(trouble) => {
-                    let server = self.places[self.at].id;
-                    self.notes.add(format_args!("{kind} {id} at server {server}: {trouble:?}"));
-                    self.move_on();
+                Err(reason) => {
+                    let server = self.endpoints[self.at].id;
+                    self.notes.add(format_args!("{kind} {id} at server {server}: {reason:?}"));
+                    self.switch_server();
                     // Avoid a busy loop while all servers are failing.
                     sleep(PAUSE).await;
                 }
@@ -263,15 +275,15 @@ impl Roaming {
         id: u64,
         kind: &str,
         payload: &Value,
-    ) -> Result<Result<Value, Trouble>, String> {
+    ) -> Result<Result<Value, FailoverReason>, String> {
         let link = match &mut self.link {
             Some(link) => link,
-            None => match self.session.connect(self.places[self.at]).await? {
+            None => match self.session.connect(self.endpoints[self.at]).await? {
                 Ok(link) => self.link.insert(link),
-                Err(trouble) => return Ok(Err(trouble)),
+                Err(reason) => return Ok(Err(reason)),
             },
         };
-        let reply = link.ask(id, kind, payload).await;
+        let reply = link.request(id, kind, payload).await;
         Ok(reply.and_then(|reply| refusal(&reply).map_or(Ok(reply), Err)))
     }
 }

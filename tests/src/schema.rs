@@ -14,7 +14,7 @@ pub fn check(message: &Value) {
         let kind = message["type"].as_str().unwrap_or_default();
         let schema =
             MESSAGES.get(kind).unwrap_or_else(|| panic!("there is no schema of {message}"));
-        judge(schema, message);
+        assert_valid(schema, message);
     }
 }
 
@@ -24,7 +24,7 @@ pub fn check_answer(name: &str, body: &Value) {
     let mut document = read(include_str!("../../docs/reference/schema/openapi.json"));
     close(&mut document);
     let name = format!("#/components/schemas/{name}");
-    judge(&compile(&json!({ "$ref": name, "components": document["components"] })), body);
+    assert_valid(&compile(&json!({ "$ref": name, "components": document["components"] })), body);
 }
 
 /// A validator for each message type.
@@ -66,7 +66,7 @@ fn compile(schema: &Value) -> Validator {
 }
 
 #[track_caller]
-fn judge(schema: &Validator, value: &Value) {
+fn assert_valid(schema: &Validator, value: &Value) {
     if let Err(why) = schema.validate(value) {
         panic!("not as described: {why}, at {} of {value}", why.instance_path());
     }

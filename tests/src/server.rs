@@ -17,8 +17,8 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::{PATIENCE, process, tokens, wire::eventually};
-use log::{ANEW, Log, follow_lines};
+use crate::{TEST_TIMEOUT, process, tokens, wire::eventually};
+use log::{Log, RESTART_MARKER, follow_lines};
 
 mod log;
 
@@ -27,7 +27,7 @@ mod log;
 pub struct Server {
     child: Child,
     /// Receives the server's standard output, whose first line announces its address.
-    said: mpsc::Receiver<String>,
+    stdout: mpsc::Receiver<String>,
     plan: Plan,
     log: Log,
 }
@@ -36,8 +36,8 @@ pub struct Server {
 #[derive(Debug)]
 struct Plan {
     binary: PathBuf,
-    place: Place,
-    keeps: Keeps,
+    endpoint: Endpoint,
+    storage: StorageMode,
     flags: Vec<String>,
     /// A wrapper command such as `strace`, which must exec the server so that the process id stays the same.
     wrapper: Vec<String>,
@@ -46,7 +46,7 @@ struct Plan {
 
 /// Where a server stores its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Keeps {
+pub enum StorageMode {
     Memory,
     /// In a temporary data directory that lives as long as the [`Server`].
     OnDisk,
@@ -56,14 +56,14 @@ pub enum Keeps {
 
 /// A server's id and listen address.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct Endpoint {
     id: u64,
     ip: Ipv4Addr,
     /// 0 until the server has picked a free port.
     port: u16,
 }
 
-impl Place {
+impl Endpoint {
     /// Server 1 on a free port of 127.0.0.1.
     const FREE: Self = Self { id: 1, ip: Ipv4Addr::LOCALHOST, port: 0 };
 }
@@ -76,50 +76,50 @@ impl Server {
 
     /// Starts a server with additional `rollcall serve` flags.
     pub fn with(flags: &[&str]) -> Self {
-        Self::launch(Place::FREE, new_directory(), flags)
+        Self::launch(Endpoint::FREE, new_directory(), flags)
     }
 
     /// Starts a server with long client timeouts. The clients in [`crate::wire`] answer pings only while a test
     /// awaits them, and a browser may be slow to start.
-    pub fn patient() -> Self {
-        Self::with(PATIENT)
+    pub fn with_long_timeouts() -> Self {
+        Self::with(LONG_TIMEOUT_FLAGS)
     }
 
     /// Starts a server with the given id.
     pub fn numbered(id: u64) -> Self {
-        Self::launch(Place { id, ..Place::FREE }, new_directory(), &[])
+        Self::launch(Endpoint { id, ..Endpoint::FREE }, new_directory(), &[])
     }
 
     /// Starts a server with a data directory, so that its state survives a restart.
     pub fn on_disk(flags: &[&str]) -> Self {
-        Self::keeping(Keeps::OnDisk, flags)
+        Self::with_storage(StorageMode::OnDisk, flags)
     }
 
     /// Starts a server with the given storage and additional flags.
-    pub fn keeping(keeps: Keeps, flags: &[&str]) -> Self {
-        let flags = [PATIENT, flags].concat();
-        let plan = Plan { keeps, ..Plan::new(Place::FREE, new_directory(), owned(&flags)) };
+    pub fn with_storage(storage: StorageMode, flags: &[&str]) -> Self {
+        let flags = [LONG_TIMEOUT_FLAGS, flags].concat();
+        let plan = Plan { storage, ..Plan::new(Endpoint::FREE, new_directory(), owned(&flags)) };
         Self::launch_plan(plan)
     }
 
     /// Starts a server that listens on all interfaces.
     pub fn on_all_interfaces(flags: &[&str]) -> Self {
-        let place = Place { ip: Ipv4Addr::UNSPECIFIED, ..Place::FREE };
-        Self::launch(place, new_directory(), flags)
+        let endpoint = Endpoint { ip: Ipv4Addr::UNSPECIFIED, ..Endpoint::FREE };
+        Self::launch(endpoint, new_directory(), flags)
     }
 
     /// Starts a server that advertises `url` to clients. It prints that URL instead of its port, so the port is
     /// chosen here.
     pub fn advertised(url: &str, flags: &[&str]) -> Self {
-        let place = Place { port: free_port(), ..Place::FREE };
-        Self::launch(place, new_directory(), &[&["--advertise", url], flags].concat())
+        let endpoint = Endpoint { port: free_port(), ..Endpoint::FREE };
+        Self::launch(endpoint, new_directory(), &[&["--advertise", url], flags].concat())
     }
 
     /// Starts a cluster member that advertises `url`. [`Self::listens`] waits for it to listen.
     pub fn begin_advertised(id: u64, url: &str, flags: Vec<String>) -> Self {
-        let place = Place { id, port: free_port(), ..Place::FREE };
+        let endpoint = Endpoint { id, port: free_port(), ..Endpoint::FREE };
         let flags = owned(&["--advertise", url]).into_iter().chain(flags).collect();
-        Self::spawn(Plan::new(place, new_directory(), flags))
+        Self::spawn(Plan::new(endpoint, new_directory(), flags))
     }
 
     /// Starts a server that requires one of the given (token, subject) pairs. Each may register and watch any name,
@@ -134,7 +134,7 @@ impl Server {
         for (name, text) in files.iter().chain(&[(CONFIG, config)]) {
             std::fs::write(directory.path().join(name), text).expect("the folder is writable");
         }
-        Self::launch(Place::FREE, directory, &[&["--config", CONFIG], flags].concat())
+        Self::launch(Endpoint::FREE, directory, &[&["--config", CONFIG], flags].concat())
     }
 
     /// Overwrites the configuration file or another file in its directory.
@@ -157,49 +157,49 @@ impl Server {
 
     /// Starts an in-memory cluster member on a free port. [`Self::listens`] waits for it to listen.
     pub fn begin(id: u64, flags: Vec<String>) -> Self {
-        Self::begin_keeping(id, Keeps::Memory, flags)
+        Self::begin_with_storage(id, StorageMode::Memory, flags)
     }
 
     /// Starts a cluster member with the given storage, without waiting for it to listen.
-    pub fn begin_keeping(id: u64, keeps: Keeps, flags: Vec<String>) -> Self {
-        Self::begin_at(id, 0, keeps, flags)
+    pub fn begin_with_storage(id: u64, storage: StorageMode, flags: Vec<String>) -> Self {
+        Self::begin_at(id, 0, storage, flags)
     }
 
     /// Starts a cluster member on `port`, without waiting for it to listen.
-    pub fn begin_at(id: u64, port: u16, keeps: Keeps, flags: Vec<String>) -> Self {
-        let place = Place { id, port, ..Place::FREE };
-        Self::spawn(Plan { keeps, ..Plan::new(place, new_directory(), flags) })
+    pub fn begin_at(id: u64, port: u16, storage: StorageMode, flags: Vec<String>) -> Self {
+        let endpoint = Endpoint { id, port, ..Endpoint::FREE };
+        Self::spawn(Plan { storage, ..Plan::new(endpoint, new_directory(), flags) })
     }
 
-    fn launch(place: Place, directory: TempDir, flags: &[&str]) -> Self {
-        Self::launch_plan(Plan::new(place, directory, owned(flags)))
+    fn launch(endpoint: Endpoint, directory: TempDir, flags: &[&str]) -> Self {
+        Self::launch_plan(Plan::new(endpoint, directory, owned(flags)))
     }
 
     fn launch_plan(plan: Plan) -> Self {
         let mut server = Self::spawn(plan);
-        let line = server.said.recv_timeout(PATIENCE).ok();
-        server.is_listening(line);
+        let line = server.stdout.recv_timeout(TEST_TIMEOUT).ok();
+        server.read_startup_line(line);
         server
     }
 
     fn spawn(plan: Plan) -> Self {
         let mut log = Log::default();
-        let (child, said) = spawn(&plan, &mut log);
-        Self { child, said, plan, log }
+        let (child, output) = spawn(&plan, &mut log);
+        Self { child, stdout: output, plan, log }
     }
 
     /// Kills the server and starts it again on the same port with the same flags.
     pub fn restart(&mut self) {
-        self.begin_again();
-        let line = self.said.recv_timeout(PATIENCE).ok();
-        self.is_listening(line);
+        self.begin_restart();
+        let line = self.stdout.recv_timeout(TEST_TIMEOUT).ok();
+        self.read_startup_line(line);
     }
 
     /// Kills and restarts the server. [`Self::listens`] waits for it to listen.
-    pub fn begin_again(&mut self) {
+    pub fn begin_restart(&mut self) {
         self.kill9();
-        self.log.begin_anew();
-        (self.child, self.said) = spawn(&self.plan, &mut self.log);
+        self.log.mark_restart();
+        (self.child, self.stdout) = spawn(&self.plan, &mut self.log);
     }
 
     /// Adds flags for later restarts.
@@ -208,7 +208,7 @@ impl Server {
     }
 
     /// Sets the binary for later restarts.
-    pub fn become_build(&mut self, binary: &Path) {
+    pub fn set_binary(&mut self, binary: &Path) {
         self.plan.binary = binary.to_owned();
     }
 
@@ -219,22 +219,22 @@ impl Server {
 
     /// Restarts the server, which must exit before it listens. Returns its exit code and log.
     pub async fn refuses_to_start(&mut self) -> (Option<i32>, String) {
-        self.begin_again();
+        self.begin_restart();
         let status = self.exited().await;
         self.log.finish();
-        let said = self.said.try_recv();
-        assert!(said.is_err(), "it said {said:?} and then ended:\n{}", self.last_log());
+        let output = self.stdout.try_recv();
+        assert!(output.is_err(), "it said {output:?} and then ended:\n{}", self.last_log());
         (status.code(), self.last_log())
     }
 
     /// Restarts the server and waits until it listens. If it exits instead, returns its exit code and log as the
     /// error.
     pub async fn starts_or_refuses(&mut self) -> Result<(), (Option<i32>, String)> {
-        self.begin_again();
-        let deadline = Instant::now() + PATIENCE;
+        self.begin_restart();
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
-            if let Ok(line) = self.said.try_recv() {
-                self.is_listening(Some(line));
+            if let Ok(line) = self.stdout.try_recv() {
+                self.read_startup_line(Some(line));
                 return Ok(());
             }
             if !self.is_running() {
@@ -254,9 +254,9 @@ impl Server {
 
     /// Waits asynchronously until the server listens.
     pub async fn listens(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let line = loop {
-            match self.said.try_recv() {
+            match self.stdout.try_recv() {
                 Ok(line) => break Some(line),
                 Err(mpsc::TryRecvError::Empty) if Instant::now() < deadline => {
                     tokio::time::sleep(Duration::from_millis(2)).await;
@@ -264,47 +264,47 @@ impl Server {
                 Err(_) => break None,
             }
         };
-        self.is_listening(line);
+        self.read_startup_line(line);
     }
 
     /// Validates the server's startup line, and takes the port from it if none was requested.
-    fn is_listening(&mut self, line: Option<String>) {
-        let said = line.as_deref().unwrap_or_default();
+    fn read_startup_line(&mut self, line: Option<String>) {
+        let output = line.as_deref().unwrap_or_default();
         // A gateway's node id is assigned by the log store and can differ on each start.
         if self.plan.is_gateway() {
-            self.plan.place.id = number_in(said);
+            self.plan.endpoint.id = number_in(output);
         }
         let id = self.id();
-        let own = said.starts_with(&format!("server {id} pid {} ", self.pid()));
-        let port = match self.plan.place.port {
-            0 => parse_line_of(id, said).map(|(_, port)| port),
+        let own = output.starts_with(&format!("server {id} pid {} ", self.pid()));
+        let port = match self.plan.endpoint.port {
+            0 => parse_line_of(id, output).map(|(_, port)| port),
             port => Some(port),
         };
         let (true, Some(port)) = (own, port) else {
             // Dropping the server prints its log.
             panic!("the server said {line:?} instead of where it listens");
         };
-        self.plan.place.port = port;
+        self.plan.endpoint.port = port;
     }
 
     /// The server's node id.
     pub fn id(&self) -> u64 {
-        self.plan.place.id
+        self.plan.endpoint.id
     }
 
     /// The WebSocket URL for clients.
     pub fn url(&self) -> String {
-        format!("ws://127.0.0.1:{}/ws", self.plan.place.port)
+        format!("ws://127.0.0.1:{}/ws", self.plan.endpoint.port)
     }
 
     /// The HTTP base URL, without a trailing slash.
     pub fn http(&self) -> String {
-        format!("http://127.0.0.1:{}", self.plan.place.port)
+        format!("http://127.0.0.1:{}", self.plan.endpoint.port)
     }
 
     /// The server's listen address.
     pub fn address(&self) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.plan.place.port).into()
+        (Ipv4Addr::LOCALHOST, self.plan.endpoint.port).into()
     }
 
     pub fn pid(&self) -> u32 {
@@ -340,7 +340,7 @@ impl Server {
 
     /// Waits for the process to exit.
     pub async fn exited(&mut self) -> ExitStatus {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             if let Some(status) = self.child.try_wait().expect("the child is ours to wait for") {
                 return status;
@@ -360,8 +360,8 @@ impl Server {
     }
 
     /// The CPU time that the server has used.
-    pub fn worked(&self) -> Duration {
-        process::worked(self.child.id())
+    pub fn cpu_time(&self) -> Duration {
+        process::cpu_time(self.child.id())
     }
 
     /// The last lines of the server's standard error.
@@ -370,7 +370,7 @@ impl Server {
     }
 
     /// Waits until the server's log contains `words`, and returns the log.
-    pub async fn says(&self, words: &str) -> String {
+    pub async fn wait_for_log(&self, words: &str) -> String {
         let has = |log: String| if log.contains(words) { Ok(log) } else { Err(log) };
         eventually(&format!("{words:?} in the log"), async || has(self.log())).await
     }
@@ -378,11 +378,11 @@ impl Server {
     /// The server's standard error since its last start.
     pub fn last_log(&self) -> String {
         let log = self.log.text();
-        log.rsplit(ANEW).next().unwrap_or_default().to_owned()
+        log.rsplit(RESTART_MARKER).next().unwrap_or_default().to_owned()
     }
 
     /// Waits for the server to exit by itself with status 1, and returns its log.
-    pub async fn gives_up(&mut self) -> String {
+    pub async fn wait_for_failure(&mut self) -> String {
         let status = self.exited().await;
         self.log.finish();
         let log = self.last_log();
@@ -396,17 +396,17 @@ impl Plan {
         self.flags.iter().any(|flag| flag.starts_with(LOG_FLAG)) || log_flag().is_some()
     }
 
-    fn new(place: Place, directory: TempDir, flags: Vec<String>) -> Self {
-        let (binary, keeps, wrapper) = (binary(), Keeps::Memory, Vec::new());
-        Self { binary, place, keeps, flags, wrapper, directory }
+    fn new(endpoint: Endpoint, directory: TempDir, flags: Vec<String>) -> Self {
+        let (binary, storage, wrapper) = (binary(), StorageMode::Memory, Vec::new());
+        Self { binary, endpoint, storage, flags, wrapper, directory }
     }
 
     fn data_dir(&self) -> Option<PathBuf> {
-        match &self.keeps {
-            Keeps::Memory if log_flag().is_none() => None,
+        match &self.storage {
+            StorageMode::Memory if log_flag().is_none() => None,
             // Gateways always get a data directory, where they remember their node id.
-            Keeps::Memory | Keeps::OnDisk => Some(self.directory.path().join("data")),
-            Keeps::In(folder) => Some(folder.clone()),
+            StorageMode::Memory | StorageMode::OnDisk => Some(self.directory.path().join("data")),
+            StorageMode::In(folder) => Some(folder.clone()),
         }
     }
 }
@@ -421,7 +421,7 @@ impl Drop for Server {
         self.log.finish();
         let log = self.log.text();
         if thread::panicking() {
-            let Place { id, port, .. } = self.plan.place;
+            let Endpoint { id, port, .. } = self.plan.endpoint;
             eprintln!("--- log of server {id} on port {port} ---\n{log}---");
         } else {
             // Catch panics in server threads that the test did not notice.
@@ -516,7 +516,7 @@ pub fn parse_line_of(id: u64, line: &str) -> Option<(u32, u16)> {
 
 /// Spawns the server, and returns the process and a channel of its standard output lines.
 fn spawn(plan: &Plan, log: &mut Log) -> (Child, mpsc::Receiver<String>) {
-    let Place { id, ip, port } = plan.place;
+    let Endpoint { id, ip, port } = plan.endpoint;
     let mut command = wrapped_command(&plan.binary, plan.directory.path(), &plan.wrapper);
     if plan.flags.iter().any(|flag| flag.starts_with(LOG_FLAG)) {
         command.arg("gateway");
@@ -543,21 +543,22 @@ fn spawn(plan: &Plan, log: &mut Log) -> (Child, mpsc::Receiver<String>) {
 }
 
 /// Parses the node id from a server's startup line.
-fn number_in(said: &str) -> u64 {
-    said.split(' ').nth(1).and_then(|number| number.parse().ok()).unwrap_or_default()
+fn number_in(output: &str) -> u64 {
+    output.split(' ').nth(1).and_then(|number| number.parse().ok()).unwrap_or_default()
 }
 
 /// The `--log` flag for a new, randomly named log, if `ROLLCALL_TEST_LOG` names a log store so that tests run on
 /// gateways.
 pub(crate) fn log_flag() -> Option<String> {
-    let keeper = std::env::var("ROLLCALL_TEST_LOG").ok()?;
+    let store = std::env::var("ROLLCALL_TEST_LOG").ok()?;
     let name = std::collections::hash_map::RandomState::new().build_hasher().finish();
-    Some(format!("{LOG_FLAG}{keeper}/{name:x}"))
+    Some(format!("{LOG_FLAG}{store}/{name:x}"))
 }
 
 const LOG_FLAG: &str = "--log=";
 
 /// The name of a test server's configuration file.
 pub const CONFIG: &str = "rollcall.toml";
-/// Flags that keep a server from disconnecting clients that are slow to answer pings. See [`Server::patient`].
-pub(crate) const PATIENT: &[&str] = &["--heartbeat-ms", "120000", "--first-message-ms", "120000"];
+/// Flags that keep a server from disconnecting clients that are slow to answer pings. See [`Server::with_long_timeouts`].
+pub(crate) const LONG_TIMEOUT_FLAGS: &[&str] =
+    &["--heartbeat-ms", "120000", "--first-message-ms", "120000"];

@@ -12,7 +12,7 @@ use std::{
 
 use rustix::process::Signal;
 
-use crate::{PATIENCE, server::send_signal};
+use crate::{TEST_TIMEOUT, server::send_signal};
 
 /// Injects system call failures into a running process until dropped.
 #[derive(Debug)]
@@ -35,8 +35,8 @@ impl Injection {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap_or_else(|error| panic!("strace does not start, is it installed? {error}"));
-        let said = lines_of(strace.stderr.take().expect("standard error is piped"));
-        let first = said.recv_timeout(PATIENCE).unwrap_or_default();
+        let lines = lines_of(strace.stderr.take().expect("standard error is piped"));
+        let first = lines.recv_timeout(TEST_TIMEOUT).unwrap_or_default();
         if !first.contains("attached") {
             let _ = strace.kill();
             let _ = strace.wait();

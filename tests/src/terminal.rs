@@ -27,7 +27,7 @@ pub struct Terminal {
     keys: File,
     /// The command's side of the pseudo-terminal, which holds the terminal settings.
     line: File,
-    shown: Arc<Mutex<String>>,
+    output: Arc<Mutex<String>>,
     _directory: TempDir,
 }
 
@@ -45,21 +45,21 @@ impl Terminal {
         command.args(arguments).env("TERM", "xterm");
         let child = command.stdin(side()).stdout(side()).stderr(side()).spawn();
         let keys = File::from(far);
-        let shown = Arc::new(Mutex::new(String::new()));
+        let output = Arc::new(Mutex::new(String::new()));
         thread::spawn({
-            let (mut screen, shown) =
-                (keys.try_clone().expect("a file can be cloned"), Arc::clone(&shown));
+            let (mut screen, output) =
+                (keys.try_clone().expect("a file can be cloned"), Arc::clone(&output));
             move || {
                 let mut chunk = [0; 4096];
                 // The read fails once the other side of the terminal is closed.
                 while let Ok(count @ 1..) = screen.read(&mut chunk) {
                     let text = String::from_utf8_lossy(&chunk[..count]);
-                    shown.lock().expect("nobody panics with it").push_str(&text);
+                    output.lock().expect("nobody panics with it").push_str(&text);
                 }
             }
         });
         let child = child.expect("the rollcall binary starts");
-        Self { child, keys, line, shown, _directory: directory }
+        Self { child, keys, line, output, _directory: directory }
     }
 
     /// Sends keystrokes to the command.
@@ -70,8 +70,8 @@ impl Terminal {
     /// Waits until the command's output contains `text`.
     pub async fn shows(&self, text: &str) {
         eventually(text, async || {
-            let shown = self.shown.lock().expect("nobody panics with it");
-            if shown.contains(text) { Ok(()) } else { Err(format!("{shown:?}")) }
+            let output = self.output.lock().expect("nobody panics with it");
+            if output.contains(text) { Ok(()) } else { Err(format!("{output:?}")) }
         })
         .await;
     }

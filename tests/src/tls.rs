@@ -102,7 +102,7 @@ async fn carry(acceptor: TlsAcceptor, stream: TcpStream, target: SocketAddr, aga
 pub async fn dial(address: SocketAddr, protocol: &[u8]) -> io::Result<TlsStream<TcpStream>> {
     let mut config = ClientConfig::builder()
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody))
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate))
         .with_no_client_auth();
     config.enable_sni = false;
     config.alpn_protocols = vec![protocol.to_vec()];
@@ -118,9 +118,9 @@ pub const CLIENTS: &[u8] = b"http/1.1";
 
 /// A verifier that accepts any certificate.
 #[derive(Debug)]
-struct Anybody;
+struct AcceptAnyCertificate;
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

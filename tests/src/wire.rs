@@ -21,7 +21,7 @@ use tokio_tungstenite::{
     tungstenite::{Message, client::IntoClientRequest, protocol::WebSocketConfig},
 };
 
-use crate::{MESSAGE_BYTES_MAX, PATIENCE, random_client_id, schema, server::Server};
+use crate::{MESSAGE_BYTES_MAX, TEST_TIMEOUT, random_client_id, schema, server::Server};
 
 /// One WebSocket connection to a server.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Client {
     last_id: u64,
     inbox: VecDeque<Value>,
     /// Requests that await a reply, by request id.
-    asked: BTreeMap<u64, Value>,
+    pending: BTreeMap<u64, Value>,
     closed: Option<Option<u16>>,
 }
 
@@ -84,8 +84,8 @@ impl Client {
         let config = WebSocketConfig::default().read_buffer_size(4096);
         let handshake = client_async_with_config(request, stream, Some(config));
         let (socket, _) = within("the upgrade", handshake).await.expect("the server upgrades");
-        let (server, inbox, asked) = ("server/1".to_owned(), VecDeque::new(), BTreeMap::new());
-        Self { socket, server, id: None, last_id: 0, inbox, asked, closed: None }
+        let (server, inbox, pending) = ("server/1".to_owned(), VecDeque::new(), BTreeMap::new());
+        Self { socket, server, id: None, last_id: 0, inbox, pending, closed: None }
     }
 
     /// The client id. Panics for an anonymous connection.
@@ -114,7 +114,7 @@ impl Client {
         if let Ok(message) = serde_json::from_str::<Value>(&text)
             && let Some(id) = message["id"].as_u64()
         {
-            self.asked.insert(id, message);
+            self.pending.insert(id, message);
         }
         self.send_message(Message::text(text)).await;
     }
@@ -176,7 +176,7 @@ impl Client {
     }
 
     async fn retry_as(&mut self, id: u64, kind: &str, payload: Value) -> Value {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             let reply = self.request_as(id, kind, payload.clone()).await;
             if reply["payload"]["retry"] != true || Instant::now() >= deadline {
@@ -195,9 +195,9 @@ impl Client {
 
     /// Sends a request that must fail with the error `code` and name `field` as the cause.
     pub async fn refused_field(&mut self, kind: &str, payload: Value, code: &str, field: &str) {
-        let shown = payload.to_string();
+        let payload_text = payload.to_string();
         let error = self.refused(kind, payload, code).await;
-        assert_eq!(error["field"], field, "{kind} {shown} was answered {error}");
+        assert_eq!(error["field"], field, "{kind} {payload_text} was answered {error}");
     }
 
     /// Registers a user's default device.
@@ -228,7 +228,7 @@ impl Client {
 
     /// Waits for the reply to a request. Returns `None` if the connection closes first.
     pub async fn reply_unless_closed(&mut self, id: u64) -> Option<Value> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             if let Some(at) = self.inbox.iter().position(|message| message["id"] == id) {
                 return self.inbox.remove(at);
@@ -303,7 +303,7 @@ impl Client {
 
     /// Waits until the server closes the connection, and returns the close code if it sent one.
     pub async fn close_code(&mut self) -> Option<u16> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while self.closed.is_none() {
             if let Some(message) = self.receive("the close", deadline).await {
                 self.inbox.push_back(message);
@@ -340,7 +340,7 @@ impl Client {
     }
 
     async fn find(&mut self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let mut seen = 0;
         loop {
             while seen < self.inbox.len() {
@@ -376,10 +376,10 @@ impl Client {
                 assert!(text.len() <= MESSAGE_BYTES_MAX, "a message of {} bytes", text.len());
                 let message = serde_json::from_str(&text).expect("the server sends JSON");
                 check_envelope(&message, &self.server);
-                let asked = message["id"].as_u64().and_then(|id| self.asked.remove(&id));
+                let pending = message["id"].as_u64().and_then(|id| self.pending.remove(&id));
                 // Validate only accepted requests, because tests send invalid ones on purpose.
-                if let Some(asked) = asked.filter(|_| message["type"] != "Error") {
-                    schema::check(&asked);
+                if let Some(pending) = pending.filter(|_| message["type"] != "Error") {
+                    schema::check(&pending);
                 }
                 Some(message)
             }
@@ -411,11 +411,11 @@ pub fn revision(payload: &Value) -> u64 {
     payload["revision"].as_u64().unwrap_or_else(|| panic!("no revision in {payload}"))
 }
 
-/// Awaits a future, and panics after [`PATIENCE`].
+/// Awaits a future, and panics after [`TEST_TIMEOUT`].
 pub async fn within<F: Future>(what: &str, due: F) -> F::Output {
-    match timeout(PATIENCE, due).await {
+    match timeout(TEST_TIMEOUT, due).await {
         Ok(output) => output,
-        Err(_) => panic!("{what} took more than {PATIENCE:?}"),
+        Err(_) => panic!("{what} took more than {TEST_TIMEOUT:?}"),
     }
 }
 
@@ -424,7 +424,7 @@ pub async fn eventually<T: Debug>(
     what: &str,
     mut check: impl AsyncFnMut() -> Result<T, String>,
 ) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         match check().await {
             Ok(value) => return value,
@@ -478,7 +478,7 @@ fn reply_type(request: &str) -> &'static str {
         "GetMessages" => "Messages",
         "GetRooms" => "Rooms",
         "DeleteMessage" => "Deleted",
-        _ => panic!("{request} is no request of the contract"),
+        _ => panic!("{request} is not a request of the protocol"),
     }
 }
 

@@ -18,8 +18,8 @@ use tokio::{
 };
 
 use crate::{
-    PATIENCE,
-    roaming::{Notes, Place, Roaming},
+    TEST_TIMEOUT,
+    roaming::{Notes, Roaming, ServerEndpoint},
 };
 use ledger::{Feed, Ledger, Verdict};
 use workers::Worker;
@@ -28,7 +28,7 @@ use workers::Worker;
 #[derive(Debug)]
 pub struct Witness {
     shared: Arc<Shared>,
-    places: Vec<Place>,
+    endpoints: Vec<ServerEndpoint>,
     writers: JoinSet<Result<Roaming, String>>,
     readers: JoinSet<Verdict>,
     /// The clients of finished writers, kept so that their sessions stay alive.
@@ -52,7 +52,7 @@ pub struct Counts {
     /// Number of changes and messages pushed, to all subscribers.
     pub pushes: u64,
     /// Number of resumes that returned a snapshot instead of the missed events.
-    pub pictures: u64,
+    pub snapshots: u64,
     /// The longest time between two acknowledgements to the same writer.
     pub longest_gap: Duration,
 }
@@ -64,7 +64,7 @@ struct Shared {
     progress: Mutex<Progress>,
     notes: Notes,
     /// Whether writers also send messages.
-    talks: bool,
+    sends_messages: bool,
 }
 
 #[derive(Debug, Default)]
@@ -78,7 +78,7 @@ struct Progress {
     reads: u64,
     refused: u64,
     pushes: u64,
-    pictures: u64,
+    snapshots: u64,
     /// When each writer last received an acknowledgement.
     written: BTreeMap<usize, Instant>,
     longest_gap: Duration,
@@ -97,44 +97,45 @@ enum Stage {
 
 impl Witness {
     /// Starts the workload and waits until it makes progress on every server.
-    pub async fn start(places: Vec<Place>) -> Self {
-        Self::begin(places, true).await
+    pub async fn start(endpoints: Vec<ServerEndpoint>) -> Self {
+        Self::begin(endpoints, true).await
     }
 
     /// Like [`Self::start`], for a cluster with servers too old to support messages.
-    pub async fn start_without_messages(places: Vec<Place>) -> Self {
-        Self::begin(places, false).await
+    pub async fn start_without_messages(endpoints: Vec<ServerEndpoint>) -> Self {
+        Self::begin(endpoints, false).await
     }
 
-    async fn begin(places: Vec<Place>, talks: bool) -> Self {
+    async fn begin(endpoints: Vec<ServerEndpoint>, sends_messages: bool) -> Self {
         let shared = Arc::new(Shared {
             ledger: Mutex::default(),
             progress: Mutex::default(),
             notes: Notes::new(),
-            talks,
+            sends_messages,
         });
         let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
         let mut followers = JoinSet::new();
         for number in 0..WRITERS {
-            writers.spawn(workers::write(Arc::clone(&shared), number, from(&places, number)));
+            writers.spawn(workers::write(Arc::clone(&shared), number, from(&endpoints, number)));
         }
-        for (number, place) in places.iter().enumerate() {
-            readers.spawn(workers::read(Arc::clone(&shared), *place));
-            followers.spawn(workers::follow(Arc::clone(&shared), number, from(&places, number)));
+        for (number, endpoint) in endpoints.iter().enumerate() {
+            readers.spawn(workers::read(Arc::clone(&shared), *endpoint));
+            followers.spawn(workers::follow(Arc::clone(&shared), number, from(&endpoints, number)));
         }
-        let mut witness = Self { shared, places, writers, readers, written: Vec::new(), followers };
-        let all: Vec<_> = witness.places.iter().map(|place| place.id).collect();
-        witness.goes_on(&all).await;
+        let mut witness =
+            Self { shared, endpoints, writers, readers, written: Vec::new(), followers };
+        let all: Vec<_> = witness.endpoints.iter().map(|endpoint| endpoint.id).collect();
+        witness.wait_for_progress(&all).await;
         witness
     }
 
     /// Waits for new progress: every writer completes a round, every subscriber receives an event, and each of
     /// `servers` answers a lookup.
-    pub async fn goes_on(&mut self, servers: &[u64]) {
+    pub async fn wait_for_progress(&mut self, servers: &[u64]) {
         let phase = self.begin_phase();
         let readers = servers.iter().map(|server| Worker::Reader(*server));
         let writers = (0..WRITERS).map(Worker::Writer);
-        let followers = (0..self.places.len()).map(Worker::Follower);
+        let followers = (0..self.endpoints.len()).map(Worker::Follower);
         let due: Vec<_> = writers.chain(readers).chain(followers).collect();
         self.wait_for("clients are served", |progress| {
             let served = |worker| progress.served.get(worker).is_some_and(|last| *last >= phase);
@@ -151,12 +152,12 @@ impl Witness {
             (ledger.writes(), ledger.messages(), ledger.numbers())
         };
         let progress = self.shared.progress();
-        let Progress { reads, refused, pushes, pictures, longest_gap, .. } = *progress;
-        Counts { writes, messages, numbers, reads, refused, pushes, pictures, longest_gap }
+        let Progress { reads, refused, pushes, snapshots, longest_gap, .. } = *progress;
+        Counts { writes, messages, numbers, reads, refused, pushes, snapshots, longest_gap }
     }
 
     /// Resets [`Counts::longest_gap`].
-    pub fn forget_gaps(&self) {
+    pub fn reset_longest_gap(&self) {
         let mut progress = self.shared.progress();
         progress.longest_gap = Duration::ZERO;
     }
@@ -164,7 +165,7 @@ impl Witness {
     /// Stops the workload, and checks that each of `servers` and each subscriber has every acknowledged write.
     pub async fn finish(mut self, servers: &[u64]) -> Counts {
         self.shared.progress().stage = Stage::Ending;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while !(self.writers.is_empty() && self.readers.is_empty()) {
             assert!(Instant::now() < deadline, "clients do not end\n{}", self.shared.notes.text());
             self.check();
@@ -174,21 +175,21 @@ impl Witness {
         self.shared.progress().stage = Stage::Draining(newest);
         while let Some(feed) = self.next_feed().await {
             let verdict = self.shared.ledger().compare(&feed);
-            self.judge(verdict);
+            self.expect_ok(verdict);
         }
-        for place in self.places.iter().filter(|place| servers.contains(&place.id)) {
-            let read = workers::read_once(&self.shared, *place).await;
-            self.judge(read);
+        for endpoint in self.endpoints.iter().filter(|endpoint| servers.contains(&endpoint.id)) {
+            let read = workers::read_once(&self.shared, *endpoint).await;
+            self.expect_ok(read);
         }
         self.counts()
     }
 
     async fn next_feed(&mut self) -> Option<Feed> {
-        let next = tokio::time::timeout(PATIENCE, self.followers.join_next()).await;
+        let next = tokio::time::timeout(TEST_TIMEOUT, self.followers.join_next()).await;
         let Ok(next) = next else {
             panic!("a subscriber does not end\n{}", self.shared.notes.text());
         };
-        Some(self.judge(next?.expect("it only ends by itself")))
+        Some(self.expect_ok(next?.expect("it only ends by itself")))
     }
 
     fn begin_phase(&self) -> u64 {
@@ -200,7 +201,7 @@ impl Witness {
     }
 
     async fn wait_for(&mut self, what: &str, holds: impl Fn(&Progress) -> Result<(), String>) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             self.check();
             let state = holds(&self.shared.progress());
@@ -214,21 +215,21 @@ impl Witness {
     /// Panics if a client has detected a violation.
     fn check(&mut self) {
         while let Some(ended) = self.writers.try_join_next() {
-            let client = self.judge(ended.expect("it only ends by itself"));
+            let client = self.expect_ok(ended.expect("it only ends by itself"));
             self.written.push(client);
         }
         while let Some(ended) = self.readers.try_join_next() {
-            self.judge(ended.expect("it only ends by itself"));
+            self.expect_ok(ended.expect("it only ends by itself"));
         }
         let working = self.shared.progress().stage == Stage::Working;
         while let Some(ended) = self.followers.try_join_next() {
-            self.judge(ended.expect("it only ends by itself"));
+            self.expect_ok(ended.expect("it only ends by itself"));
             assert!(!working, "a subscriber has ended");
         }
     }
 
     #[track_caller]
-    fn judge<T>(&self, verdict: Result<T, String>) -> T {
+    fn expect_ok<T>(&self, verdict: Result<T, String>) -> T {
         match verdict {
             Ok(value) => value,
             Err(fault) => panic!("{fault}\nlately:\n{}", self.shared.notes.text()),
@@ -268,11 +269,11 @@ impl Progress {
 }
 
 /// The servers, rotated to start at index `first`.
-fn from(places: &[Place], first: usize) -> Vec<Place> {
-    let mut places = places.to_vec();
-    let first = first % places.len();
-    places.rotate_left(first);
-    places
+fn from(endpoints: &[ServerEndpoint], first: usize) -> Vec<ServerEndpoint> {
+    let mut endpoints = endpoints.to_vec();
+    let first = first % endpoints.len();
+    endpoints.rotate_left(first);
+    endpoints
 }
 
 const WRITERS: usize = 3;

@@ -21,11 +21,11 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
         for server in ["redis-server", "nats-server"] {
             // A failed installation is not fatal: the benchmark reports missing products and measures the rest.
             tools::server(workspace, "the comparison", server)
-                .unwrap_or_else(|why| eprintln!("note: {why}"));
+                .unwrap_or_else(|error| eprintln!("note: {error}"));
         }
         match packages(workspace) {
-            Ok(folder) => program = program.env("BENCH_PACKAGES", folder.display().to_string()),
-            Err(why) => eprintln!("note: {why}"),
+            Ok(dir) => program = program.env("BENCH_PACKAGES", dir.display().to_string()),
+            Err(error) => eprintln!("note: {error}"),
         }
         let path = std::env::var("PATH").unwrap_or_default();
         program = program.env("PATH", format!("{path}:{}", tools::SERVERS));
@@ -36,12 +36,12 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
 /// Installs Socket.IO and its Redis adapter, and returns the `node_modules` directory.
 fn packages(workspace: &Workspace) -> Result<PathBuf> {
     tools::node(workspace)?;
-    let folder = workspace.root.join("target/tools/socket-io");
-    std::fs::create_dir_all(&folder)?;
+    let dir = workspace.root.join("target/tools/socket-io");
+    std::fs::create_dir_all(&dir)?;
     Task::words("npm install --no-package-lock --ignore-scripts --no-audit --no-fund --prefix .")
         .args(PACKAGES)
-        .run(&folder)?;
-    Ok(folder.join("node_modules"))
+        .run(&dir)?;
+    Ok(dir.join("node_modules"))
 }
 
 const PACKAGES: [&str; 3] = ["socket.io@4.8.4", "@socket.io/redis-adapter@8.3.0", "redis@4.7.1"];

@@ -29,7 +29,7 @@ pub(crate) fn run(workspace: &Workspace, mut args: Vec<String>) -> Result<ExitCo
         );
     }
     eprintln!("[3/3] starting the cluster");
-    become_program(&Task::new(binary.display().to_string()).arg("dev").args(args), workspace)
+    exec(&Task::new(binary.display().to_string()).arg("dev").args(args), workspace)
 }
 
 /// Builds the unoptimized `rollcall` binary.
@@ -46,7 +46,7 @@ pub(crate) fn build_release(workspace: &Workspace) -> Result {
 
 /// Replaces this process with the task, so that the task receives Ctrl-C directly and determines the exit status.
 #[cfg(unix)]
-pub(crate) fn become_program(task: &Task, workspace: &Workspace) -> Result<ExitCode> {
+pub(crate) fn exec(task: &Task, workspace: &Workspace) -> Result<ExitCode> {
     use std::os::unix::process::CommandExt as _;
     let error = task.command(&workspace.root).exec();
     Err(format!("could not start ({error}): {task}").into())
@@ -61,14 +61,13 @@ pub(crate) fn become_program(task: &Task, workspace: &Workspace) -> Result<ExitC
 pub(crate) fn build_earlier(workspace: &Workspace, commit: &str) -> Result<PathBuf> {
     let revision = format!("{commit}^{{commit}}");
     let revision = Task::words("git rev-parse --verify").arg(revision).output(&workspace.root)?;
-    let folder = workspace.target.join("before").join(revision.trim());
-    std::fs::create_dir_all(&folder)?;
-    let archive = folder.join("source.tar").display().to_string();
+    let dir = workspace.target.join("before").join(revision.trim());
+    std::fs::create_dir_all(&dir)?;
+    let archive = dir.join("source.tar").display().to_string();
     Task::words("git archive --output").args([&archive, revision.trim()]).run(&workspace.root)?;
-    Task::words("tar -xf").arg(archive).run(&folder)?;
-    Task::words("cargo build --locked --release --bin rollcall --target-dir target")
-        .run(&folder)?;
-    Ok(folder.join("target/release/rollcall"))
+    Task::words("tar -xf").arg(archive).run(&dir)?;
+    Task::words("cargo build --locked --release --bin rollcall --target-dir target").run(&dir)?;
+    Ok(dir.join("target/release/rollcall"))
 }
 
 /// The commit of the latest release.

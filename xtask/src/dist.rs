@@ -17,7 +17,7 @@ const TREE: &str = "rollcall";
 const PROGRAM_BYTES: u64 = 25_000_000;
 
 /// Repository files that are copied into the archive.
-const BESIDE: [&str; 6] = [
+const EXTRA_FILES: [&str; 6] = [
     "README.md",
     "CHANGELOG.md",
     "LICENSE-MIT",
@@ -34,7 +34,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     if dist.exists() {
         fs::remove_dir_all(&dist)?;
     }
-    fill(workspace, &dist.join(TREE))?;
+    write_tree(workspace, &dist.join(TREE))?;
     let name = format!("{TREE}-{}-{}-linux", env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
     Task::words("tar --sort=name --owner=0 --group=0 --numeric-owner --create --gzip --file")
         .args([format!("{name}.tar.gz"), format!("--transform=s/^{TREE}/{name}/"), TREE.to_owned()])
@@ -91,7 +91,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result {
 }
 
 /// Writes the archive's contents to `tree`. The Debian package also takes its man pages and completions from there.
-fn fill(workspace: &Workspace, tree: &Path) -> Result {
+fn write_tree(workspace: &Workspace, tree: &Path) -> Result {
     let (manual, completions) = (tree.join("man"), tree.join("completions"));
     fs::create_dir_all(&manual)?;
     fs::create_dir_all(&completions)?;
@@ -110,7 +110,7 @@ fn fill(workspace: &Workspace, tree: &Path) -> Result {
             .output(tree)?;
         fs::write(completions.join(file), script)?;
     }
-    for file in BESIDE {
+    for file in EXTRA_FILES {
         let name = Path::new(file).file_name().ok_or("a file has a name")?;
         fs::copy(workspace.root.join(file), tree.join(name)).map_err(|e| format!("{file}: {e}"))?;
     }

@@ -34,15 +34,15 @@ impl Fuzz {
         }
         let program = build(workspace)?;
         for name in wanted {
-            let folder = workspace.target.join("fuzz").join(name);
-            std::fs::create_dir_all(&folder)?;
-            let folder = folder.display().to_string();
-            seeds().args([name, &folder]).run(&workspace.root)?;
-            let found = format!("-artifact_prefix={folder}/broken-");
+            let dir = workspace.target.join("fuzz").join(name);
+            std::fs::create_dir_all(&dir)?;
+            let dir = dir.display().to_string();
+            seeds().args([name, &dir]).run(&workspace.root)?;
+            let artifacts = format!("-artifact_prefix={dir}/broken-");
             let time = format!("-max_total_time={}", self.seconds);
             Task::new(&program)
                 .env("TARGET", name)
-                .args([folder.as_str(), &found, &time, "-timeout=10", "-rss_limit_mb=1024"])
+                .args([dir.as_str(), &artifacts, &time, "-timeout=10", "-rss_limit_mb=1024"])
                 .run(&workspace.root)?;
         }
         Ok(ExitCode::SUCCESS)
@@ -61,12 +61,12 @@ fn build(workspace: &Workspace) -> Result<String> {
     )
     .args(["--target", host, "--target-dir"])
     .arg(target.display().to_string())
-    .env("RUSTFLAGS", COUNTERS)
+    .env("RUSTFLAGS", COVERAGE_FLAGS)
     .run(&workspace.root)?;
     Ok(target.join(host).join("search/search").display().to_string())
 }
 
 /// The compiler flags for libFuzzer's coverage instrumentation.
-const COUNTERS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
+const COVERAGE_FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares -Cdebug-assertions -Ccodegen-units=1 -Clto=off";

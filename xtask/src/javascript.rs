@@ -49,16 +49,16 @@ impl Runtime {
 
 /// Installs the tools in `xtask/package.json` from this machine's configured npm registry.
 pub(crate) fn install(workspace: &Workspace) -> Result {
-    let folder = folder(workspace);
-    fs::create_dir_all(&folder)?;
-    fs::write(folder.join("package.json"), include_str!("../package.json"))?;
+    let dir = install_dir(workspace);
+    fs::create_dir_all(&dir)?;
+    fs::write(dir.join("package.json"), include_str!("../package.json"))?;
     // The packages include their executables, so install scripts are not needed.
-    Task::words("npm install --no-package-lock --ignore-scripts --no-audit --no-fund").run(&folder)
+    Task::words("npm install --no-package-lock --ignore-scripts --no-audit --no-fund").run(&dir)
 }
 
 /// The path of a file in an installed package, such as `vite/bin/vite.js`.
 pub(crate) fn package(workspace: &Workspace, file: &str) -> PathBuf {
-    folder(workspace).join("node_modules").join(file)
+    install_dir(workspace).join("node_modules").join(file)
 }
 
 /// Two flags for [`NODE`]: the first disables its built-in WebSocket, as in older versions, and the second
@@ -70,6 +70,6 @@ pub(crate) fn without_websocket(workspace: &Workspace) -> [String; 2] {
     ["--no-experimental-websocket".to_owned(), format!("--import={script}")]
 }
 
-fn folder(workspace: &Workspace) -> PathBuf {
+fn install_dir(workspace: &Workspace) -> PathBuf {
     workspace.root.join("target/tools/javascript")
 }

@@ -79,14 +79,14 @@ fn is_source(file: &str) -> bool {
 
 /// tsc also reports errors in the files that a checked file imports. This drops those of exempt files.
 fn without_exempt(report: &str) -> String {
-    let mut is_kept = true;
-    let kept = report.split_inclusive('\n').filter(|line| {
+    let mut is_included = true;
+    let included = report.split_inclusive('\n').filter(|line| {
         if !line.starts_with(' ') {
-            is_kept = !line.split_once('(').is_some_and(|(file, _)| is_exempt(file));
+            is_included = !line.split_once('(').is_some_and(|(file, _)| is_exempt(file));
         }
-        is_kept
+        is_included
     });
-    kept.collect()
+    included.collect()
 }
 
 #[cfg(test)]
@@ -95,7 +95,10 @@ mod tests {
 
     #[test]
     fn only_type_errors_of_exempt_files_are_dropped() {
-        let kept = "web/new.js(1,2): error TS1\n  detail\nerror TS2: bad option\n";
-        assert_eq!(without_exempt(&format!("web/app.js(3,4): error TS3\n  detail\n{kept}")), kept);
+        let included = "web/new.js(1,2): error TS1\n  detail\nerror TS2: bad option\n";
+        assert_eq!(
+            without_exempt(&format!("web/app.js(3,4): error TS3\n  detail\n{included}")),
+            included
+        );
     }
 }

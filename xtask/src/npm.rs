@@ -18,9 +18,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
     add(workspace, &mut files, "LICENSE-MIT", "LICENSE-MIT")?;
     add(workspace, &mut files, "LICENSE-APACHE", "LICENSE-APACHE")?;
     files.insert("package.json", manifest().into_bytes());
-    let folder = folder(workspace);
-    web::write_folder(&folder, &files)?;
-    eprintln!("wrote the npm package; in an application: {INSTALL} {}", folder.display());
+    let dir = package_dir(workspace);
+    web::sync_dir(&dir, &files)?;
+    eprintln!("wrote the npm package; in an application: {INSTALL} {}", dir.display());
     Ok(())
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
 const INSTALL: &str = "npm install --install-links";
 
 /// The package's output directory. It ignores `CARGO_TARGET_DIR`, so that the documented path always holds.
-pub(crate) fn folder(workspace: &Workspace) -> PathBuf {
+pub(crate) fn package_dir(workspace: &Workspace) -> PathBuf {
     workspace.root.join("target/npm/rollcall-client")
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn folder(workspace: &Workspace) -> PathBuf {
 pub(crate) fn install(workspace: &Workspace, project: &Path) -> Result {
     Task::words(INSTALL)
         .args("--offline --no-save --no-package-lock --no-audit --no-fund".split(' '))
-        .arg(folder(workspace).display().to_string())
+        .arg(package_dir(workspace).display().to_string())
         .run(project)?;
     if project.join("node_modules/rollcall-client").is_symlink() {
         return Err(format!("`{INSTALL}` made a link").into());
@@ -111,10 +111,10 @@ mod tests {
         let text = manifest();
         let json: serde_json::Value = serde_json::from_str(&text).expect("package.json is JSON");
         assert_eq!(json["version"], env!("CARGO_PKG_VERSION"));
-        let place = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("no {needle}"));
-        assert!(place("\"types\": \"./") < place("\"browser\": \"./"));
-        assert!(place("\"browser\": \"./") < place("\"node\": \"./"));
-        assert!(place("\"node\": \"./") < place("\"default\": \"./"));
+        let position = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("no {needle}"));
+        assert!(position("\"types\": \"./") < position("\"browser\": \"./"));
+        assert!(position("\"browser\": \"./") < position("\"node\": \"./"));
+        assert!(position("\"node\": \"./") < position("\"default\": \"./"));
         let side_effects = json["sideEffects"].as_array().expect("a list");
         assert!(side_effects.contains(&json["exports"]["."]["node"]));
         assert!(side_effects.contains(&json["exports"]["."]["default"]));

@@ -19,11 +19,11 @@ const SOURCES: [&str; 7] =
     ["esbuild.js", "expose.js", "index.html", "main.js", "runtime.js", "work.js", "worker.js"];
 
 pub(crate) fn run(workspace: &Workspace) -> Result {
-    packs(workspace)?;
+    check_pack(workspace)?;
     let project = workspace.root.join("target/packaged");
     let mut files = sources(&workspace.root.join("client-wasm/packaged"))?;
     files.insert("runtimes.json", runtimes(workspace)?.to_string().into_bytes());
-    web::write_folder(&project, &files)?;
+    web::sync_dir(&project, &files)?;
     npm::install(workspace, &project)?;
     Task::new(javascript::NODE.program(workspace)?)
         .arg("esbuild.js")
@@ -33,11 +33,11 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
 }
 
 /// Checks that `npm pack` includes exactly the files in the package's directory.
-fn packs(workspace: &Workspace) -> Result {
-    let folder = npm::folder(workspace);
-    let said = Task::words("npm pack --dry-run --json --ignore-scripts").output(&folder)?;
-    let mut packed = packed(&said)?;
-    for entry in fs::read_dir(&folder)? {
+fn check_pack(workspace: &Workspace) -> Result {
+    let dir = npm::package_dir(workspace);
+    let output = Task::words("npm pack --dry-run --json --ignore-scripts").output(&dir)?;
+    let mut packed = packed(&output)?;
+    for entry in fs::read_dir(&dir)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if packed.remove(&name).is_none() {
             return Err(format!("npm leaves {name} out of the package").into());
@@ -50,9 +50,9 @@ fn packs(workspace: &Workspace) -> Result {
 }
 
 /// Parses and prints the file names and sizes in the JSON output of `npm pack`.
-fn packed(said: &str) -> Result<BTreeMap<String, u64>> {
-    let said: Value = serde_json::from_str(said)?;
-    let package = &said[0];
+fn packed(output: &str) -> Result<BTreeMap<String, u64>> {
+    let output: Value = serde_json::from_str(output)?;
+    let package = &output[0];
     let list = package["files"].as_array().ok_or("npm lists no files")?;
     eprintln!("npm package, bytes");
     let mut files = BTreeMap::new();
@@ -66,8 +66,8 @@ fn packed(said: &str) -> Result<BTreeMap<String, u64>> {
     Ok(files)
 }
 
-fn sources(folder: &Path) -> Result<Files> {
-    let mut files = web::read_all(folder, &SOURCES)?;
+fn sources(dir: &Path) -> Result<Files> {
+    let mut files = web::read_all(dir, &SOURCES)?;
     files.insert("package.json", MANIFEST.as_bytes().to_vec());
     Ok(files)
 }
@@ -118,15 +118,15 @@ mod tests {
 
     #[test]
     fn every_file_is_part_of_the_application() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../client-wasm/packaged");
-        let files = sources(&folder).expect("the files are there");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../client-wasm/packaged");
+        let files = sources(&dir).expect("the files are there");
         assert_eq!(files.len(), SOURCES.len() + 1);
     }
 
     #[test]
     fn npm_pack_output_is_parsed() {
-        let said = r#"[{"size": 2, "unpackedSize": 3, "files": [{"path": "a.js", "size": 3}]}]"#;
-        let files = packed(said).expect("it is what npm says");
+        let output = r#"[{"size": 2, "unpackedSize": 3, "files": [{"path": "a.js", "size": 3}]}]"#;
+        let files = packed(output).expect("it is what npm says");
         assert_eq!(files, BTreeMap::from([("a.js".to_owned(), 3)]));
         assert!(packed("[]").is_err());
     }

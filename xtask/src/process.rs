@@ -81,7 +81,8 @@ impl Task {
         let (status, last) = if io::stderr().is_terminal() && BACKGROUND.get().is_none() {
             (command.status(), String::new())
         } else {
-            watched(&mut command).map_or_else(|e| (Err(e), String::new()), |(s, l)| (Ok(s), l))
+            run_capturing(&mut command)
+                .map_or_else(|e| (Err(e), String::new()), |(s, l)| (Ok(s), l))
         };
         let status = status.map_err(|error| self.not_started(&error))?;
         if status.success() {
@@ -128,24 +129,24 @@ impl Task {
 
 /// The output to repeat when a command fails: the first panics, then the last lines.
 #[derive(Default)]
-struct Kept {
+struct Excerpt {
     panics: Vec<String>,
     /// The number of further lines to keep for the most recent panic.
-    belong: usize,
+    panic_lines_left: usize,
     last: VecDeque<String>,
 }
 
-impl Kept {
-    fn take(&mut self, line: String) {
+impl Excerpt {
+    fn push(&mut self, line: String) {
         if self.last.len() == LAST_LINES
             && let Some(line) = self.last.pop_front()
         {
             // Look for panics only in lines that leave the tail, so that none is printed twice.
             if line.contains(" panicked at ") {
-                self.belong = PANIC_LINES;
+                self.panic_lines_left = PANIC_LINES;
             }
-            if self.belong > 0 && self.panics.len() < LAST_LINES {
-                self.belong -= 1;
+            if self.panic_lines_left > 0 && self.panics.len() < LAST_LINES {
+                self.panic_lines_left -= 1;
                 self.panics.push(line);
             }
         }
@@ -158,9 +159,9 @@ impl Kept {
 }
 
 /// Runs a command to completion and forwards its output. Returns its status and the excerpt to repeat on failure.
-fn watched(command: &mut Command) -> io::Result<(ExitStatus, String)> {
+fn run_capturing(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-    let kept = Arc::<Mutex<Kept>>::default();
+    let excerpt = Arc::<Mutex<Excerpt>>::default();
     let pipes: [Option<Box<dyn Read + Send>>; 2] = [
         child.stdout.take().map(|pipe| Box::new(pipe) as _),
         child.stderr.take().map(|pipe| Box::new(pipe) as _),
@@ -168,9 +169,9 @@ fn watched(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     let is_quiet = BACKGROUND.get().is_some();
     let (done, all_read) = mpsc::channel();
     for pipe in pipes.into_iter().flatten() {
-        let (kept, done) = (Arc::clone(&kept), done.clone());
+        let (excerpt, done) = (Arc::clone(&excerpt), done.clone());
         std::thread::spawn(move || {
-            pass_on(pipe, &kept, is_quiet);
+            forward_output(pipe, &excerpt, is_quiet);
             // The receiver may have timed out.
             let _ = done.send(());
         });
@@ -178,14 +179,14 @@ fn watched(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     let status = child.wait()?;
     for _ in 0..2 {
         // Use a timeout, because a leftover child process of the command may keep the pipes open.
-        let _ = all_read.recv_timeout(REST);
+        let _ = all_read.recv_timeout(DRAIN_TIMEOUT);
     }
-    let kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok((status, kept.text()))
+    let excerpt = excerpt.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok((status, excerpt.text()))
 }
 
 /// Copies a pipe to standard error unless `is_quiet`, and records its lines for the failure excerpt.
-fn pass_on(pipe: impl Read, kept: &Mutex<Kept>, is_quiet: bool) {
+fn forward_output(pipe: impl Read, excerpt: &Mutex<Excerpt>, is_quiet: bool) {
     let mut pipe = BufReader::new(pipe);
     let mut line = Vec::new();
     while pipe.read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
@@ -193,8 +194,8 @@ fn pass_on(pipe: impl Read, kept: &Mutex<Kept>, is_quiet: bool) {
             // A closed standard error is no reason to stop reading.
             let _ = io::stderr().write_all(&line);
         }
-        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.take(String::from_utf8_lossy(&line).into_owned());
+        let mut excerpt = excerpt.lock().unwrap_or_else(PoisonError::into_inner);
+        excerpt.push(String::from_utf8_lossy(&line).into_owned());
         line.clear();
     }
 }
@@ -204,7 +205,7 @@ const LAST_LINES: usize = 60;
 /// The number of lines repeated for each panic.
 const PANIC_LINES: usize = 8;
 /// How long to wait for a command's remaining output after it exits.
-const REST: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Formats the task as a shell command to be run in the workspace root.
 impl fmt::Display for Task {
@@ -230,9 +231,8 @@ fn quoted(word: &str) -> String {
 /// Whether a program of that name is on the `PATH`.
 pub(crate) fn on_path(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| {
-        folder.join(program).is_file() || folder.join(format!("{program}.exe")).is_file()
-    })
+    std::env::split_paths(&path)
+        .any(|dir| dir.join(program).is_file() || dir.join(format!("{program}.exe")).is_file())
 }
 
 #[cfg(test)]
@@ -258,7 +258,7 @@ mod tests {
     fn the_last_lines_of_a_command_are_kept() {
         let script = "i=0; while [ $i -lt 100 ]; do echo line $i; i=$((i+1)); done; exit 3";
         let (status, last) =
-            watched(Command::new("sh").args(["-c", script])).expect("sh can be started");
+            run_capturing(Command::new("sh").args(["-c", script])).expect("sh can be started");
         assert_eq!(status.code(), Some(3));
         assert_eq!(last.lines().count(), LAST_LINES);
         assert!(last.starts_with("line 40\n") && last.ends_with("line 99\n"), "{last}");
@@ -266,11 +266,11 @@ mod tests {
 
     #[test]
     fn early_panics_are_kept_despite_later_output() {
-        let mut kept = Kept::default();
+        let mut excerpt = Excerpt::default();
         let followed = (0..100).map(|line| format!("line {line}\n"));
         let lines = ["running 2 tests\n", "thread 'a' panicked at src/a.rs:1:1:\n", "it is 2\n"];
-        lines.map(str::to_owned).into_iter().chain(followed).for_each(|line| kept.take(line));
-        let text = kept.text();
+        lines.map(str::to_owned).into_iter().chain(followed).for_each(|line| excerpt.push(line));
+        let text = excerpt.text();
         assert!(
             text.starts_with("thread 'a' panicked at src/a.rs:1:1:\nit is 2\nline 0\n"),
             "{text}"

@@ -8,15 +8,15 @@ use crate::tools;
 use crate::workspace::Workspace;
 
 pub(crate) fn run(workspace: &Workspace) -> Result {
-    let folder = workspace.root.join("client-python");
+    let dir = workspace.root.join("client-python");
     let python = tools::python(workspace)?;
     Task::new(&python)
         .args("-m unittest discover --start-directory tests".split(' '))
         .env("PYTHONPATH", "src")
-        .run(&folder)?;
+        .run(&dir)?;
     let wheels = workspace.root.join("target/python").display().to_string();
     Task::new(&python)
         .args("-m pip wheel --quiet --disable-pip-version-check --no-deps . --wheel-dir".split(' '))
         .arg(wheels)
-        .run(&folder)
+        .run(&dir)
 }

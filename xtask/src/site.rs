@@ -39,7 +39,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
         .run(&workspace.root)?;
     fs::rename(source.join("docs/book.toml"), source.join("book.toml"))?;
     let summary = fs::read_to_string(source.join("docs/SUMMARY.md"))?;
-    fs::write(source.join("SUMMARY.md"), from_above(&summary))?;
+    fs::write(source.join("SUMMARY.md"), rebase_links(&summary))?;
     fs::remove_file(source.join("docs/SUMMARY.md"))?;
     tools::build_book(workspace, &source, &site)?;
     check(&source, &site)?;
@@ -48,33 +48,33 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
 }
 
 /// Rewrites links that are relative to `docs` to be relative to the repository root.
-fn from_above(page: &str) -> String {
+fn rebase_links(page: &str) -> String {
     page.replace("](", "](docs/").replace("](docs/../", "](")
 }
 
 /// Fails with a list of all broken links and all pages missing from `docs/SUMMARY.md`.
 fn check(source: &Path, site: &Path) -> Result {
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for page in files(source, "md")? {
         let name = page.strip_prefix(source)?.with_extension("html");
         let Ok(html) = fs::read_to_string(site.join(&name)) else {
             if page != source.join("SUMMARY.md") {
                 let name = name.with_extension("md");
-                faults.push(format!("{} is not in docs/SUMMARY.md", name.display()));
+                errors.push(format!("{} is not in docs/SUMMARY.md", name.display()));
             }
             continue;
         };
         let page = site.join(&name);
         let text = html.split("<main>").nth(1).ok_or("mdBook's pages have a <main>")?;
         for link in links(text.split("</main>").next().unwrap_or_default()) {
-            if !leads_somewhere(&page, link) {
-                faults.push(format!("{} links to {link}, which is not there", name.display()));
+            if !link_resolves(&page, link) {
+                errors.push(format!("{} links to {link}, which is not there", name.display()));
             }
         }
     }
     // mdBook includes each image twice, inline and enlarged.
-    faults.dedup();
-    if faults.is_empty() { Ok(()) } else { Err(faults.join("\n").into()) }
+    errors.dedup();
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n").into()) }
 }
 
 /// The site-internal `href` and `src` targets in an HTML fragment.
@@ -83,17 +83,17 @@ fn links(html: &str) -> Vec<&str> {
     of(" href=\"").chain(of(" src=\"")).filter(|link| !link.contains(':')).collect()
 }
 
-fn leads_somewhere(page: &Path, link: &str) -> bool {
-    let (file, place) = link.split_once('#').unwrap_or((link, ""));
+fn link_resolves(page: &Path, link: &str) -> bool {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
-    let has = |place| fs::read_to_string(&target).is_ok_and(|html| html.contains(place));
-    target.is_file() && (place.is_empty() || has(&format!(" id=\"{place}\"")))
+    let has = |anchor| fs::read_to_string(&target).is_ok_and(|html| html.contains(anchor));
+    target.is_file() && (anchor.is_empty() || has(&format!(" id=\"{anchor}\"")))
 }
 
 /// Lists all files with this extension under a directory, recursively.
-fn files(folder: &Path, extension: &str) -> Result<Vec<PathBuf>> {
+fn files(dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
             found.extend(files(&path, extension)?);
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn summary_links_are_rebased_to_the_repository_root() {
-        assert_eq!(from_above("[a](b.md) [c](../d.md)"), "[a](docs/b.md) [c](d.md)");
+        assert_eq!(rebase_links("[a](b.md) [c](../d.md)"), "[a](docs/b.md) [c](d.md)");
     }
 
     #[test]

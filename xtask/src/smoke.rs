@@ -90,16 +90,16 @@ impl Page {
         stream.set_read_timeout(Some(HTTP_LIMIT))?;
         // With HTTP/1.0, the response is not chunked and ends when the connection closes.
         write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).map_err(|error| format!("GET {path}: {error}"))?;
-        Self::parse(&answer).ok_or_else(|| format!("GET {path}: no HTTP answer").into())
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).map_err(|error| format!("GET {path}: {error}"))?;
+        Self::parse(&response).ok_or_else(|| format!("GET {path}: no HTTP answer").into())
     }
 
-    fn parse(answer: &[u8]) -> Option<Self> {
-        let end = answer.windows(4).position(|window| window == b"\r\n\r\n")?;
-        let head = std::str::from_utf8(&answer[..end]).ok()?.to_ascii_lowercase();
+    fn parse(response: &[u8]) -> Option<Self> {
+        let end = response.windows(4).position(|window| window == b"\r\n\r\n")?;
+        let head = std::str::from_utf8(&response[..end]).ok()?.to_ascii_lowercase();
         let status = head.strip_prefix("http/1.")?.split(' ').nth(1)?.parse().ok()?;
-        Some(Self { status, head, body: answer[end + 4..].to_vec() })
+        Some(Self { status, head, body: response[end + 4..].to_vec() })
     }
 }
 

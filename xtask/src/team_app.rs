@@ -26,7 +26,7 @@ pub(crate) fn run(workspace: &Workspace, args: Vec<String>) -> Result<ExitCode> 
         .arg("target/team-app/run.py")
         .args(args)
         .env("ROLLCALL_BIN", workspace.binary("debug").display().to_string());
-    dev::become_program(&task, workspace)
+    dev::exec(&task, workspace)
 }
 
 /// Installs the application's dependencies and bundles its pages. Needs the npm package.

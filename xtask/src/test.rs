@@ -70,13 +70,15 @@ impl Test {
             );
         }
         // A step needs only earlier steps, so one pass from the end finds them all.
-        let mut kept: Vec<Step> = Vec::new();
+        let mut selected: Vec<Step> = Vec::new();
         for step in steps.into_iter().rev() {
-            if is_requested(&step) || kept.iter().any(|later| later.needs.contains(&&*step.name)) {
-                kept.insert(0, step);
+            if is_requested(&step)
+                || selected.iter().any(|later| later.needs.contains(&&*step.name))
+            {
+                selected.insert(0, step);
             }
         }
-        Ok(kept)
+        Ok(selected)
     }
 }
 

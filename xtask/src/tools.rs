@@ -51,10 +51,10 @@ const PYTHON_PACKAGES: [&str; 9] = [
     "kubernetes-validate==1.37.0",
 ];
 
-/// The free space in megabytes on the file system of `folder`, if `df` reports it.
-pub(crate) fn free_megabytes(folder: &Path) -> Option<u64> {
-    let folder = folder.ancestors().find(|folder| folder.is_dir())?;
-    let table = Task::words("df -Pm .").output(folder).ok()?;
+/// The free space in megabytes on the file system of `dir`, if `df` reports it.
+pub(crate) fn free_megabytes(dir: &Path) -> Option<u64> {
+    let dir = dir.ancestors().find(|dir| dir.is_dir())?;
+    let table = Task::words("df -Pm .").output(dir).ok()?;
     table.lines().nth(1)?.split_whitespace().nth(3)?.parse().ok()
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn rust_target(workspace: &Workspace, target: &str) -> Result {
         Task::words("rustc --print target-libdir --target")
             .arg(target)
             .output(root)
-            .is_ok_and(|folder| Path::new(folder.trim()).is_dir())
+            .is_ok_and(|dir| Path::new(dir.trim()).is_dir())
     };
     if has_target() {
         return Ok(());
@@ -93,35 +93,30 @@ pub(crate) fn rust_target(workspace: &Workspace, target: &str) -> Result {
 /// Ensures that Chromium and its WebDriver are on the `PATH`.
 pub(crate) fn chromium(workspace: &Workspace) -> Result {
     let programs = ["chromium", "chromedriver"];
-    on_path_or_installed(workspace, "the browser tests", &programs, "chromium chromium-driver")
+    ensure_on_path(workspace, "the browser tests", &programs, "chromium chromium-driver")
 }
 
 /// Ensures that a C compiler and `make`, which build the server's allocator, are on the `PATH`.
 pub(crate) fn make(workspace: &Workspace) -> Result {
-    on_path_or_installed(
-        workspace,
-        "the build of the server",
-        &["cc", "make"],
-        "gcc libc6-dev make",
-    )
+    ensure_on_path(workspace, "the build of the server", &["cc", "make"], "gcc libc6-dev make")
 }
 
 /// Ensures that the tools for injecting disk faults are on the `PATH`.
 pub(crate) fn strace(workspace: &Workspace) -> Result {
     let programs = ["strace", "unshare", "mount"];
-    on_path_or_installed(workspace, "the durability test", &programs, "strace util-linux mount")
+    ensure_on_path(workspace, "the durability test", &programs, "strace util-linux mount")
 }
 
 /// Ensures that Node.js and npm are on the `PATH`.
 pub(crate) fn node(workspace: &Workspace) -> Result {
     // If Node.js did not come from Debian, Debian's npm package brings in a second copy.
     let packages = if on_path("node") { "npm" } else { "nodejs npm" };
-    on_path_or_installed(workspace, "the check of the types", &["node", "npm"], packages)
+    ensure_on_path(workspace, "the check of the types", &["node", "npm"], packages)
 }
 
 /// Ensures that `systemd-analyze`, which validates unit files, is installed.
 pub(crate) fn systemd(workspace: &Workspace) -> Result {
-    on_path_or_installed(workspace, "the check of the package", &["systemd-analyze"], "systemd")
+    ensure_on_path(workspace, "the check of the package", &["systemd-analyze"], "systemd")
 }
 
 /// Ensures that etcd is installed.
@@ -131,21 +126,21 @@ pub(crate) fn etcd(workspace: &Workspace) -> Result {
 
 /// Ensures that PostgreSQL is installed in Debian's location.
 pub(crate) fn postgresql(workspace: &Workspace) -> Result {
-    let is_there = || {
+    let is_installed = || {
         let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         versions.into_iter().any(|version| version.path().join("bin/initdb").is_file())
     };
-    if is_there() {
+    if is_installed() {
         return Ok(());
     }
-    let by_hand = "the test of the log in PostgreSQL needs its programs in /usr/lib/postgresql";
-    there_or_installed(workspace, by_hand, is_there, "postgresql")?;
-    not_started(workspace, "postgresql");
+    let requirement = "the test of the log in PostgreSQL needs its programs in /usr/lib/postgresql";
+    ensure_installed(workspace, requirement, is_installed, "postgresql")?;
+    disable_service(workspace, "postgresql");
     Ok(())
 }
 
 pub(crate) fn curl(workspace: &Workspace) -> Result {
-    on_path_or_installed(workspace, "the samples test", &["curl"], "curl")
+    ensure_on_path(workspace, "the samples test", &["curl"], "curl")
 }
 
 pub(crate) fn nginx(workspace: &Workspace) -> Result {
@@ -154,7 +149,7 @@ pub(crate) fn nginx(workspace: &Workspace) -> Result {
 
 /// Installs PgBouncer, and OpenSSL for database certificates.
 pub(crate) fn pgbouncer(workspace: &Workspace) -> Result {
-    on_path_or_installed(workspace, "the database test", &["openssl"], "openssl")?;
+    ensure_on_path(workspace, "the database test", &["openssl"], "openssl")?;
     server(workspace, "the database test", "pgbouncer")
 }
 
@@ -163,20 +158,20 @@ pub(crate) fn prometheus(workspace: &Workspace) -> Result {
     server(workspace, "the test of the alerts", "prometheus")
 }
 
-/// Ensures that another product's server is installed. `who` names what needs it, for the error message.
-pub(crate) fn server(workspace: &Workspace, who: &str, program: &str) -> Result {
-    let is_there = || on_path(program) || Path::new(SERVERS).join(program).is_file();
-    if is_there() {
+/// Ensures that another product's server is installed. `needed_by` names what needs it, for the error message.
+pub(crate) fn server(workspace: &Workspace, needed_by: &str, program: &str) -> Result {
+    let is_installed = || on_path(program) || Path::new(SERVERS).join(program).is_file();
+    if is_installed() {
         return Ok(());
     }
     let package = if program == "etcd" { "etcd-server" } else { program };
-    let installed = on_path_or_installed(workspace, who, &[program], package);
-    not_started(workspace, program);
-    if is_there() { Ok(()) } else { installed }
+    let installed = ensure_on_path(workspace, needed_by, &[program], package);
+    disable_service(workspace, program);
+    if is_installed() { Ok(()) } else { installed }
 }
 
 /// Stops and disables a service, because Debian starts services when it installs them.
-fn not_started(workspace: &Workspace, service: &str) {
+fn disable_service(workspace: &Workspace, service: &str) {
     if let Some(root) = root_prefix(&workspace.root) {
         let stop = format!("{root} systemctl disable --now {service}");
         Task::words(&stop).succeeds(&workspace.root);
@@ -200,18 +195,18 @@ pub(crate) fn schemathesis(workspace: &Workspace) -> Result {
 /// Creates `target/tools/NAME` with these packages, and returns its interpreter.
 pub(crate) fn virtualenv(workspace: &Workspace, name: &str, packages: &[&str]) -> Result<String> {
     let root = &workspace.root;
-    let folder = root.join("target/tools").join(name);
-    let python = folder.join("bin/python").display().to_string();
-    let (list, wanted) = (folder.join("packages.txt"), packages.join("\n"));
-    let is_there = std::fs::read_to_string(&list).is_ok_and(|found| found == wanted);
-    if is_there && Task::words(&format!("{python} --version")).succeeds(root) {
+    let dir = root.join("target/tools").join(name);
+    let python = dir.join("bin/python").display().to_string();
+    let (list, wanted) = (dir.join("packages.txt"), packages.join("\n"));
+    let is_installed = std::fs::read_to_string(&list).is_ok_and(|found| found == wanted);
+    if is_installed && Task::words(&format!("{python} --version")).succeeds(root) {
         return Ok(python);
     }
     // Debian ships `venv` without `ensurepip`, which it needs to install packages.
     let can_make = || Task::words("python3 -c").arg("import ensurepip, venv").succeeds(root);
-    let by_hand = "the tests need `python3` with the module `venv`";
-    there_or_installed(workspace, by_hand, can_make, "python3 python3-venv")?;
-    Task::words("python3 -m venv --clear").arg(folder.display().to_string()).run(root)?;
+    let requirement = "the tests need `python3` with the module `venv`";
+    ensure_installed(workspace, requirement, can_make, "python3 python3-venv")?;
+    Task::words("python3 -m venv --clear").arg(dir.display().to_string()).run(root)?;
     Task::new(&python)
         .args("-m pip install --quiet --no-compile --disable-pip-version-check".split(' '))
         .args(packages.iter().copied())
@@ -220,37 +215,39 @@ pub(crate) fn virtualenv(workspace: &Workspace, name: &str, packages: &[&str]) -
     Ok(python)
 }
 
-/// Ensures that `programs` are on the `PATH`, installing Debian `packages` if not. `who` names what needs them, for
+/// Ensures that `programs` are on the `PATH`, installing Debian `packages` if not. `needed_by` names what needs them, for
 /// the error message.
-fn on_path_or_installed(
+fn ensure_on_path(
     workspace: &Workspace,
-    who: &str,
+    needed_by: &str,
     programs: &[&str],
     packages: &str,
 ) -> Result {
-    let are_there = || programs.iter().all(|program| on_path(program));
-    let by_hand = format!("{who} needs `{}` on the PATH", programs.join("` and `"));
-    there_or_installed(workspace, &by_hand, are_there, packages)
+    let are_installed = || programs.iter().all(|program| on_path(program));
+    let requirement = format!("{needed_by} needs `{}` on the PATH", programs.join("` and `"));
+    ensure_installed(workspace, &requirement, are_installed, packages)
 }
 
-/// Installs Debian packages unless `are_there` returns true. `by_hand` describes the requirement in error messages.
-fn there_or_installed(
+/// Installs Debian packages unless `are_installed` returns true. `requirement` describes the requirement in error messages.
+fn ensure_installed(
     workspace: &Workspace,
-    by_hand: &str,
-    are_there: impl Fn() -> bool,
+    requirement: &str,
+    are_installed: impl Fn() -> bool,
     packages: &str,
 ) -> Result {
     let root = &workspace.root;
-    if are_there() {
+    if are_installed() {
         return Ok(());
     }
     if !on_path("apt-get") {
-        return Err(format!("{by_hand}; there is no apt-get here, so install them by hand").into());
+        return Err(
+            format!("{requirement}; there is no apt-get here, so install them by hand").into()
+        );
     }
     let install = format!("apt-get install --yes --no-install-recommends {packages}");
     let Some(prefix) = root_prefix(root) else {
         return Err(format!(
-            "{by_hand}; neither root nor `sudo -n` works here, so run: \
+            "{requirement}; neither root nor `sudo -n` works here, so run: \
              sudo apt-get update && sudo {install}"
         )
         .into());
@@ -260,10 +257,10 @@ fn there_or_installed(
         APT_IS_UPDATED.store(true, Ordering::Relaxed);
     }
     Task::words(&format!("{prefix} env DEBIAN_FRONTEND=noninteractive {install}")).run(root)?;
-    if are_there() {
+    if are_installed() {
         Ok(())
     } else {
-        Err(format!("{by_hand}; apt-get installed its packages without bringing them").into())
+        Err(format!("{requirement}; apt-get installed its packages without bringing them").into())
     }
 }
 
@@ -302,12 +299,12 @@ pub(crate) fn build_book(workspace: &Workspace, source: &Path, site: &Path) -> R
         .run(&workspace.root)
 }
 
-/// Writes a Debian package of the existing release build to `folder`.
-pub(crate) fn package_for_debian(workspace: &Workspace, folder: &Path) -> Result {
+/// Writes a Debian package of the existing release build to `dir`.
+pub(crate) fn package_for_debian(workspace: &Workspace, dir: &Path) -> Result {
     CARGO_DEB
         .task(workspace)?
         .args("--quiet --no-build --strip --locked --package rollcall-cli --output".split(' '))
-        .arg(folder.display().to_string())
+        .arg(dir.display().to_string())
         .run(&workspace.root)
 }
 

@@ -17,19 +17,19 @@ const SOURCES: [&str; 4] = ["exact.ts", "refused.ts", "surface.ts", "tsconfig.js
 
 /// Compiler flags for the two environments to check: Node.js module resolution without DOM types, and bundler
 /// resolution with them.
-const WAYS: [&[&str]; 2] = [
+const ENVIRONMENTS: [&[&str]; 2] = [
     &["--module", "nodenext", "--moduleResolution", "nodenext"],
     &["--module", "esnext", "--moduleResolution", "bundler", "--lib", "es2022,dom,dom.iterable"],
 ];
 
 pub(crate) fn run(workspace: &Workspace) -> Result {
     let project = workspace.root.join("target/types");
-    lay_out(workspace, &project)?;
+    create_project(workspace, &project)?;
     let compiler = javascript::package(workspace, "typescript/bin/tsc").display().to_string();
-    for way in WAYS {
+    for environment in ENVIRONMENTS {
         Task::new("node")
             .args([compiler.as_str(), "--project", ".", "--pretty", "false"])
-            .args(way.iter().copied())
+            .args(environment.iter().copied())
             .run(&project)
             .map_err(|error| format!("{error}\n   the programs are in client-wasm/types"))?;
     }
@@ -38,17 +38,19 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
 
 /// Runs a Node.js script that imports the package by name and calls it, and checks the output.
 fn import(project: &Path) -> Result {
-    let said = Task::words("node --input-type=module --eval").arg(IMPORT).output(project)?;
-    match IMPORTED.iter().find(|part| !said.contains(*part)) {
+    let output = Task::words("node --input-type=module --eval").arg(IMPORT).output(project)?;
+    match EXPECTED_OUTPUT.iter().find(|part| !output.contains(*part)) {
         None => Ok(()),
-        Some(part) => Err(format!("the package under Node.js says {said:?}, not {part:?}").into()),
+        Some(part) => {
+            Err(format!("the package under Node.js says {output:?}, not {part:?}").into())
+        }
     }
 }
 
 /// Creates a test application in `project` and installs the package into it.
-fn lay_out(workspace: &Workspace, project: &Path) -> Result {
-    web::write_folder(project, &sources(&workspace.root.join("client-wasm/types"))?)?;
-    let readme = fs::read_to_string(npm::folder(workspace).join("README.md"))?;
+fn create_project(workspace: &Workspace, project: &Path) -> Result {
+    web::sync_dir(project, &sources(&workspace.root.join("client-wasm/types"))?)?;
+    let readme = fs::read_to_string(npm::package_dir(workspace).join("README.md"))?;
     fs::write(project.join("readme.ts"), example(&readme)?)?;
     npm::install(workspace, project)
 }
@@ -62,12 +64,9 @@ fn example(readme: &str) -> Result<String> {
     ))
 }
 
-fn sources(folder: &Path) -> Result<Files> {
-    let mut files = web::read_all(folder, &SOURCES)?;
-    files.insert(
-        "messages.d.ts",
-        fs::read(folder.join("../../docs/reference/schema/rollcall.d.ts"))?,
-    );
+fn sources(dir: &Path) -> Result<Files> {
+    let mut files = web::read_all(dir, &SOURCES)?;
+    files.insert("messages.d.ts", fs::read(dir.join("../../docs/reference/schema/rollcall.d.ts"))?);
     files.insert("package.json", MANIFEST.as_bytes().to_vec());
     Ok(files)
 }
@@ -82,7 +81,7 @@ const IMPORT: &str = "import { Rollcall } from 'rollcall-client'; \
     try { await Rollcall.connect({ servers: ['ws://127.0.0.1:1'] }) } catch {}";
 
 /// The expected output of the import script: the error, and the panic message on the console.
-const IMPORTED: [&str; 2] = [
+const EXPECTED_OUTPUT: [&str; 2] = [
     "invalid_argument servers\n",
     ":\na promise calls its executor before its constructor returns\n",
 ];
@@ -96,8 +95,8 @@ mod tests {
 
     #[test]
     fn every_program_is_compiled() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../client-wasm/types");
-        let files = sources(&folder).expect("the programs are there");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../client-wasm/types");
+        let files = sources(&dir).expect("the programs are there");
         let text = |name: &str| String::from_utf8(files[name].clone()).expect("it is text");
         let settings: serde_json::Value =
             serde_json::from_str(&text("tsconfig.json")).expect("the settings are JSON");

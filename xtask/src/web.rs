@@ -37,20 +37,20 @@ fn loaded() -> impl Iterator<Item = &'static str> {
 pub(crate) type Files = BTreeMap<&'static str, Vec<u8>>;
 
 /// Reads the named files from a directory, and fails if it contains any others.
-pub(crate) fn read_all(folder: &Path, names: &[&'static str]) -> Result<Files> {
+pub(crate) fn read_all(dir: &Path, names: &[&'static str]) -> Result<Files> {
     let mut files = Files::new();
     for name in names {
-        files.insert(name, fs::read(folder.join(name)).map_err(|e| format!("{name}: {e}"))?);
+        files.insert(name, fs::read(dir.join(name)).map_err(|e| format!("{name}: {e}"))?);
     }
-    let listed = fs::read_dir(folder)?.count();
+    let listed = fs::read_dir(dir)?.count();
     if listed != names.len() {
-        return Err(format!("{} has {listed} files; {names:?} lacks some", folder.display()).into());
+        return Err(format!("{} has {listed} files; {names:?} lacks some", dir.display()).into());
     }
     Ok(files)
 }
 
 pub(crate) fn run(workspace: &Workspace) -> Result {
-    write_folder(&workspace.client(), &build(workspace)?)?;
+    sync_dir(&workspace.client(), &build(workspace)?)?;
     eprintln!("wrote the browser client to {}", workspace.client().display());
     Ok(())
 }
@@ -58,7 +58,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result {
 /// Enforces the size limit. It is a separate step because the size depends on the compiler version,
 /// which must not stop a user's build.
 pub(crate) fn check_size(workspace: &Workspace) -> Result {
-    weigh(&build(workspace)?)
+    check_gzip_size(&build(workspace)?)
 }
 
 /// Builds the browser client and returns the files that the server serves under `/client/`.
@@ -151,11 +151,11 @@ fn short_import(name: &str) -> Option<String> {
     (hash.len() == 16).then(|| format!("_{}", &hash[11..]))
 }
 
-/// Makes `folder` contain exactly `files`. Unchanged files keep their modification time, so that they trigger no
+/// Makes `dir` contain exactly `files`. Unchanged files keep their modification time, so that they trigger no
 /// rebuild.
-pub(crate) fn write_folder(folder: &Path, files: &Files) -> Result {
-    fs::create_dir_all(folder)?;
-    for entry in fs::read_dir(folder)? {
+pub(crate) fn sync_dir(dir: &Path, files: &Files) -> Result {
+    fs::create_dir_all(dir)?;
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let wanted = entry.file_name().to_str().is_some_and(|name| files.contains_key(name));
         if entry.file_type()?.is_dir() {
@@ -165,7 +165,7 @@ pub(crate) fn write_folder(folder: &Path, files: &Files) -> Result {
         }
     }
     for (name, content) in files {
-        let path = folder.join(name);
+        let path = dir.join(name);
         if fs::read(&path).ok().as_ref() != Some(content) {
             fs::write(path, content)?;
         }
@@ -174,18 +174,20 @@ pub(crate) fn write_folder(folder: &Path, files: &Files) -> Result {
 }
 
 /// Prints the files' raw and gzipped sizes, and fails if the total exceeds the limit.
-fn weigh(files: &Files) -> Result {
-    let mut sum = (0, 0);
+fn check_gzip_size(files: &Files) -> Result {
+    let mut totals = (0, 0);
     eprintln!("{:<24}{:>10}{:>10}", "browser client, bytes", "raw", "gzip");
     for name in loaded() {
         let content = files.get(name).ok_or_else(|| format!("{name} was not built"))?;
         let packed = gzip_size(content)?;
         eprintln!("  {name:<22}{:>10}{packed:>10}", content.len());
-        sum = (sum.0 + content.len(), sum.1 + packed);
+        totals = (totals.0 + content.len(), totals.1 + packed);
     }
-    eprintln!("  {:<22}{:>10}{:>10}  (limit {GZIP_LIMIT})", "together", sum.0, sum.1);
-    if sum.1 > GZIP_LIMIT {
-        return Err(format!("the browser client is {} bytes too large", sum.1 - GZIP_LIMIT).into());
+    eprintln!("  {:<22}{:>10}{:>10}  (limit {GZIP_LIMIT})", "together", totals.0, totals.1);
+    if totals.1 > GZIP_LIMIT {
+        return Err(
+            format!("the browser client is {} bytes too large", totals.1 - GZIP_LIMIT).into()
+        );
     }
     Ok(())
 }
@@ -203,24 +205,24 @@ mod tests {
 
     #[test]
     fn sync_removes_stale_files_and_leaves_unchanged_ones() {
-        let folder = std::env::temp_dir().join(format!("xtask-web-{}", std::process::id()));
-        fs::create_dir_all(folder.join("stale")).expect("temporary folder is writable");
-        fs::write(folder.join("stale.js"), "old").expect("temporary folder is writable");
+        let dir = std::env::temp_dir().join(format!("xtask-web-{}", std::process::id()));
+        fs::create_dir_all(dir.join("stale")).expect("temporary folder is writable");
+        fs::write(dir.join("stale.js"), "old").expect("temporary folder is writable");
         let files = Files::from([("a.js", b"one".to_vec()), ("b.js", b"two".to_vec())]);
-        write_folder(&folder, &files).expect("temporary folder is writable");
+        sync_dir(&dir, &files).expect("temporary folder is writable");
         let time = |name: &str| {
-            fs::metadata(folder.join(name)).and_then(|data| data.modified()).expect("was written")
+            fs::metadata(dir.join(name)).and_then(|data| data.modified()).expect("was written")
         };
         let before = time("a.js");
-        write_folder(&folder, &files).expect("temporary folder is writable");
+        sync_dir(&dir, &files).expect("temporary folder is writable");
         assert_eq!(time("a.js"), before, "an unchanged file was written again");
-        let mut names: Vec<_> = fs::read_dir(&folder)
+        let mut names: Vec<_> = fs::read_dir(&dir)
             .expect("folder exists")
             .map(|entry| entry.expect("folder is readable").file_name())
             .collect();
         names.sort();
         assert_eq!(names, ["a.js", "b.js"]);
-        fs::remove_dir_all(&folder).expect("ours to remove");
+        fs::remove_dir_all(&dir).expect("ours to remove");
     }
 
     #[test]
@@ -239,10 +241,10 @@ mod tests {
             })
             .collect();
         let mut files: Files = loaded().map(|name| (name, b"small".to_vec())).collect();
-        weigh(&files).expect("small files are light");
+        check_gzip_size(&files).expect("small files are light");
         files.insert("rollcall_bg.wasm", noise);
-        assert!(weigh(&files).is_err());
+        assert!(check_gzip_size(&files).is_err());
         files.remove("rollcall_bg.wasm");
-        assert!(weigh(&files).is_err(), "a missing file must not count as light");
+        assert!(check_gzip_size(&files).is_err(), "a missing file must not count as light");
     }
 }

@@ -49,7 +49,9 @@ fn integration_tests(metadata: &Value) -> Vec<String> {
     let mut names: Vec<String> = list(&metadata["packages"])
         .iter()
         .filter(|package| {
-            package["name"] != "xtask" && package["name"] != "rollcall-bench" && !searches(package)
+            package["name"] != "xtask"
+                && package["name"] != "rollcall-bench"
+                && !is_search_package(package)
         })
         .flat_map(|package| list(&package["targets"]))
         .filter(|target| list(&target["kind"]).iter().any(|kind| kind == "test"))
@@ -61,7 +63,7 @@ fn integration_tests(metadata: &Value) -> Vec<String> {
 }
 
 /// Whether a package is the simulator or the model checker, whose tests run as separate steps.
-fn searches(package: &Value) -> bool {
+fn is_search_package(package: &Value) -> bool {
     search::PACKAGES.iter().any(|name| package["name"] == *name)
 }
 

@@ -6,10 +6,10 @@
 
 use std::{path::Path, process::ExitCode, time::Duration};
 
-use rollcall_tests::{cluster::Cluster, say, server::binary, witness::Witness};
+use rollcall_tests::{cluster::Cluster, print_line, server::binary, witness::Witness};
 
 /// The longest allowed gap between a client's acknowledged writes.
-const LONGEST: Duration = Duration::from_secs(1);
+const MAX_WRITE_GAP: Duration = Duration::from_secs(1);
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -17,7 +17,7 @@ async fn main() -> ExitCode {
         (binary(), std::env::args().nth(1).expect("`cargo xtask upgrade` names it"));
     let newer = Path::new(&newer);
     let mut cluster = Cluster::on_disk(3, &[]).await;
-    let mut witness = Witness::start_without_messages(cluster.places()).await;
+    let mut witness = Witness::start_without_messages(cluster.endpoints()).await;
     let steps = [
         (1, newer, "server 1 is upgraded"),
         (3, newer, "server 3 is upgraded, which led"),
@@ -28,37 +28,37 @@ async fn main() -> ExitCode {
         (3, newer, "server 3 is upgraded, the last one"),
     ];
     let mut longest = Duration::ZERO;
-    for (id, version, what) in steps {
-        witness.forget_gaps();
+    for (id, version, step) in steps {
+        witness.reset_longest_gap();
         cluster.replace(id, version).await;
-        cluster.is_admitted(id).await;
-        witness.goes_on(&[1, 2, 3]).await;
+        cluster.wait_admitted(id).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
         let gap = witness.counts().longest_gap;
-        say(format_args!("{what}: no write for {} ms", gap.as_millis()));
+        print_line(format_args!("{step}: no write for {} ms", gap.as_millis()));
         longest = longest.max(gap);
     }
     // The old version must either read the upgraded data or report it as newer, never as corrupt.
     cluster.terminate(1);
     cluster.exited(1).await;
     let server = cluster.server_mut(1);
-    server.become_build(&older);
+    server.set_binary(&older);
     match server.starts_or_refuses().await {
-        Ok(()) => say("the old version still reads the folder of server 1"),
-        Err((_, why)) => {
-            assert!(why.contains("newer version"), "{why}");
-            say("the old version refuses the folder of server 1: a newer one wrote it");
+        Ok(()) => print_line("the old version still reads the folder of server 1"),
+        Err((_, error)) => {
+            assert!(error.contains("newer version"), "{error}");
+            print_line("the old version refuses the folder of server 1: a newer one wrote it");
         }
     }
-    cluster.server_mut(1).become_build(newer);
+    cluster.server_mut(1).set_binary(newer);
     cluster.restart(1).await;
-    cluster.is_admitted(1).await;
+    cluster.wait_admitted(1).await;
     let counts = witness.finish(&[1, 2, 3]).await;
-    say(format_args!("{counts:?}"));
-    if longest > LONGEST {
-        say(format_args!(
+    print_line(format_args!("{counts:?}"));
+    if longest > MAX_WRITE_GAP {
+        print_line(format_args!(
             "a client waited for {} ms, and {} are allowed",
             longest.as_millis(),
-            LONGEST.as_millis()
+            MAX_WRITE_GAP.as_millis()
         ));
         return ExitCode::FAILURE;
     }

@@ -12,7 +12,7 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::client;
-use super::client::OperatorFault;
+use super::client::OperatorError;
 use super::signals::Signals;
 use crate::output;
 use crate::output::counted;
@@ -38,7 +38,7 @@ pub(crate) struct Backup {
 
 /// What `--json` prints.
 #[derive(Serialize)]
-struct Taken {
+struct BackupSummary {
     file: String,
     cluster: String,
     revision: u64,
@@ -51,61 +51,65 @@ impl Backup {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         // Handle signals, so that an interrupt also removes the partial file.
         let mut signals = Signals::listen()?;
-        let taken = client::unless_ended(self.take(), &mut signals).await?;
+        let taken = client::unless_interrupted(self.take(), &mut signals).await?;
         taken.ok_or_else(|| Failure::Refused("interrupted; no backup was written".to_owned()))
     }
 
     async fn take(self) -> Result<(), Failure> {
         let Self { file, client: args } = self;
         let deadline = Instant::now() + args.timeout_ms.0;
-        let mut why = None;
+        let mut error = None;
         for server in &args.servers {
-            let asked = client::ask_as_operator(&args, server, Method::GET, PATH);
-            let answer = match timeout_at(deadline, asked).await {
-                Ok(Ok(answer)) => answer,
-                Ok(Err(OperatorFault::Key(fault))) => return Err(fault),
-                Ok(Err(OperatorFault::Unreachable(fault))) => {
-                    let fault = format!("{server}: {fault}");
-                    why.get_or_insert_with(|| client::nobody_answers(&args.servers, &fault));
+            let request = client::request_as_operator(&args, server, Method::GET, PATH);
+            let response = match timeout_at(deadline, request).await {
+                Ok(Ok(response)) => response,
+                Ok(Err(OperatorError::Key(cause))) => return Err(cause),
+                Ok(Err(OperatorError::Unreachable(cause))) => {
+                    let cause = format!("{server}: {cause}");
+                    error.get_or_insert_with(|| client::no_server_reachable(&args.servers, &cause));
                     continue;
                 }
                 Err(_) => break,
             };
-            match answer.status() {
-                StatusCode::OK => return save(answer, &file, &args).await,
+            match response.status() {
+                StatusCode::OK => return save(response, &file, &args).await,
                 StatusCode::SERVICE_UNAVAILABLE => {
-                    let fault = format!("{server} has no leader (no_quorum)");
-                    why = Some(Failure::Refused(fault));
+                    let cause = format!("{server} has no leader (no_quorum)");
+                    error = Some(Failure::Refused(cause));
                 }
-                StatusCode::UNAUTHORIZED => return Err(client::refusal(server, answer).await),
+                StatusCode::UNAUTHORIZED => return Err(client::refusal(server, response).await),
                 // The response may come from an unrelated program, so try the next server.
-                _ => why = Some(client::refusal(server, answer).await),
+                _ => error = Some(client::refusal(server, response).await),
             }
         }
-        Err(why.unwrap_or_else(|| client::nobody_answers(&args.servers, "timed out")))
+        Err(error.unwrap_or_else(|| client::no_server_reachable(&args.servers, "timed out")))
     }
 }
 
 /// Downloads the backup to a temporary file next to `file`, verifies it, and only then renames it.
-async fn save(answer: Response<Incoming>, file: &Path, client: &ClientArgs) -> Result<(), Failure> {
-    let failed = |what: &dyn std::fmt::Display| {
-        Failure::Refused(format!("{}: {what}; no backup was written", file.display()))
+async fn save(
+    response: Response<Incoming>,
+    file: &Path,
+    client: &ClientArgs,
+) -> Result<(), Failure> {
+    let failed = |cause: &dyn std::fmt::Display| {
+        Failure::Refused(format!("{}: {cause}; no backup was written", file.display()))
     };
-    let mut unfinished = data::Unfinished::create(file).map_err(|why| failed(&why))?;
-    let mut body = answer.into_body();
+    let mut unfinished = data::Unfinished::create(file).map_err(|error| failed(&error))?;
+    let mut body = response.into_body();
     loop {
         // The timeout applies to each chunk, not to the whole download.
         let frame = timeout(client.timeout_ms.0, body.frame()).await;
         let frame = frame.map_err(|_| failed(&"the server stopped sending data"))?;
         let Some(frame) = frame else { break };
-        let frame = frame.map_err(|why| failed(&format_args!("download failed: {why}")))?;
+        let frame = frame.map_err(|error| failed(&format_args!("download failed: {error}")))?;
         if let Ok(part) = frame.into_data() {
-            unfinished.write_all(&part).map_err(|why| failed(&why))?;
+            unfinished.write_all(&part).map_err(|error| failed(&error))?;
         }
     }
-    let taken = unfinished.finish().map_err(|why| failed(&why))?;
+    let taken = unfinished.finish().map_err(|error| failed(&error))?;
     if client.json {
-        return output::json(&Taken {
+        return output::json(&BackupSummary {
             file: file.display().to_string(),
             cluster: format!("{:016x}", taken.head.cluster.0),
             revision: taken.head.revision.0,
@@ -114,11 +118,11 @@ async fn save(answer: Response<Incoming>, file: &Path, client: &ClientArgs) -> R
             bytes: taken.bytes,
         });
     }
-    tell(file, &taken)
+    print_summary(file, &taken)
 }
 
 /// Prints a summary of a written backup file.
-pub(super) fn tell(file: &Path, taken: &data::Taken) -> Result<(), Failure> {
+pub(super) fn print_summary(file: &Path, taken: &data::Taken) -> Result<(), Failure> {
     output::line(format_args!(
         "{}: {} at revision {}, next number {}, {} bytes",
         file.display(),

@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use rollcall_client::port_of;
 use rollcall_loadgen::websocket::WebSocket;
-use rollcall_loadgen::{FanOut, Outcome, ask_all, ask_for, fan_out, listening};
+use rollcall_loadgen::{FanOut, Outcome, fan_out, listening, request_all, request_for};
 use rollcall_server::config::leads_here;
 use rollcall_shared::message::RequestKind;
 use serde_json::{Value, json};
 use tokio::task::{JoinError, JoinSet};
 
-use self::link::{Entry, Socket, lost};
-use self::report::{Report, verdict};
+use self::link::{Connector, Socket, connection_lost};
+use self::report::{Report, check_errors};
 use self::workload::{Source, Workload};
 use super::client;
 use crate::output;
@@ -75,11 +75,11 @@ struct Plan {
     names: u64,
     /// A prefix for all usernames of this run, so that concurrent runs do not collide.
     prefix: String,
-    entry: Entry,
+    connector: Connector,
 }
 
 /// A connection and its request generator.
-type Speaking = (Socket, WebSocket<Source>);
+type LoadConnection = (Socket, WebSocket<Source>);
 
 impl Plan {
     /// The subscription that each connection makes before the measurement, if the workload needs one.
@@ -112,22 +112,22 @@ impl Bench {
             users: self.users,
             names: self.names,
             prefix: format!("bench-{:x}-", workload::seed()),
-            entry: Entry {
+            connector: Connector {
                 roots: self.client.roots(),
                 token: self.client.token.clone(),
                 timeout: self.client.timeout_ms.0,
             },
         });
-        let servers = reachable(&self.client.servers, &plan.entry).await?;
+        let servers = reachable(&self.client.servers, &plan.connector).await?;
         let publisher = publisher(&plan, &servers[0]).await?;
-        output::aside(format_args!(
+        output::stderr_line(format_args!(
             "opening {} connections to {}",
             plan.connections,
             servers.join(", ")
         ));
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut links = open(&plan, &servers).await?;
-        output::aside(format_args!("opened in {:.2} s", begun.elapsed().as_secs_f64()));
+        output::stderr_line(format_args!("opened in {:.2} s", started.elapsed().as_secs_f64()));
         if plan.workload.looks_up() {
             links = preload(&plan, links).await?;
         }
@@ -138,17 +138,17 @@ impl Bench {
         } else {
             report.lines().into_iter().try_for_each(output::line)?;
         }
-        verdict(&report.errors)
+        check_errors(&report.errors)
     }
 }
 
 /// Returns the servers that accept a connection. If none does, returns the first refusal, or else the connection
 /// errors.
-async fn reachable(named: &[String], entry: &Entry) -> Result<Vec<String>, Failure> {
+async fn reachable(named: &[String], connector: &Connector) -> Result<Vec<String>, Failure> {
     let mut servers = Vec::new();
     let (mut unreachable, mut refusal) = (Vec::new(), None);
     for url in named {
-        match entry.open(url).await {
+        match connector.open(url).await {
             Ok(_) => servers.push(url.clone()),
             Err(Failure::Unreachable(reason)) => unreachable.push(reason),
             Err(other) => refusal = refusal.or(Some(other)),
@@ -157,7 +157,7 @@ async fn reachable(named: &[String], entry: &Entry) -> Result<Vec<String>, Failu
     match refusal {
         _ if !servers.is_empty() => Ok(servers),
         Some(refusal) => Err(refusal),
-        None => Err(client::nobody_answers(named, &unreachable.join("; "))),
+        None => Err(client::no_server_reachable(named, &unreachable.join("; "))),
     }
 }
 
@@ -171,9 +171,9 @@ async fn open(plan: &Arc<Plan>, servers: &[String]) -> Result<Vec<Socket>, Failu
         }
         let (url, plan) = (url.clone(), Arc::clone(plan));
         opening.spawn(async move {
-            let mut link = plan.entry.open(&url).await?;
+            let mut link = plan.connector.open(&url).await?;
             if let Some(filter) = plan.subscription() {
-                plan.entry.prepare(&mut link, RequestKind::Subscribe, &filter).await?;
+                plan.connector.prepare(&mut link, RequestKind::Subscribe, &filter).await?;
             }
             Ok(link)
         });
@@ -195,18 +195,18 @@ async fn publisher(plan: &Plan, server: &str) -> Result<Option<Socket>, Failure>
     if !plan.workload.fans_out() {
         return Ok(None);
     }
-    let mut link = plan.entry.open(server).await?;
-    let who = json!({ "username": format!("{}publisher", plan.prefix) });
-    plan.entry.prepare(&mut link, RequestKind::ConnectUser, &who).await?;
+    let mut link = plan.connector.open(server).await?;
+    let registration = json!({ "username": format!("{}publisher", plan.prefix) });
+    plan.connector.prepare(&mut link, RequestKind::ConnectUser, &registration).await?;
     Ok(Some(link))
 }
 
 /// Registers the users for the lookup workloads, split across the connections.
 async fn preload(plan: &Plan, links: Vec<Socket>) -> Result<Vec<Socket>, Failure> {
-    output::aside(format_args!("registering {} users", plan.users));
-    let links = speaking(links, |link| Source::preload(plan, link));
-    let (links, outcome) = ask_all(links, plan.in_flight).await.map_err(lost)?;
-    verdict(&outcome.errors).map(|()| links)
+    output::stderr_line(format_args!("registering {} users", plan.users));
+    let links = with_sources(links, |link| Source::preload(plan, link));
+    let (links, outcome) = request_all(links, plan.in_flight).await.map_err(connection_lost)?;
+    check_errors(&outcome.errors).map(|()| links)
 }
 
 /// Runs the workload on all connections. `servers` are the process ids whose CPU time is measured.
@@ -216,30 +216,33 @@ async fn measure(
     links: Vec<Socket>,
     servers: &[u32],
 ) -> Result<Outcome, Failure> {
-    let (what, seconds) = (plan.workload.name(), plan.duration.as_secs());
-    output::aside(format_args!("measuring {what} for {seconds} s"));
-    let links = speaking(links, |link| Source::new(plan, link));
+    let (workload, seconds) = (plan.workload.name(), plan.duration.as_secs());
+    output::stderr_line(format_args!("measuring {workload} for {seconds} s"));
+    let links = with_sources(links, |link| Source::new(plan, link));
     let outcome = match publisher {
         Some(publisher) => {
-            let earliest =
-                if plan.workload == Workload::Chat { may_say } else { |_| Duration::ZERO };
-            let how = FanOut { in_flight: plan.in_flight, earliest, time: plan.duration };
+            let earliest = if plan.workload == Workload::Chat {
+                earliest_send_time
+            } else {
+                |_| Duration::ZERO
+            };
+            let options = FanOut { in_flight: plan.in_flight, earliest, time: plan.duration };
             let publisher = (publisher, WebSocket::new(Source::new(plan, 0)));
-            fan_out(publisher, links, how, servers).await
+            fan_out(publisher, links, options, servers).await
         }
-        None => ask_for(links, plan.in_flight, plan.duration, servers).await,
+        None => request_for(links, plan.in_flight, plan.duration, servers).await,
     };
-    outcome.map_err(lost)
+    outcome.map_err(connection_lost)
 }
 
-fn speaking(links: Vec<Socket>, source: impl Fn(usize) -> Source) -> Vec<Speaking> {
+fn with_sources(links: Vec<Socket>, source: impl Fn(usize) -> Source) -> Vec<LoadConnection> {
     let links = links.into_iter().enumerate();
     links.map(|(number, link)| (link, WebSocket::new(source(number)))).collect()
 }
 
 /// The earliest time at which message `number` may be sent, to stay just under the rate limit of 50/s with a burst
 /// of 200.
-fn may_say(number: u64) -> Duration {
+fn earliest_send_time(number: u64) -> Duration {
     Duration::from_millis(21 * number.saturating_sub(190))
 }
 

@@ -36,34 +36,34 @@ pub(crate) struct CheckConfig {
 
 impl CheckConfig {
     /// Returns all errors in the settings. `file` is the configuration file, if there is one.
-    pub(crate) fn faults(&self, file: Option<&str>) -> Vec<StartError> {
+    pub(crate) fn errors(&self, file: Option<&str>) -> Vec<StartError> {
         let config = match configured_store(file) {
             Some(log) => Gateway { log, server: self.serve.server.clone() }.config(),
             None => self.serve.config(),
         };
         // Root can read every file, but the server runs as the owner of its data directory.
-        let owner = config.data_dir.as_deref().filter(|folder| become_owner(folder));
-        let mut faults = Server::faults(&config);
-        faults.extend(Server::doubts(&config));
+        let owner = config.data_dir.as_deref().filter(|dir| become_owner(dir));
+        let mut errors = Server::faults(&config);
+        errors.extend(Server::doubts(&config));
         // The file was first read before privileges were dropped, so check that it is still readable.
-        if let Some((file, fault)) = file.and_then(|file| Some((file, File::open(file).err()?))) {
-            let reason = format!("must be readable: {file}: {fault}");
-            faults.push(StartError::Config(InvalidConfig { key: "config", reason }));
+        if let Some((file, error)) = file.and_then(|file| Some((file, File::open(file).err()?))) {
+            let reason = format!("must be readable: {file}: {error}");
+            errors.push(StartError::Config(InvalidConfig { key: "config", reason }));
         }
-        if let Some(folder) = owner.filter(|_| !faults.is_empty()) {
-            let folder = folder.display();
-            output::aside(format_args!("checked as the owner of {folder}"));
+        if let Some(dir) = owner.filter(|_| !errors.is_empty()) {
+            let dir = dir.display();
+            output::stderr_line(format_args!("checked as the owner of {dir}"));
         }
-        faults
+        errors
     }
 
     /// Prints hints, warnings and `ok`. Called only if validation found no errors.
     pub(crate) fn run(&self) -> Result<(), Failure> {
         if let Some(hint) = Server::hint(&self.serve.config()) {
-            output::aside(format_args!("hint: {hint}"));
+            output::stderr_line(format_args!("hint: {hint}"));
         }
         for warning in Server::warnings(&self.serve.config()) {
-            output::aside(format_args!("warning: {warning}"));
+            output::stderr_line(format_args!("warning: {warning}"));
         }
         output::line("ok")
     }

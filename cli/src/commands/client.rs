@@ -22,8 +22,8 @@ use crate::settings::flags::ClientArgs;
 /// Connects to the first server that accepts the client.
 pub(super) async fn connect(args: &ClientArgs) -> Result<Client, Failure> {
     match &args.token {
-        Some(token) => begin(args, Client::builder().token(token)).await,
-        None => begin(args, Client::builder()).await,
+        Some(token) => connect_with(args, Client::builder().token(token)).await,
+        None => connect_with(args, Client::builder()).await,
     }
 }
 
@@ -38,47 +38,47 @@ pub(super) async fn connect_as_operator(mut args: ClientArgs) -> Result<Client, 
         match operator(&roots, server, None).await {
             Ok(Operator { server, token: Some(token) }) => {
                 args.servers = vec![server];
-                return begin(&args, Client::builder().key(token)).await;
+                return connect_with(&args, Client::builder().key(token)).await;
             }
-            Err(OperatorFault::Key(fault)) => return Err(fault),
-            Ok(_) | Err(OperatorFault::Unreachable(_)) => {}
+            Err(OperatorError::Key(failure)) => return Err(failure),
+            Ok(_) | Err(OperatorError::Unreachable(_)) => {}
         }
     }
     // No key was found. Connect anyway, so that the server's error names the missing permission.
     connect(&args).await
 }
 
-async fn begin(args: &ClientArgs, builder: Builder) -> Result<Client, Failure> {
+async fn connect_with(args: &ClientArgs, builder: Builder) -> Result<Client, Failure> {
     let builder = builder.servers(&args.servers).timeout(args.timeout_ms.0).roots(args.roots());
     builder.connect().await.map_err(|error| match error.code {
-        Code::Unreachable => nobody_answers(&args.servers, &error.message),
+        Code::Unreachable => no_server_reachable(&args.servers, &error.message),
         _ => error.into(),
     })
 }
 
 /// The failure for when no server is reachable, with advice and the last error.
-pub(super) fn nobody_answers(servers: &[String], why: &str) -> Failure {
-    let why = why.trim_start_matches("no server could be reached").trim_start_matches(": ");
-    let why = if why.is_empty() { String::new() } else { format!(" ({why})") };
+pub(super) fn no_server_reachable(servers: &[String], cause: &str) -> Failure {
+    let cause = cause.trim_start_matches("no server could be reached").trim_start_matches(": ");
+    let cause = if cause.is_empty() { String::new() } else { format!(" ({cause})") };
     let servers = servers.join(", ");
     Failure::Unreachable(format!(
         "cannot reach a server at {servers}; start one with `rollcall dev` or set \
-         ROLLCALL_SERVER{why}"
+         ROLLCALL_SERVER{cause}"
     ))
 }
 
 /// The cause of a failed HTTP request.
-pub(super) type Fault = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type RequestError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The cause of a failed operator request.
-pub(super) enum OperatorFault {
-    Unreachable(Fault),
+pub(super) enum OperatorError {
+    Unreachable(RequestError),
     /// The server's operator key is not readable by this user on this machine.
     Key(Failure),
 }
 
-impl From<Fault> for OperatorFault {
-    fn from(error: Fault) -> Self {
+impl From<RequestError> for OperatorError {
+    fn from(error: RequestError) -> Self {
         Self::Unreachable(error)
     }
 }
@@ -95,18 +95,21 @@ pub(super) async fn operator(
     roots: &Roots,
     server: &str,
     token: Option<&str>,
-) -> Result<Operator, OperatorFault> {
+) -> Result<Operator, OperatorError> {
     let named = |token| Operator { server: server.to_owned(), token };
     if let Some(token) = token {
         return Ok(named(Some(token.to_owned())));
     }
-    let question = Question::new().map_err(Fault::from)?;
-    let asked = timeout(PATIENCE, ask(roots, server, question.request(), "/healthz", Bytes::new()));
-    let (at, answer) = asked.await.map_err(|_| Fault::from("timed out"))??;
-    let key = question.key(answer.headers(), at).map_err(|why| {
-        OperatorFault::Key(Failure::Refused(format!(
+    let challenge = Question::new().map_err(RequestError::from)?;
+    let pending = timeout(
+        HEALTH_TIMEOUT,
+        http_request(roots, server, challenge.request(), "/healthz", Bytes::new()),
+    );
+    let (at, response) = pending.await.map_err(|_| RequestError::from("timed out"))??;
+    let key = challenge.key(response.headers(), at).map_err(|cause| {
+        OperatorError::Key(Failure::Refused(format!(
             "{server} requires a token with the `admin` permission; pass --token, or run this \
-             command on the server's machine as the server's user: {why}"
+             command on the server's machine as the server's user: {cause}"
         )))
     })?;
     Ok(match key {
@@ -124,14 +127,14 @@ fn by_address(server: &str, at: SocketAddr) -> String {
 
 impl Operator {
     /// Sends an authenticated HTTP request to `path`, relative to the server's WebSocket URL.
-    pub(super) async fn ask(
+    pub(super) async fn http_request(
         &self,
         roots: &Roots,
         method: Method,
         path: &str,
-    ) -> Result<Response<Incoming>, Fault> {
+    ) -> Result<Response<Incoming>, RequestError> {
         let request = with_token(Request::builder().method(method), self.token.as_deref());
-        Ok(ask(roots, &self.server, request, path, Bytes::new()).await?.1)
+        Ok(http_request(roots, &self.server, request, path, Bytes::new()).await?.1)
     }
 
     /// Sends an authenticated POST request with a JSON body to `path`, relative to the server's WebSocket URL.
@@ -140,23 +143,23 @@ impl Operator {
         roots: &Roots,
         path: &str,
         json: String,
-    ) -> Result<Response<Incoming>, Fault> {
+    ) -> Result<Response<Incoming>, RequestError> {
         let request = Request::post(path).header(CONTENT_TYPE, "application/json");
         let request = with_token(request, self.token.as_deref());
-        Ok(ask(roots, &self.server, request, path, json.into()).await?.1)
+        Ok(http_request(roots, &self.server, request, path, json.into()).await?.1)
     }
 }
 
 /// Finds the operator credential for a server and sends an HTTP request with it.
-pub(super) async fn ask_as_operator(
+pub(super) async fn request_as_operator(
     args: &ClientArgs,
     server: &str,
     method: Method,
     path: &str,
-) -> Result<Response<Incoming>, OperatorFault> {
+) -> Result<Response<Incoming>, OperatorError> {
     let roots = args.roots();
     let operator = operator(&roots, server, args.token.as_deref()).await?;
-    Ok(operator.ask(&roots, method, path).await?)
+    Ok(operator.http_request(&roots, method, path).await?)
 }
 
 /// Sends an unauthenticated GET request to `path`, relative to the server's WebSocket URL. Returns once the headers
@@ -165,8 +168,8 @@ pub(super) async fn get(
     roots: &Roots,
     server: &str,
     path: &str,
-) -> Result<Response<Incoming>, Fault> {
-    Ok(ask(roots, server, Request::builder(), path, Bytes::new()).await?.1)
+) -> Result<Response<Incoming>, RequestError> {
+    Ok(http_request(roots, server, Request::builder(), path, Bytes::new()).await?.1)
 }
 
 fn with_token(request: request::Builder, token: Option<&str>) -> request::Builder {
@@ -177,13 +180,13 @@ fn with_token(request: request::Builder, token: Option<&str>) -> request::Builde
 }
 
 /// Sends an HTTP request. Returns the server's socket address and the response, whose body is not read yet.
-async fn ask(
+async fn http_request(
     roots: &Roots,
     server: &str,
     request: request::Builder,
     path: &str,
     body: Bytes,
-) -> Result<(SocketAddr, Response<Incoming>), Fault> {
+) -> Result<(SocketAddr, Response<Incoming>), RequestError> {
     let uri: Uri = server.parse()?;
     let authority = uri.authority().ok_or("the URL has no host")?;
     let stream = roots.connect(&uri).await?;
@@ -195,35 +198,35 @@ async fn ask(
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
-    let folder = uri.path().strip_suffix("/ws").unwrap_or_default();
-    let request = request.uri(format!("{folder}{path}")).header(HOST, authority.as_str());
-    let answer = sender.send_request(request.body(Full::new(body))?).await?;
-    if answer.status() == StatusCode::TEMPORARY_REDIRECT {
+    let base_path = uri.path().strip_suffix("/ws").unwrap_or_default();
+    let request = request.uri(format!("{base_path}{path}")).header(HOST, authority.as_str());
+    let response = sender.send_request(request.body(Full::new(body))?).await?;
+    if response.status() == StatusCode::TEMPORARY_REDIRECT {
         return Err(format!("the server requires TLS; use wss://{authority}").into());
     }
-    Ok((at, answer))
+    Ok((at, response))
 }
 
 /// The timeout for the `/healthz` request that locates the operator key.
-const PATIENCE: Duration = Duration::from_secs(2);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Converts an HTTP error response into a failure that quotes its status and body.
-pub(super) async fn refusal(server: &str, answer: Response<Incoming>) -> Failure {
-    let status = answer.status();
-    let said = answer.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+pub(super) async fn refusal(server: &str, response: Response<Incoming>) -> Failure {
+    let status = response.status();
+    let text = response.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     Failure::Refused(format!(
         "{server} returned {status}: {}",
-        String::from_utf8_lossy(&said).trim()
+        String::from_utf8_lossy(&text).trim()
     ))
 }
 
 /// Awaits `call`, or returns `None` if a termination signal arrives first.
-pub(super) async fn unless_ended<T, E: Into<Failure>>(
+pub(super) async fn unless_interrupted<T, E: Into<Failure>>(
     call: impl Future<Output = Result<T, E>>,
     signals: &mut Signals,
 ) -> Result<Option<T>, Failure> {
     tokio::select! {
-        answer = call => answer.map(Some).map_err(Into::into),
+        response = call => response.map(Some).map_err(Into::into),
         () = signals.next() => Ok(None),
     }
 }
@@ -237,7 +240,7 @@ pub(super) async fn leave(cluster: &Client, signals: &mut Signals) {
 }
 
 /// The failure that explains why the session closed unexpectedly.
-pub(super) async fn ending(cluster: &Client) -> Failure {
+pub(super) async fn close_reason(cluster: &Client) -> Failure {
     match cluster.ping().await {
         Err(error) => error.into(),
         Ok(()) => Failure::Refused("the session is closed".to_owned()),

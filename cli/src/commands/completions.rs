@@ -28,11 +28,11 @@ impl Completions {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut command, "rollcall", &mut script);
         std::io::Write::write_all(&mut std::io::stdout(), &script)?;
-        if let Some(folder) = &self.manual {
+        if let Some(dir) = &self.manual {
             // Skip the `help` subcommands, whose man pages would be useless.
             let command = command.disable_help_subcommand(true);
-            let written = clap_mangen::generate_to(command, folder);
-            written.map_err(|error| Failure::Refused(format!("{}: {error}", folder.display())))?;
+            let written = clap_mangen::generate_to(command, dir);
+            written.map_err(|error| Failure::Refused(format!("{}: {error}", dir.display())))?;
         }
         Ok(())
     }

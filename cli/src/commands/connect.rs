@@ -49,12 +49,13 @@ impl Connect {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let mut signals = Signals::listen()?;
         let connecting = client::connect(&self.client);
-        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+        let Some(cluster) = client::unless_interrupted(connecting, &mut signals).await? else {
             return Ok(());
         };
         let mut events = cluster.events();
-        let registering = cluster.connect_user(self.username.as_str(), self.wanted());
-        let held = match client::unless_ended(registering, &mut signals).await {
+        let registering =
+            cluster.connect_user(self.username.as_str(), self.requested_registration());
+        let held = match client::unless_interrupted(registering, &mut signals).await {
             Ok(Some(held)) => held,
             // The registration may have succeeded despite the error or interrupt, so close the session.
             other => {
@@ -65,7 +66,7 @@ impl Connect {
         if self.client.json {
             output::json(&held)?;
         } else {
-            self.say(&format!(
+            self.print_status(&format!(
                 "holds {} at revision {}, by {}",
                 self.registration(),
                 held.revision,
@@ -78,15 +79,15 @@ impl Connect {
                 () = signals.next() => break,
             };
             match event {
-                Some(event) => self.follow(&cluster, &event)?,
-                None => return Err(client::ending(&cluster).await),
+                Some(event) => self.handle_event(&cluster, &event)?,
+                None => return Err(client::close_reason(&cluster).await),
             }
         }
         client::leave(&cluster, &mut signals).await;
-        self.say(&format!("unregistered {}", self.registration()))
+        self.print_status(&format!("unregistered {}", self.registration()))
     }
 
-    fn wanted(&self) -> Registration {
+    fn requested_registration(&self) -> Registration {
         let address = self.ip.zip(self.port);
         let registration = address
             .map_or_else(Registration::without_address, |(ip, port)| Registration::new(ip, port))
@@ -98,14 +99,14 @@ impl Connect {
     }
 
     /// Prints a client event. Returns an error if the registration was lost or taken over.
-    fn follow(&self, cluster: &Client, event: &Event) -> Result<(), Failure> {
+    fn handle_event(&self, cluster: &Client, event: &Event) -> Result<(), Failure> {
         let is_ours = |username: &Username, device: &Device| {
             *username == self.username && *device == self.device
         };
         match event {
             // Report only the initial disconnect, not every failed reconnect attempt.
             Event::State { previous: State::Connected, state, .. } if *state != State::Closed => {
-                self.say("disconnected; reconnecting")
+                self.print_status("disconnected; reconnecting")
             }
             Event::State { state: State::Connected, .. } => {
                 let resumed = cluster.welcome().is_some_and(|welcome| welcome.resumed);
@@ -114,10 +115,10 @@ impl Connect {
                 } else {
                     "the registration had expired and was renewed"
                 };
-                self.say(&format!("reconnected to {}: {outcome}", server(cluster)))
+                self.print_status(&format!("reconnected to {}: {outcome}", server(cluster)))
             }
             Event::Failover { reason, .. } => {
-                self.say(&format!("switched to {}: {reason}", server(cluster)))
+                self.print_status(&format!("switched to {}: {reason}", server(cluster)))
             }
             Event::SessionReplaced { username, device } if is_ours(username, device) => {
                 Err(Failure::Refused(format!("another session took over {}", self.registration())))
@@ -137,10 +138,10 @@ impl Connect {
     }
 
     /// Prints a timestamped status line. With `--json`, it goes to standard error.
-    fn say(&self, what: &str) -> Result<(), Failure> {
-        let line = format!("{}  {}", clock(), Escaped::new(what));
+    fn print_status(&self, text: &str) -> Result<(), Failure> {
+        let line = format!("{}  {}", clock(), Escaped::new(text));
         if self.client.json {
-            output::aside(format_args!("{line}"));
+            output::stderr_line(format_args!("{line}"));
             return Ok(());
         }
         output::line(line)

@@ -88,23 +88,23 @@ impl Dev {
         let certificate = self.tls.then(|| Certificate::make(addresses.names())).transpose()?;
         passed.extend(certificate.iter().flat_map(Certificate::flags));
         let app = self.pusher.then(|| DevApp::create(self.listen, &mut passed)).transpose()?;
-        let place = Place::choose(&self.storage)?;
+        let location = DataLocation::choose(&self.storage)?;
         let mut signals = Signals::listen()?;
         let mut cluster = Vec::new();
         for (id, address) in addresses.servers() {
-            match Server::spawn(id, address, &addresses, &place, &passed) {
+            match Server::spawn(id, address, &addresses, &location, &passed) {
                 Ok(server) => cluster.push(server),
                 Err(error) => {
-                    end(cluster, &mut signals).await?;
+                    stop(cluster, &mut signals).await?;
                     return Err(Failure::Refused(format!("cannot start server {id}: {error}")));
                 }
             }
         }
-        match introduce(&mut cluster, &mut signals).await {
+        match print_startup_lines(&mut cluster, &mut signals).await {
             Ok(true) => {}
-            Ok(false) => return end(cluster, &mut signals).await,
+            Ok(false) => return stop(cluster, &mut signals).await,
             Err(failure) => {
-                end(cluster, &mut signals).await?;
+                stop(cluster, &mut signals).await?;
                 return Err(failure);
             }
         }
@@ -114,7 +114,7 @@ impl Dev {
         // All servers have read the secret, so its file can be deleted.
         drop(secret);
         let roots = certificate.as_ref().map(|it| Roots::of_file(&it.cert())).unwrap_or_default();
-        watch_over(cluster, &addresses, &roots, &mut signals).await
+        supervise(cluster, &addresses, &roots, &mut signals).await
     }
 
     /// The configuration that all servers of the development cluster share.
@@ -126,7 +126,10 @@ impl Dev {
 }
 
 /// Prints each server's startup line, in order. Returns `false` if startup was interrupted.
-async fn introduce(cluster: &mut [Server], signals: &mut Signals) -> Result<bool, Failure> {
+async fn print_startup_lines(
+    cluster: &mut [Server],
+    signals: &mut Signals,
+) -> Result<bool, Failure> {
     for server in cluster {
         let line = tokio::select! {
             line = server.lines.next_line() => line,
@@ -134,7 +137,7 @@ async fn introduce(cluster: &mut [Server], signals: &mut Signals) -> Result<bool
         };
         let Ok(Some(line)) = line else {
             // The server has exited or is about to.
-            let status = server.end(FIRST_LINE_GRACE).await;
+            let status = server.stop(FIRST_LINE_GRACE).await;
             return match status {
                 Some(status) if status.success() => Ok(false),
                 status => Err(server.failed(status)),
@@ -159,18 +162,18 @@ struct Certificate(TempDir);
 
 impl Certificate {
     fn make(names: Vec<String>) -> Result<Self, Failure> {
-        let failed = |why: &dyn std::fmt::Display| {
-            Failure::Refused(format!("cannot generate a certificate: {why}"))
+        let failed = |error: &dyn std::fmt::Display| {
+            Failure::Refused(format!("cannot generate a certificate: {error}"))
         };
-        let made = rcgen::generate_simple_self_signed(names).map_err(|why| failed(&why))?;
-        let folder = Self(new_folder().map_err(|why| failed(&why))?);
-        std::fs::write(folder.cert(), made.cert.pem()).map_err(|why| failed(&why))?;
-        std::fs::write(folder.key(), made.key_pair.serialize_pem()).map_err(|why| failed(&why))?;
-        output::aside(format_args!(
+        let made = rcgen::generate_simple_self_signed(names).map_err(|error| failed(&error))?;
+        let dir = Self(private_temp_dir().map_err(|error| failed(&error))?);
+        std::fs::write(dir.cert(), made.cert.pem()).map_err(|error| failed(&error))?;
+        std::fs::write(dir.key(), made.key_pair.serialize_pem()).map_err(|error| failed(&error))?;
+        output::stderr_line(format_args!(
             "for other terminals: export ROLLCALL_CA={}",
-            folder.cert().display()
+            dir.cert().display()
         ));
-        Ok(folder)
+        Ok(dir)
     }
 
     fn cert(&self) -> PathBuf {
@@ -187,7 +190,7 @@ impl Certificate {
 }
 
 /// Creates a temporary directory that only this user can access.
-fn new_folder() -> std::io::Result<TempDir> {
+fn private_temp_dir() -> std::io::Result<TempDir> {
     let private = std::fs::Permissions::from_mode(0o700);
     tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir()
 }
@@ -196,34 +199,34 @@ fn new_folder() -> std::io::Result<TempDir> {
 const PREFIX: &str = "rollcall-dev-";
 
 /// Where the servers store their state.
-enum Place {
+enum DataLocation {
     Memory,
     /// In one subdirectory per server under this directory.
-    Folder(PathBuf),
+    Directory(PathBuf),
     /// In one subdirectory per server under a temporary directory that is removed on exit.
     Temporary(TempDir),
 }
 
-impl Place {
+impl DataLocation {
     fn choose(storage: &Storage) -> Result<Self, Failure> {
-        if let Some(folder) = &storage.data_dir {
-            return Ok(Self::Folder(folder.clone()));
+        if let Some(dir) = &storage.data_dir {
+            return Ok(Self::Directory(dir.clone()));
         }
         if storage.in_memory {
             return Ok(Self::Memory);
         }
-        let folder = new_folder().map_err(|error| {
+        let dir = private_temp_dir().map_err(|error| {
             Failure::Refused(format!("cannot create a temporary directory: {error}"))
         })?;
-        output::aside(format_args!("data: {} (removed on exit)", folder.path().display()));
-        Ok(Self::Temporary(folder))
+        output::stderr_line(format_args!("data: {} (removed on exit)", dir.path().display()));
+        Ok(Self::Temporary(dir))
     }
 
-    fn of(&self, id: u64) -> Option<PathBuf> {
+    fn data_dir(&self, id: u64) -> Option<PathBuf> {
         match self {
             Self::Memory => None,
-            Self::Folder(path) => Some(path.join(id.to_string())),
-            Self::Temporary(folder) => Some(folder.path().join(id.to_string())),
+            Self::Directory(path) => Some(path.join(id.to_string())),
+            Self::Temporary(dir) => Some(dir.path().join(id.to_string())),
         }
     }
 }
@@ -242,32 +245,32 @@ impl Server {
         id: u64,
         address: SocketAddr,
         addresses: &Addresses,
-        place: &Place,
+        location: &DataLocation,
         passed: &[OsString],
     ) -> std::io::Result<Self> {
-        let mut child = spawn(id, addresses, place, passed)?;
+        let mut child = spawn(id, addresses, location, passed)?;
         let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
         let stdout = stdout.expect("standard output is piped");
         let lines = BufReader::new(stdout).lines();
         Ok(Self { id, address, child, lines, stdin })
     }
 
-    /// Closes the server's standard input to stop it, and kills it if it has not exited after `patience`.
-    async fn end(&mut self, patience: Duration) -> Option<ExitStatus> {
+    /// Closes the server's standard input to stop it, and kills it if it has not exited after `grace`.
+    async fn stop(&mut self, grace: Duration) -> Option<ExitStatus> {
         self.stdin = None;
-        if let Ok(status) = tokio::time::timeout(patience, self.child.wait()).await {
+        if let Ok(status) = tokio::time::timeout(grace, self.child.wait()).await {
             return status.ok();
         }
-        output::aside(format_args!("server {} did not stop in time and was killed", self.id));
+        output::stderr_line(format_args!("server {} did not stop in time and was killed", self.id));
         // An error means that the process has already exited.
         let _ = self.child.start_kill();
         self.child.wait().await.ok()
     }
 
     fn failed(&self, status: Option<ExitStatus>) -> Failure {
-        let shown = status.map_or_else(|| "?".to_owned(), |status| status.to_string());
+        let status_text = status.map_or_else(|| "?".to_owned(), |status| status.to_string());
         let text = format!(
-            "server {} did not start ({shown}); see its error above. To use other ports, set \
+            "server {} did not start ({status_text}); see its error above. To use other ports, set \
              --base-port",
             self.id
         );
@@ -282,13 +285,13 @@ impl Server {
 fn spawn(
     id: u64,
     addresses: &Addresses,
-    place: &Place,
+    location: &DataLocation,
     passed: &[OsString],
 ) -> std::io::Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["serve", "--exit-with-stdin"]).arg(format!("--id={id}"));
-    match place.of(id) {
-        Some(folder) => command.arg("--data-dir").arg(folder),
+    match location.data_dir(id) {
+        Some(dir) => command.arg("--data-dir").arg(dir),
         None => command.arg("--in-memory"),
     };
     command.args(addresses.flags(id));
@@ -307,49 +310,49 @@ fn spawn(
 
 /// Reports when the cluster is ready and when a server exits. Returns after a signal has stopped the cluster, or
 /// when no server is left.
-async fn watch_over(
+async fn supervise(
     mut cluster: Vec<Server>,
     addresses: &Addresses,
     roots: &Roots,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let (mut announced, mut warned) = (false, false);
-    let late = tokio::time::Instant::now() + READY;
+    let warn_at = tokio::time::Instant::now() + READY_WARNING_DELAY;
     while !cluster.is_empty() {
-        let asked: Vec<String> =
+        let urls: Vec<String> =
             cluster.iter().map(|server| addresses.url(server.address)).collect();
-        let gone = {
+        let exited = {
             let mut ends: FuturesUnordered<_> = cluster
                 .iter_mut()
                 .map(|server| async { (server.id, server.child.wait().await) })
                 .collect();
             tokio::select! {
                 Some(ended) = ends.next() => Some(ended),
-                () = all_answer(roots, &asked), if !announced => {
+                () = wait_until_ready(roots, &urls), if !announced => {
                     announced = true;
                     output::line("ready")?;
                     None
                 }
-                () = tokio::time::sleep_until(late), if !announced && !warned => {
+                () = tokio::time::sleep_until(warn_at), if !announced && !warned => {
                     warned = true;
-                    output::aside(format_args!("no leader has been elected yet; see the server logs above"));
+                    output::stderr_line(format_args!("no leader has been elected yet; see the server logs above"));
                     None
                 }
                 () = signals.next() => {
                     drop(ends);
-                    return end(cluster, signals).await;
+                    return stop(cluster, signals).await;
                 }
             }
         };
-        if let Some((gone, status)) = gone {
+        if let Some((exited, status)) = exited {
             let status = status.map_or_else(|error| error.to_string(), |it| it.to_string());
-            output::aside(format_args!(
-                "server {gone} exited ({status}) and will not be restarted"
+            output::stderr_line(format_args!(
+                "server {exited} exited ({status}) and will not be restarted"
             ));
-            cluster.retain(|server| server.id != gone);
+            cluster.retain(|server| server.id != exited);
         } else if announced && let Some(server) = cluster.first() {
             for hint in addresses.hints() {
-                output::aside(hint);
+                output::stderr_line(hint);
             }
             let (scheme, console) = (if addresses.tls { "https" } else { "http" }, server.address);
             // The operator key in the URL enables the console's administrative views and actions.
@@ -357,7 +360,7 @@ async fn watch_over(
             let key = operator
                 .and_then(|it| it.token)
                 .map_or_else(String::new, |key| format!("#key={key}"));
-            output::aside(format_args!(
+            output::stderr_line(format_args!(
                 "console: {scheme}://{console}/{key} (Ctrl-C stops the cluster)"
             ));
         }
@@ -366,22 +369,22 @@ async fn watch_over(
 }
 
 /// Waits until all these servers are ready to answer lookups.
-async fn all_answer(roots: &Roots, servers: &[String]) {
+async fn wait_until_ready(roots: &Roots, servers: &[String]) {
     for server in servers {
         // `/readyz` responds slowly while the server has no leader.
         while !client::get(roots, server, "/readyz")
             .await
-            .is_ok_and(|answer| answer.status().is_success())
+            .is_ok_and(|response| response.status().is_success())
         {
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Stops all servers, killing those that do not exit in time. Another signal kills them immediately.
-async fn end(mut cluster: Vec<Server>, signals: &mut Signals) -> Result<(), Failure> {
+async fn stop(mut cluster: Vec<Server>, signals: &mut Signals) -> Result<(), Failure> {
     let mut ends: FuturesUnordered<_> =
-        cluster.iter_mut().map(|server| server.end(END_GRACE)).collect();
+        cluster.iter_mut().map(|server| server.stop(STOP_TIMEOUT)).collect();
     let all = async { while ends.next().await.is_some() {} };
     tokio::select! {
         () = all => {}
@@ -392,11 +395,11 @@ async fn end(mut cluster: Vec<Server>, signals: &mut Signals) -> Result<(), Fail
 }
 
 /// How long a server may take to shut down gracefully.
-const END_GRACE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a leader before printing a warning.
-const READY: Duration = Duration::from_secs(10);
+const READY_WARNING_DELAY: Duration = Duration::from_secs(10);
 /// The interval for polling `/readyz`.
-const ASK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait for a server to exit after it failed to print its startup line.
 const FIRST_LINE_GRACE: Duration = Duration::from_secs(2);
 

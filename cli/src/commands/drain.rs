@@ -10,7 +10,7 @@ use rollcall_shared::json;
 use rollcall_shared::message::{self, MemberState, Role};
 use tokio::time::{sleep, timeout};
 
-use super::client::{Fault, Operator, OperatorFault};
+use super::client::{Operator, OperatorError, RequestError};
 use super::signals::Signals;
 use super::{client, status};
 use crate::output;
@@ -40,50 +40,51 @@ pub(crate) struct Drain {
 
 impl Drain {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let (server, patience) = (self.client.servers[0].clone(), self.client.timeout_ms.0);
-        let late = |_| client::nobody_answers(slice::from_ref(&server), "timed out");
-        let (operator, is_new, begun) =
-            timeout(patience, self.begin(&server)).await.map_err(late)??;
+        let (server, request_timeout) = (self.client.servers[0].clone(), self.client.timeout_ms.0);
+        let timed_out = |_| client::no_server_reachable(slice::from_ref(&server), "timed out");
+        let (operator, is_new, initial) =
+            timeout(request_timeout, self.start_drain(&server)).await.map_err(timed_out)??;
         let mut signals = Signals::listen()?;
-        let node = begun.status.node;
+        let node = initial.status.node;
         if self.client.json {
-            output::line(json::text(&begun))?;
+            output::line(json::text(&initial))?;
         }
         if !is_new {
-            output::aside(format_args!("server {node} is already draining"));
+            output::stderr_line(format_args!("server {node} is already draining"));
         }
-        if let Some(loss) = loss(&begun.status) {
-            output::aside(format_args!("warning: {loss}"));
+        if let Some(warning) = availability_warning(&initial.status) {
+            output::stderr_line(format_args!("warning: {warning}"));
         }
-        let (mut now, roots) = (Some(begun), self.client.roots());
-        let (mut silent, mut said) = (0, String::new());
-        while silent < SURELY {
-            let left = now.as_ref().and_then(|now| now.status.ends_in_ms);
-            if let (Some(now), Some(left)) = (&now, left) {
-                let text = progress(&now.status, left);
-                if text != said {
-                    output::aside(&text);
-                    said = text;
+        let (mut current, roots) = (Some(initial), self.client.roots());
+        let (mut failed_polls, mut last_printed) = (0, String::new());
+        while failed_polls < FAILED_POLLS_MAX {
+            let left = current.as_ref().and_then(|current| current.status.ends_in_ms);
+            if let (Some(current), Some(left)) = (&current, left) {
+                let text = progress(&current.status, left);
+                if text != last_printed {
+                    output::stderr_line(&text);
+                    last_printed = text;
                 }
             }
-            let is_empty = now.as_ref().is_some_and(|now| now.status.connections == Some(0));
+            let is_empty =
+                current.as_ref().is_some_and(|current| current.status.connections == Some(0));
             // A server without connections may exit at once, so poll at the shortest interval.
             let left = left.filter(|_| !is_empty);
             let pause = Duration::from_millis(left.unwrap_or(0)) / 10;
             tokio::select! {
-                () = sleep(pause.clamp(SOON, LATER)) => {}
+                () = sleep(pause.clamp(POLL_MIN, POLL_MAX)) => {}
                 () = signals.next() => {
-                    output::aside(format_args!("server {node} continues to drain and will exit when done"));
+                    output::stderr_line(format_args!("server {node} continues to drain and will exit when done"));
                     return Ok(());
                 }
             }
-            let asked = status::check(&roots, &operator.server, operator.token.as_deref());
-            now = timeout(patience, asked).await.ok().and_then(Result::ok);
-            match &now {
+            let request = status::check(&roots, &operator.server, operator.token.as_deref());
+            current = timeout(request_timeout, request).await.ok().and_then(Result::ok);
+            match &current {
                 // The server is no longer draining, so it has already restarted.
-                Some(now) if now.status.ends_in_ms.is_none() => break,
-                Some(_) => silent = 0,
-                None => silent += 1,
+                Some(current) if current.status.ends_in_ms.is_none() => break,
+                Some(_) => failed_polls = 0,
+                None => failed_polls += 1,
             }
         }
         if self.client.json {
@@ -95,22 +96,24 @@ impl Drain {
 
     /// Starts the drain. Returns the operator credential, whether this request started the drain, and the server's
     /// status.
-    async fn begin(&self, server: &str) -> Result<(Operator, bool, Checkup), Failure> {
+    async fn start_drain(&self, server: &str) -> Result<(Operator, bool, Checkup), Failure> {
         let path = format!("/drain?over_ms={}", self.over_ms.0.as_millis());
         let roots = self.client.roots();
-        let unreachable =
-            |why: Fault| client::nobody_answers(&[server.to_owned()], &why.to_string());
+        let unreachable = |cause: RequestError| {
+            client::no_server_reachable(&[server.to_owned()], &cause.to_string())
+        };
         let operator = client::operator(&roots, server, self.client.token.as_deref()).await;
-        let operator = operator.map_err(|fault| match fault {
-            OperatorFault::Key(fault) => fault,
-            OperatorFault::Unreachable(why) => unreachable(why),
+        let operator = operator.map_err(|error| match error {
+            OperatorError::Key(error) => error,
+            OperatorError::Unreachable(cause) => unreachable(cause),
         })?;
-        let answer = operator.ask(&roots, Method::POST, &path).await.map_err(unreachable)?;
-        let is_new = answer.status() == StatusCode::ACCEPTED;
-        if !answer.status().is_success() {
-            return Err(client::refusal(server, answer).await);
+        let response =
+            operator.http_request(&roots, Method::POST, &path).await.map_err(unreachable)?;
+        let is_new = response.status() == StatusCode::ACCEPTED;
+        if !response.status().is_success() {
+            return Err(client::refusal(server, response).await);
         }
-        Ok((operator, is_new, status::read(answer).await.map_err(unreachable)?))
+        Ok((operator, is_new, status::read(response).await.map_err(unreachable)?))
     }
 }
 
@@ -122,7 +125,7 @@ fn progress(status: &message::Status, left_ms: u64) -> String {
 }
 
 /// A warning if the cluster will be unavailable once this server stops.
-fn loss(status: &message::Status) -> Option<String> {
+fn availability_warning(status: &message::Status) -> Option<String> {
     let serves = |member: &&message::MemberStatus| {
         member.node != status.node
             && member.state == MemberState::Up
@@ -143,10 +146,10 @@ fn loss(status: &message::Status) -> Option<String> {
 }
 
 /// The number of consecutive failed polls after which the server counts as stopped.
-const SURELY: u32 = 2;
+const FAILED_POLLS_MAX: u32 = 2;
 /// The shortest interval between status polls. The next constant is the longest.
-const SOON: Duration = Duration::from_millis(50);
-const LATER: Duration = Duration::from_secs(5);
+const POLL_MIN: Duration = Duration::from_millis(50);
+const POLL_MAX: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
 EXAMPLES
@@ -180,12 +183,15 @@ mod tests {
             r#""state":"up","role":"blank""#,
             r#""state":"down""#,
         ];
-        for well in [&[up][..], &[up, up], &[up, up, down, down, up]] {
-            assert_eq!(loss(&status(well)), None, "{well:?}");
+        for quorum in [&[up][..], &[up, up], &[up, up, down, down, up]] {
+            assert_eq!(availability_warning(&status(quorum)), None, "{quorum:?}");
         }
-        assert!(loss(&status(&[])).unwrap().contains("the only server"));
+        assert!(availability_warning(&status(&[])).unwrap().contains("the only server"));
         for few in [&[down][..], &[up, down], &[up, blank]] {
-            assert!(loss(&status(few)).unwrap().contains("not a quorum"), "{few:?}");
+            assert!(
+                availability_warning(&status(few)).unwrap().contains("not a quorum"),
+                "{few:?}"
+            );
         }
     }
 

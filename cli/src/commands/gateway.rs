@@ -90,8 +90,8 @@ impl Gateway {
         // The node id is a placeholder, because a gateway acquires its id from the log store. The port names the
         // data directory instead.
         let port = self.server.listen.port();
-        let folder = || PathBuf::from("rollcall-data").join(format!("gateway-{port}"));
-        let mut config = self.server.config(NodeId(1), folder);
+        let default_dir = || PathBuf::from("rollcall-data").join(format!("gateway-{port}"));
+        let mut config = self.server.config(NodeId(1), default_dir);
         config.log = self.log.config();
         config
     }

@@ -24,11 +24,11 @@ pub(crate) fn lines_of<I: Iterator<Item = String>>(
     read: impl FnOnce() -> I + Send + 'static,
 ) -> Result<mpsc::Receiver<String>, Failure> {
     let (sender, receiver) = mpsc::channel(1);
-    let pass_on = move || {
+    let forward = move || {
         // Sending fails once the receiver has been dropped.
         read().take_while(|line| sender.blocking_send(line.clone()).is_ok()).for_each(drop);
     };
-    let started = thread::Builder::new().name("input".to_owned()).spawn(pass_on);
+    let started = thread::Builder::new().name("input".to_owned()).spawn(forward);
     started.map_err(|error| Failure::Refused(format!("cannot start the input thread: {error}")))?;
     Ok(receiver)
 }

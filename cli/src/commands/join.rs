@@ -16,7 +16,7 @@ use rustyline::error::ReadlineError;
 use rustyline::{DefaultEditor, ExternalPrinter};
 use tokio::sync::mpsc;
 
-use super::send::said;
+use super::send::text_message;
 use super::signals::Signals;
 use super::watch::clock_at;
 use super::{client, input};
@@ -53,37 +53,37 @@ impl Join {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let mut signals = Signals::listen()?;
         let connecting = client::connect(&self.client);
-        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+        let Some(cluster) = client::unless_interrupted(connecting, &mut signals).await? else {
             return Ok(());
         };
         let history = u32::try_from(self.history).unwrap_or_default();
         let joining = cluster.join(&self.room, &self.name).history(history).into_future();
-        let Some(mut room) = client::unless_ended(joining, &mut signals).await? else {
+        let Some(mut room) = client::unless_interrupted(joining, &mut signals).await? else {
             return Ok(());
         };
         let mut screen = Screen::new(&self, room.device())?;
         let has_commands = screen.terminal.is_some();
-        screen.greet(&room)?;
+        screen.show_members(&room)?;
         let mut lines = screen.lines(format!("{}: ", Escaped::new(&self.name)))?;
         // Send concurrently with displaying events, so that a slow send delays only the next input line.
-        let (who, mut asked) = mpsc::channel(1);
-        let speaking = speak(room.speaker(), &mut lines, has_commands, who);
-        tokio::pin!(speaking);
+        let (notice_sender, mut notices) = mpsc::channel(1);
+        let sending = send_lines(room.speaker(), &mut lines, has_commands, notice_sender);
+        tokio::pin!(sending);
         let result = loop {
             tokio::select! {
                 event = room.next() => match event {
                     Some(event) => screen.show(&event)?,
                     None => break Err(match room.ended() {
                         Some(error) => error.into(),
-                        None => client::ending(&cluster).await,
+                        None => client::close_reason(&cluster).await,
                     }),
                 },
-                Some(answer) = asked.recv() => match answer {
-                    Aside::Who => screen.greet(&room)?,
-                    Aside::Fault(why) if self.client.json => output::aside(why),
-                    Aside::Fault(why) => screen.line(format!("* {why}"))?,
+                Some(notice) = notices.recv() => match notice {
+                    Notice::Members => screen.show_members(&room)?,
+                    Notice::Error(message) if self.client.json => output::stderr_line(message),
+                    Notice::Error(message) => screen.line(format!("* {message}"))?,
                 },
-                () = &mut speaking => break Ok(()),
+                () = &mut sending => break Ok(()),
                 () = signals.next() => break Ok(()),
             }
         };
@@ -94,43 +94,43 @@ impl Join {
 }
 
 /// Output for the user that is not a room event: the member list or an error.
-enum Aside {
-    Who,
-    Fault(String),
+enum Notice {
+    Members,
+    Error(String),
 }
 
 /// Sends each input line in order, or runs it as a slash command, until the input ends.
-async fn speak(
+async fn send_lines(
     speaker: Speaker,
     lines: &mut mpsc::Receiver<String>,
     has_commands: bool,
-    aside: mpsc::Sender<Aside>,
+    notices: mpsc::Sender<Notice>,
 ) {
     while let Some(line) = lines.recv().await {
         let command = line.strip_prefix('/').filter(|_| has_commands);
         let sent = match command.map(|command| command.split_once(' ')) {
             _ if line.trim().is_empty() => continue,
-            None => speaker.send(said(&line)).await,
+            None => speaker.send(text_message(&line)).await,
             Some(Some(("to", rest))) if rest.trim().contains(' ') => {
                 let (name, text) = rest.trim().split_once(' ').unwrap_or_default();
-                speaker.send_to(name, said(text)).await
+                speaker.send_to(name, text_message(text)).await
             }
             _ => {
-                let answer = match line.trim() {
-                    "/who" => Aside::Who,
-                    _ => Aside::Fault(
+                let notice = match line.trim() {
+                    "/who" => Notice::Members,
+                    _ => Notice::Error(
                         "available commands: `/to NAME TEXT` and `/who`; press Ctrl-D to leave"
                             .to_owned(),
                     ),
                 };
                 // Sending fails only if the client is leaving the room.
-                let _ = aside.send(answer).await;
+                let _ = notices.send(notice).await;
                 continue;
             }
         };
         if let Err(error) = sent {
-            let why = format!("message not sent: {}", Failure::from(error));
-            let _ = aside.send(Aside::Fault(why)).await;
+            let message = format!("message not sent: {}", Failure::from(error));
+            let _ = notices.send(Notice::Error(message)).await;
         }
     }
 }
@@ -152,11 +152,12 @@ impl Screen {
         if json || !io::stdin().is_terminal() || !io::stdout().is_terminal() {
             return Ok(Self { json, own, terminal: None, editor: None });
         }
-        let fault = |error: ReadlineError| Failure::Refused(format!("terminal error: {error}"));
-        let before =
-            tcgetattr(io::stdin()).map_err(|error| fault(io::Error::from(error).into()))?;
-        let mut editor = DefaultEditor::new().map_err(fault)?;
-        let printer = editor.create_external_printer().map_err(fault)?;
+        let terminal_error =
+            |error: ReadlineError| Failure::Refused(format!("terminal error: {error}"));
+        let before = tcgetattr(io::stdin())
+            .map_err(|error| terminal_error(io::Error::from(error).into()))?;
+        let mut editor = DefaultEditor::new().map_err(terminal_error)?;
+        let printer = editor.create_external_printer().map_err(terminal_error)?;
         Ok(Self { json, own, terminal: Some((Box::new(printer), before)), editor: Some(editor) })
     }
 
@@ -172,7 +173,7 @@ impl Screen {
         input::lines_of(move || std::iter::from_fn(next))
     }
 
-    fn greet(&mut self, room: &Room) -> Result<(), Failure> {
+    fn show_members(&mut self, room: &Room) -> Result<(), Failure> {
         if self.json {
             return Ok(());
         }

@@ -31,16 +31,16 @@ impl Lookup {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let cluster = client::connect(&self.client).await?;
         let names = self.usernames.iter().map(Username::as_str);
-        let answer = cluster.get_user_address(names).await?;
+        let response = cluster.get_user_address(names).await?;
         if self.client.json {
-            output::json(&answer)?;
+            output::json(&response)?;
         } else {
-            for line in output::columns(&rows(&answer)) {
+            for line in output::columns(&rows(&response)) {
                 output::line(line)?;
             }
         }
         cluster.close().await;
-        match answer.unknown.as_slice() {
+        match response.unknown.as_slice() {
             [] => Ok(()),
             unknown => {
                 let names: Vec<&str> = unknown.iter().map(Username::as_str).collect();
@@ -50,9 +50,9 @@ impl Lookup {
     }
 }
 
-fn rows(answer: &UserAddress) -> Vec<Vec<String>> {
+fn rows(response: &UserAddress) -> Vec<Vec<String>> {
     let of = |username: &Username, address: &Address| address_row(username, address);
-    answer
+    response
         .users
         .iter()
         .flat_map(|user| user.addresses.iter().map(|address| of(&user.username, address)))
@@ -65,14 +65,14 @@ pub(super) fn address_row(username: &Username, address: &Address) -> Vec<String>
     vec![
         Escaped::new(username.as_str()).to_string(),
         Escaped::new(address.device.as_str()).to_string(),
-        shown_address(&address.presence),
+        format_address(&address.presence),
         format!("revision {}", address.revision),
         Escaped::new(meta).to_string(),
     ]
 }
 
 /// A device's address, or `-` if it has none.
-pub(super) fn shown_address(presence: &Presence) -> String {
+pub(super) fn format_address(presence: &Presence) -> String {
     presence.address().map_or_else(|| "-".to_owned(), |address| address.to_string())
 }
 

@@ -8,7 +8,7 @@ use hyper::{Method, StatusCode};
 use rollcall_shared::id::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::client::OperatorFault;
+use super::client::OperatorError;
 use super::signals::Signals;
 use super::{client, status};
 use crate::output;
@@ -25,13 +25,13 @@ use crate::settings::values;
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Member {
     #[command(subcommand)]
-    what: What,
+    what: Action,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 #[derive(Subcommand, Clone, Debug)]
-enum What {
+enum Action {
     /// List the servers and their state
     List,
     /// Add a server
@@ -63,16 +63,16 @@ impl Member {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let client = self.client;
         match self.what {
-            What::List => status::list(&client).await,
-            What::Add { member: (id, url) } => {
+            Action::List => status::list(&client).await,
+            Action::Add { member: (id, url) } => {
                 let done = format!("server {id} is a member");
                 change(client, &format!("add={id}={url}"), &done).await
             }
-            What::Remove { id } => {
+            Action::Remove { id } => {
                 let done = format!("server {id} was removed");
                 change(client, &format!("remove={id}"), &done).await
             }
-            What::Move { member: (id, url) } => {
+            Action::Move { member: (id, url) } => {
                 let done = format!("server {id} moved to {url}");
                 change(client, &format!("move={id}={url}"), &done).await
             }
@@ -81,29 +81,34 @@ impl Member {
 }
 
 /// Repeats a membership request to the current leader until the change completes, and prints its progress.
-async fn change(args: ClientArgs, what: &str, done: &str) -> Result<(), Failure> {
+async fn change(args: ClientArgs, query: &str, done: &str) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
-    let (mut said, mut since, mut taken) = (String::new(), Instant::now(), false);
+    let (mut last_printed, mut since, mut accepted) = (String::new(), Instant::now(), false);
     loop {
-        let (status, text) = ask(&args, what).await?;
+        let (status, text) = request_change(&args, query).await?;
         // Once a removal has completed, repeating it returns a conflict, because the id is unknown.
-        let is_gone = taken && status == StatusCode::CONFLICT && what.starts_with("remove");
+        let is_gone = accepted && status == StatusCode::CONFLICT && query.starts_with("remove");
         if status == StatusCode::OK || is_gone {
             return output::line(done);
         }
         if status != StatusCode::ACCEPTED {
             return Err(Failure::Refused(text));
         }
-        taken |= text == UNDER_WAY;
-        if text != said {
-            output::aside(if text == UNDER_WAY { "membership change in progress" } else { &text });
-            (said, since) = (text, Instant::now());
-        } else if since.elapsed() > PATIENCE {
-            let text = format!("membership change timed out: {said}. Check the leader's logs");
+        accepted |= text == IN_PROGRESS;
+        if text != last_printed {
+            output::stderr_line(if text == IN_PROGRESS {
+                "membership change in progress"
+            } else {
+                &text
+            });
+            (last_printed, since) = (text, Instant::now());
+        } else if since.elapsed() > STALL_TIMEOUT {
+            let text =
+                format!("membership change timed out: {last_printed}. Check the leader's logs");
             return Err(Failure::Refused(text));
         }
         tokio::select! {
-            () = sleep(SOON) => {}
+            () = sleep(POLL_INTERVAL) => {}
             () = signals.next() => return Err(Failure::Refused("interrupted; check the result with `rollcall member list`".to_owned())),
         }
     }
@@ -111,8 +116,8 @@ async fn change(args: ClientArgs, what: &str, done: &str) -> Result<(), Failure>
 
 /// Sends a membership request to the leader. Returns its response, or 202 with an explanation if no leader
 /// responds.
-async fn ask(args: &ClientArgs, what: &str) -> Result<(StatusCode, String), Failure> {
-    let checkup = status::ask(args).await?;
+async fn request_change(args: &ClientArgs, query: &str) -> Result<(StatusCode, String), Failure> {
+    let checkup = status::fetch_cluster_status(args).await?;
     let leads = |member: &&rollcall_shared::message::MemberStatus| {
         Some(member.node) == checkup.status.leader
     };
@@ -120,34 +125,34 @@ async fn ask(args: &ClientArgs, what: &str) -> Result<(StatusCode, String), Fail
         return Ok((StatusCode::ACCEPTED, "waiting for a leader".to_owned()));
     };
     // Look up the credential on every attempt, because each server has its own operator key.
-    let path = format!("/members?{what}");
-    let asked = client::ask_as_operator(args, &leader.url, Method::POST, &path);
-    let answer = match timeout(args.timeout_ms.0, asked).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(OperatorFault::Key(fault))) => return Err(fault),
-        Ok(Err(OperatorFault::Unreachable(_))) | Err(_) => {
+    let path = format!("/members?{query}");
+    let request = client::request_as_operator(args, &leader.url, Method::POST, &path);
+    let response = match timeout(args.timeout_ms.0, request).await {
+        Ok(Ok(response)) => response,
+        Ok(Err(OperatorError::Key(failure))) => return Err(failure),
+        Ok(Err(OperatorError::Unreachable(_))) | Err(_) => {
             let text =
                 format!("the leader, server {}, does not respond at {}", leader.node, leader.url);
             return Ok((StatusCode::ACCEPTED, text));
         }
     };
-    let status = answer.status();
+    let status = response.status();
     if status == StatusCode::UNAUTHORIZED {
-        return Err(client::refusal(&leader.url, answer).await);
+        return Err(client::refusal(&leader.url, response).await);
     }
     // The server cannot check a JWT for revocations at the moment.
     if status == StatusCode::SERVICE_UNAVAILABLE {
         return Ok((StatusCode::ACCEPTED, "waiting for a leader".to_owned()));
     }
-    let text = answer.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    let text = response.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     Ok((status, String::from_utf8_lossy(&text).trim().to_owned()))
 }
 
 /// The response to an accepted change. Released versions of this command compare the text.
-const UNDER_WAY: &str = "it is under way";
+const IN_PROGRESS: &str = "it is under way";
 /// How long a membership change may go without progress.
-const PATIENCE: Duration = Duration::from_secs(15);
-const SOON: Duration = Duration::from_millis(200);
+const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const EXAMPLES: &str = "\
 EXAMPLES

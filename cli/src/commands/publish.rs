@@ -5,7 +5,7 @@ use rollcall_client::Client;
 use rollcall_shared::id::{EventName, RoomName, Subject, Username};
 use serde_json::{Value, json};
 
-use super::send::{json_value, said};
+use super::send::{json_value, text_message};
 use super::signals::Signals;
 use super::{client, input};
 use crate::output;
@@ -51,10 +51,10 @@ impl Publish {
         self.check_arguments()?;
         let mut signals = Signals::listen()?;
         let connecting = client::connect(&self.client);
-        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+        let Some(cluster) = client::unless_interrupted(connecting, &mut signals).await? else {
             return Ok(());
         };
-        let result = client::unless_ended(self.publish_all(&cluster), &mut signals).await;
+        let result = client::unless_interrupted(self.publish_all(&cluster), &mut signals).await;
         client::leave(&cluster, &mut signals).await;
         result.map(drop)
     }
@@ -79,12 +79,12 @@ impl Publish {
     }
 
     async fn publish_all(&self, cluster: &Client) -> Result<(), Failure> {
-        if let Some(data) = self.data.clone().or_else(|| self.text.as_deref().map(said)) {
+        if let Some(data) = self.data.clone().or_else(|| self.text.as_deref().map(text_message)) {
             return self.publish(cluster, data).await;
         }
         let mut lines = input::lines()?;
         while let Some(line) = lines.recv().await {
-            self.publish(cluster, said(line.trim_start_matches('\u{feff}'))).await?;
+            self.publish(cluster, text_message(line.trim_start_matches('\u{feff}'))).await?;
         }
         Ok(())
     }
@@ -103,7 +103,9 @@ impl Publish {
         let result = if let Some(revision) = message.store(!self.no_store).await? {
             json!({ "revision": revision })
         } else {
-            output::aside("warning: a message was dropped; omit --no-store to retry messages");
+            output::stderr_line(
+                "warning: a message was dropped; omit --no-store to retry messages",
+            );
             json!({ "dropped": true })
         };
         if self.client.json { output::json(&result) } else { Ok(()) }

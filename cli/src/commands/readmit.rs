@@ -27,7 +27,7 @@ pub(crate) struct Readmit {
     #[arg(long, value_name = "ID", default_value_t = NodeId(1), value_parser = values::node_id)]
     id: NodeId,
     /// Use this data directory [default: ./rollcall-data/ID]
-    #[arg(long, value_name = "DIR", value_parser = values::folder)]
+    #[arg(long, value_name = "DIR", value_parser = values::directory)]
     data_dir: Option<PathBuf>,
     /// Reset an undamaged directory that was restored from a disk image or an older copy
     #[arg(long)]
@@ -37,16 +37,16 @@ pub(crate) struct Readmit {
 impl Readmit {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let Self { id, data_dir, outdated } = self;
-        let folder = data_dir.unwrap_or_else(|| default_data_dir(id));
+        let dir = data_dir.unwrap_or_else(|| default_data_dir(id));
         let refused = |error: data::DataError| Failure::Refused(error.to_string());
-        let aside = if outdated {
-            data::set_aside_outdated(&folder, id).map_err(refused)?
+        let moved_to = if outdated {
+            data::set_aside_outdated(&dir, id).map_err(refused)?
         } else {
-            let (why, aside) = data::set_aside(&folder, id).map_err(refused)?;
-            output::line(why)?;
-            aside
+            let (damage, moved_to) = data::set_aside(&dir, id).map_err(refused)?;
+            output::line(damage)?;
+            moved_to
         };
-        output::line(format_args!("moved to {}", aside.display()))?;
+        output::line(format_args!("moved to {}", moved_to.display()))?;
         output::line(format_args!(
             "server {id} is reset: start it with --member for each other server, and check with \
              `rollcall status` that it becomes a follower"

@@ -38,7 +38,7 @@ pub(crate) struct Rescue {
     #[arg(long, value_name = "ID", default_value_t = NodeId(1), value_parser = values::node_id)]
     id: NodeId,
     /// Read this data directory [default: ./rollcall-data/ID]
-    #[arg(long, value_name = "DIR", value_parser = values::folder)]
+    #[arg(long, value_name = "DIR", value_parser = values::directory)]
     data_dir: Option<PathBuf>,
     /// Declare this server's data permanently lost; may be repeated
     #[arg(long, value_name = "ID[,ID…]", value_delimiter = ',', value_parser = values::node_id)]
@@ -54,22 +54,23 @@ pub(crate) struct Rescue {
 impl Rescue {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let Self { file, id, data_dir, lost, members, outdated } = self;
-        let folder = data_dir.unwrap_or_else(|| default_data_dir(id));
+        let dir = data_dir.unwrap_or_else(|| default_data_dir(id));
         let refused = |error: data::DataError| Failure::Refused(error.to_string());
-        let remains = Remains::read(&folder, id).map_err(refused)?;
+        let remains = Remains::read(&dir, id).map_err(refused)?;
         let others = remains.others(&members);
         let moved = members.iter().filter(|it| it.0 != id && !others.contains(it));
         let known = others.iter().chain(moved).filter(|(_, url)| !url.is_empty());
-        let answers = known.map(|(other, url)| ask(*other, url, &remains, lost.contains(other)));
-        join_all(answers).await.into_iter().collect::<Result<(), _>>()?;
+        let checks =
+            known.map(|(other, url)| check_server(*other, url, &remains, lost.contains(other)));
+        join_all(checks).await.into_iter().collect::<Result<(), _>>()?;
         if !outdated && remains.goes_on_without(&lost) {
             let others = others.iter().map(|(other, _)| *other);
             let left = others.filter(|other| !lost.contains(other)).chain([id]);
-            return Err(Failure::Refused(enough(left.collect())));
+            return Err(Failure::Refused(quorum_remains_message(left.collect())));
         }
         let (epoch, last) = remains.newest();
         let saved = remains.save(&file).map_err(refused)?;
-        backup::tell(&file, &saved)?;
+        backup::print_summary(&file, &saved)?;
         output::line(format_args!(
             "epoch {epoch}, entry {last}: if several directories remain, restore the one with \
              the highest epoch, then the highest entry"
@@ -83,9 +84,14 @@ impl Rescue {
 
 /// Checks another server's status. Fails if the cluster is available, or if a server declared lost still has its
 /// data.
-async fn ask(id: NodeId, url: &str, remains: &Remains, is_lost: bool) -> Result<(), Failure> {
+async fn check_server(
+    id: NodeId,
+    url: &str,
+    remains: &Remains,
+    is_lost: bool,
+) -> Result<(), Failure> {
     let roots = Roots::default();
-    let why = match timeout(PATIENCE, status::check(&roots, url, None)).await {
+    let why = match timeout(STATUS_TIMEOUT, status::check(&roots, url, None)).await {
         Ok(Ok(checkup)) if checkup.status.cluster != remains.cluster() => return Ok(()),
         Ok(Ok(checkup)) if checkup.health != Health::Unavailable => {
             let why = checkup.why;
@@ -97,9 +103,9 @@ async fn ask(id: NodeId, url: &str, remains: &Remains, is_lost: bool) -> Result<
         Ok(Ok(checkup)) if checkup.status.role == Role::Blank => return Ok(()),
         Ok(Ok(_)) => "its data is intact".to_owned(),
         // The server is not listening, or its connection is broken.
-        Ok(Err(fault)) if fault.is::<std::io::Error>() => return Ok(()),
+        Ok(Err(error)) if error.is::<std::io::Error>() => return Ok(()),
         Err(_) => return Ok(()),
-        Ok(Err(fault)) => fault.to_string(),
+        Ok(Err(error)) => error.to_string(),
     };
     if is_lost {
         let text = format!(
@@ -111,7 +117,7 @@ async fn ask(id: NodeId, url: &str, remains: &Remains, is_lost: bool) -> Result<
 }
 
 /// The error message for when the remaining servers still form a quorum.
-fn enough(mut left: Vec<NodeId>) -> String {
+fn quorum_remains_message(mut left: Vec<NodeId>) -> String {
     if let [alone] = left[..] {
         return format!(
             "server {alone} forms a quorum alone: start it, and nothing is lost. If its \
@@ -128,7 +134,7 @@ fn enough(mut left: Vec<NodeId>) -> String {
 }
 
 /// The timeout for another server's status response.
-const PATIENCE: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "\
 EXAMPLES

@@ -31,7 +31,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "ID", default_value_t = NodeId(1), value_parser = values::node_id)]
     id: NodeId,
     /// Write to this data directory, which must be empty or absent [default: ./rollcall-data/ID]
-    #[arg(long, value_name = "DIR", value_parser = values::folder)]
+    #[arg(long, value_name = "DIR", value_parser = values::directory)]
     data_dir: Option<PathBuf>,
     /// Continue the sequence from this number [default: based on the backup's age]
     #[arg(long, value_name = "NUMBER",
@@ -42,12 +42,12 @@ pub(crate) struct Restore {
 impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let Self { file, id, data_dir, next_number } = self;
-        let folder = data_dir.unwrap_or_else(|| default_data_dir(id));
+        let dir = data_dir.unwrap_or_else(|| default_data_dir(id));
         let refused = |error: data::DataError| Failure::Refused(error.to_string());
-        let restored = data::restore(&file, &folder, next_number).map_err(refused)?;
+        let restored = data::restore(&file, &dir, next_number).map_err(refused)?;
         output::line(format_args!(
             "{}: {} at revision {}, next number {}",
-            folder.display(),
+            dir.display(),
             counted(restored.users, "user"),
             restored.revision,
             restored.next_number

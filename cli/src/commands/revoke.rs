@@ -9,7 +9,7 @@ use rollcall_shared::limits::REVOCATION_S;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::client::{self, Fault, OperatorFault};
+use super::client::{self, OperatorError, RequestError};
 use crate::output;
 use crate::output::escape::Escaped;
 use crate::output::failure::Failure;
@@ -42,15 +42,15 @@ impl Revoke {
         for server in &self.client.servers {
             match timeout(self.client.timeout_ms.0 + SERVER_WAIT, self.request(server)).await {
                 Ok(Ok(Ok(revoked))) => return self.print(&revoked),
-                Ok(Ok(Err(failure)) | Err(OperatorFault::Key(failure))) => refusal = Some(failure),
-                Ok(Err(OperatorFault::Unreachable(error))) => cause = error.to_string(),
+                Ok(Ok(Err(failure)) | Err(OperatorError::Key(failure))) => refusal = Some(failure),
+                Ok(Err(OperatorError::Unreachable(error))) => cause = error.to_string(),
                 Err(_) => "timed out".clone_into(&mut cause),
             }
         }
-        Err(refusal.unwrap_or_else(|| client::nobody_answers(&self.client.servers, &cause)))
+        Err(refusal.unwrap_or_else(|| client::no_server_reachable(&self.client.servers, &cause)))
     }
 
-    async fn request(&self, server: &str) -> Result<Result<Value, Failure>, OperatorFault> {
+    async fn request(&self, server: &str) -> Result<Result<Value, Failure>, OperatorError> {
         let mut body = json!({ "sub": self.subject });
         if let Some(ttl_s) = self.ttl_s {
             body["ttl_s"] = ttl_s.into();
@@ -59,7 +59,7 @@ impl Revoke {
         let operator = client::operator(&roots, server, self.client.token.as_deref()).await?;
         let response = operator.post(&roots, "/v1/revocations", body.to_string()).await?;
         let status = response.status();
-        let body = response.into_body().collect().await.map_err(Fault::from)?.to_bytes();
+        let body = response.into_body().collect().await.map_err(RequestError::from)?.to_bytes();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         if status == StatusCode::OK && body["issued_before"].is_u64() {
             return Ok(Ok(body));

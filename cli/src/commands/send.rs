@@ -42,7 +42,7 @@ pub(super) fn json_value(text: &str) -> Result<Value, serde_json::Error> {
 }
 
 /// Wraps a line of text in the message format `{"text": …}`.
-pub(super) fn said(text: &str) -> Value {
+pub(super) fn text_message(text: &str) -> Value {
     json!({ "text": text })
 }
 
@@ -55,32 +55,32 @@ impl Send {
         }
         let mut signals = Signals::listen()?;
         let connecting = client::connect(&self.client);
-        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+        let Some(cluster) = client::unless_interrupted(connecting, &mut signals).await? else {
             return Ok(());
         };
-        let saying = async {
-            let here = Registration::without_address().device(cluster.device().as_str());
-            cluster.connect_user(self.name.as_str(), here).await?;
-            self.say_all(&cluster).await
+        let sending = async {
+            let registration = Registration::without_address().device(cluster.device().as_str());
+            cluster.connect_user(self.name.as_str(), registration).await?;
+            self.send_all(&cluster).await
         };
-        let result = client::unless_ended(saying, &mut signals).await;
+        let result = client::unless_interrupted(sending, &mut signals).await;
         client::leave(&cluster, &mut signals).await;
         result.map(drop)
     }
 
-    async fn say_all(&self, cluster: &Client) -> Result<(), Failure> {
-        let given = self.data.clone().or_else(|| self.text.as_deref().map(said));
+    async fn send_all(&self, cluster: &Client) -> Result<(), Failure> {
+        let given = self.data.clone().or_else(|| self.text.as_deref().map(text_message));
         if let Some(data) = given {
-            return self.say(cluster, data).await;
+            return self.send_one(cluster, data).await;
         }
         let mut lines = input::lines()?;
         while let Some(line) = lines.recv().await {
-            self.say(cluster, said(&line)).await?;
+            self.send_one(cluster, text_message(&line)).await?;
         }
         Ok(())
     }
 
-    async fn say(&self, cluster: &Client, data: Value) -> Result<(), Failure> {
+    async fn send_one(&self, cluster: &Client, data: Value) -> Result<(), Failure> {
         let (device, to) = (cluster.device().as_str(), self.to.as_ref().map(Username::as_str));
         let sent = cluster.send_message(self.name.as_str(), Some(device), to, data).await?;
         if self.client.json { output::json(&sent) } else { Ok(()) }

@@ -117,11 +117,11 @@ impl Serve {
 }
 
 impl ServerArgs {
-    /// Runs the server until it is stopped. On SIGHUP, `read_again` supplies the new configuration and log filter.
+    /// Runs the server until it is stopped. On SIGHUP, `reload_settings` supplies the new configuration and log filter.
     pub(crate) async fn run(
         self,
         config: Config,
-        read_again: impl Fn() -> Result<(Config, String), Failure>,
+        reload_settings: impl Fn() -> Result<(Config, String), Failure>,
     ) -> Result<(), Failure> {
         let exit_with_stdin = self.exit_with_stdin;
         let notice = Duration::from_millis(self.shutdown_notice_ms);
@@ -131,7 +131,7 @@ impl ServerArgs {
             config.requires_token() && !is_encrypted && !config.listen.ip().is_loopback();
         let clients = if config.requires_token() { "by token" } else { "open to all" };
         let mut signals = Signals::listen()?;
-        let mut hang_ups = signals.take_hang_ups()?;
+        let mut hang_ups = signals.take_sighup()?;
         let server = tokio::select! {
             server = Server::bind(config) => server.map_err(|error| start_failure(id, &error))?,
             // Startup must be interruptible, because a gateway may wait a long time for its log store.
@@ -141,11 +141,11 @@ impl ServerArgs {
         };
         let id = server.id();
         log_start(&server, clients, tokens_in_clear);
-        if let Some(rule) = tie_rule(server.members()) {
+        if let Some(rule) = even_cluster_note(server.members()) {
             tracing::info!(target: TARGET, "{rule}");
         }
         output::line(format_args!("server {id} pid {} {}", std::process::id(), server.url()))?;
-        tell_systemd();
+        notify_systemd();
 
         let reloader = server.reloader();
         let (stop, stopped) = oneshot::channel();
@@ -168,7 +168,7 @@ impl ServerArgs {
                     tracing::info!(target: TARGET, "shutting down; send a second signal to exit immediately");
                     let _ = stop.send(notice);
                 }
-                _ = hang_ups.recv() => match read_again() {
+                _ = hang_ups.recv() => match reload_settings() {
                     Ok((config, filter)) => match reloader.reload(&config) {
                         Ok(()) => {
                             logging::set_filter(&filter);
@@ -195,10 +195,10 @@ impl ServerArgs {
         &self.storage
     }
 
-    pub(crate) fn config(&self, id: NodeId, folder: impl FnOnce() -> PathBuf) -> Config {
+    pub(crate) fn config(&self, id: NodeId, default_dir: impl FnOnce() -> PathBuf) -> Config {
         let mut config = Config::new(id, self.listen);
         let Storage { in_memory, data_dir } = self.storage.clone();
-        config.data_dir = (!in_memory).then(|| data_dir.unwrap_or_else(folder));
+        config.data_dir = (!in_memory).then(|| data_dir.unwrap_or_else(default_dir));
         config.commit = env!("ROLLCALL_COMMIT");
         config.cluster_secret.clone_from(&self.cluster_secret);
         config.tls_cert.clone_from(&self.tls_cert);
@@ -233,7 +233,7 @@ fn log_start(server: &Server, clients: &str, tokens_in_clear: bool) {
 }
 
 /// Notifies systemd of readiness. Without this, `systemctl start` times out and reports a failure.
-fn tell_systemd() {
+fn notify_systemd() {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET") {
         let sent = std::os::unix::net::UnixDatagram::unbound()
             .and_then(|from| from.send_to(b"READY=1", socket));
@@ -244,7 +244,7 @@ fn tell_systemd() {
 }
 
 /// For a cluster with an even number of servers, a log message that explains its fault tolerance.
-fn tie_rule(members: usize) -> Option<String> {
+fn even_cluster_note(members: usize) -> Option<String> {
     match members {
         2 => Some(
             "cluster of 2 servers: the leader can continue alone, but without the leader the \
@@ -322,10 +322,10 @@ mod tests {
     #[test]
     fn only_even_cluster_sizes_get_a_fault_tolerance_note() {
         for odd in [1, 3, 5, 7] {
-            assert_eq!(tie_rule(odd), None);
+            assert_eq!(even_cluster_note(odd), None);
         }
-        assert!(tie_rule(2).unwrap().contains("the leader can continue alone"));
-        let six = tie_rule(6).unwrap();
+        assert!(even_cluster_note(2).unwrap().contains("the leader can continue alone"));
+        let six = even_cluster_note(6).unwrap();
         assert!(
             six.contains("the one with the current leader") && six.contains("5 servers"),
             "{six}"

@@ -18,19 +18,20 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub(crate) fn listen() -> Result<Self, Failure> {
-        let fault = |error: io::Error| Failure::Refused(format!("cannot handle signals: {error}"));
+        let to_failure =
+            |error: io::Error| Failure::Refused(format!("cannot handle signals: {error}"));
         Ok(Self {
-            interrupt: signal(SignalKind::interrupt()).map_err(fault)?,
-            terminate: signal(SignalKind::terminate()).map_err(fault)?,
+            interrupt: signal(SignalKind::interrupt()).map_err(to_failure)?,
+            terminate: signal(SignalKind::terminate()).map_err(to_failure)?,
             hang_up: match sighup_is_ignored() {
                 true => None,
-                false => Some(signal(SignalKind::hangup()).map_err(fault)?),
+                false => Some(signal(SignalKind::hangup()).map_err(to_failure)?),
             },
         })
     }
 
     /// Stops treating SIGHUP as a termination signal, and returns a stream of it for the caller to handle.
-    pub(crate) fn take_hang_ups(&mut self) -> Result<Signal, Failure> {
+    pub(crate) fn take_sighup(&mut self) -> Result<Signal, Failure> {
         self.hang_up = None;
         signal(SignalKind::hangup())
             .map_err(|error| Failure::Refused(format!("cannot handle signals: {error}")))

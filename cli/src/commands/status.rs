@@ -18,7 +18,7 @@ use rollcall_shared::message::{self, Health, MemberState, MemberStatus, Role};
 use tokio::time::timeout;
 
 use super::client;
-use super::client::OperatorFault;
+use super::client::OperatorError;
 use crate::output;
 use crate::output::counted;
 use crate::output::escape::Escaped;
@@ -48,7 +48,7 @@ impl Status {
         if self.client.json {
             output::line(json::text(&report))?;
         } else {
-            output::columns(&facts(checkup)).into_iter().try_for_each(output::line)?;
+            output::columns(&summary_rows(checkup)).into_iter().try_for_each(output::line)?;
             output::columns(&members(checkup)).into_iter().try_for_each(output::line)?;
             output::columns(&webhooks::rows(extras)).into_iter().try_for_each(output::line)?;
         }
@@ -63,7 +63,7 @@ impl Status {
 
 /// Prints only the cluster's members, for `rollcall member list`.
 pub(super) async fn list(args: &ClientArgs) -> Result<(), Failure> {
-    let checkup = ask(args).await?;
+    let checkup = fetch_cluster_status(args).await?;
     if args.json {
         return checkup.status.members.iter().map(json::text).try_for_each(output::line);
     }
@@ -71,7 +71,7 @@ pub(super) async fn list(args: &ClientArgs) -> Result<(), Failure> {
 }
 
 /// Fetches the cluster's status. All servers are queried concurrently, so that one that hangs adds little delay.
-pub(super) async fn ask(args: &ClientArgs) -> Result<Checkup, Failure> {
+pub(super) async fn fetch_cluster_status(args: &ClientArgs) -> Result<Checkup, Failure> {
     Ok(report(args).await?.0)
 }
 
@@ -80,19 +80,19 @@ pub(super) async fn ask(args: &ClientArgs) -> Result<Checkup, Failure> {
 async fn report(args: &ClientArgs) -> Result<Report, Failure> {
     let ClientArgs { servers, timeout_ms, token, .. } = args;
     let roots = args.roots();
-    let patience = timeout_ms.0.min(PATIENCE);
+    let server_timeout = timeout_ms.0.min(SERVER_TIMEOUT);
     let roots = &roots;
-    let answers = servers.iter().map(|server| async move {
-        let answer = timeout(patience, fetch(roots, server, token.as_deref())).await;
-        answer.unwrap_or_else(|_| Err("request timed out".into())).map_err(|it| (server, it))
+    let responses = servers.iter().map(|server| async move {
+        let response = timeout(server_timeout, fetch(roots, server, token.as_deref())).await;
+        response.unwrap_or_else(|_| Err("request timed out".into())).map_err(|it| (server, it))
     });
-    let mut answers: FuturesOrdered<_> = answers.collect();
+    let mut responses: FuturesOrdered<_> = responses.collect();
     let (mut found, mut why) = (None, None);
-    while let Some(answer) = answers.next().await {
-        match answer {
+    while let Some(response) = responses.next().await {
+        match response {
             Ok(With(checkup, mut extras)) if checkup.health != Health::Unavailable => {
                 while webhooks::needs_sender(&extras)
-                    && let Some(other) = answers.next().await
+                    && let Some(other) = responses.next().await
                 {
                     let other = other.ok().map(|With(_, extras)| extras);
                     extras = other.filter(webhooks::is_from_sender).unwrap_or(extras);
@@ -100,10 +100,10 @@ async fn report(args: &ClientArgs) -> Result<Report, Failure> {
                 return Ok(With(checkup, extras));
             }
             Ok(checkup) => found = found.or(Some(checkup)),
-            Err((server, fault)) => why = why.or_else(|| Some(format!("{server}: {fault}"))),
+            Err((server, error)) => why = why.or_else(|| Some(format!("{server}: {error}"))),
         }
     }
-    found.ok_or_else(|| client::nobody_answers(servers, &why.unwrap_or_default()))
+    found.ok_or_else(|| client::no_server_reachable(servers, &why.unwrap_or_default()))
 }
 
 /// Fetches one server's status, as an operator if possible.
@@ -111,41 +111,45 @@ pub(super) async fn check(
     roots: &Roots,
     server: &str,
     token: Option<&str>,
-) -> Result<Checkup, client::Fault> {
+) -> Result<Checkup, client::RequestError> {
     Ok(fetch(roots, server, token).await?.0)
 }
 
-async fn fetch(roots: &Roots, server: &str, token: Option<&str>) -> Result<Report, client::Fault> {
-    let answer = match client::operator(roots, server, token).await {
-        Ok(operator) => operator.ask(roots, Method::GET, "/v1/status").await?,
-        Err(OperatorFault::Unreachable(fault)) => return Err(fault),
+async fn fetch(
+    roots: &Roots,
+    server: &str,
+    token: Option<&str>,
+) -> Result<Report, client::RequestError> {
+    let response = match client::operator(roots, server, token).await {
+        Ok(operator) => operator.http_request(roots, Method::GET, "/v1/status").await?,
+        Err(OperatorError::Unreachable(error)) => return Err(error),
         // Without the operator key, fetch the public part of the status.
-        Err(OperatorFault::Key(_)) => client::get(roots, server, "/v1/status").await?,
+        Err(OperatorError::Key(_)) => client::get(roots, server, "/v1/status").await?,
     };
-    read(answer).await
+    read(response).await
 }
 
 /// Parses the JSON body of a successful HTTP response.
-pub(super) async fn read<T: Json>(answer: Response<Incoming>) -> Result<T, client::Fault> {
-    let status = answer.status();
+pub(super) async fn read<T: Json>(response: Response<Incoming>) -> Result<T, client::RequestError> {
+    let status = response.status();
     if !status.is_success() {
         return Err(format!("the server returned HTTP {status}").into());
     }
-    let answer = Limited::new(answer.into_body(), MOST_BYTES).collect().await?.to_bytes();
-    T::read(&String::from_utf8_lossy(&answer)).map_err(|fault| fault.into_parts().1.into())
+    let response = Limited::new(response.into_body(), MAX_BODY_BYTES).collect().await?.to_bytes();
+    T::read(&String::from_utf8_lossy(&response)).map_err(|error| error.into_parts().1.into())
 }
 
-fn facts(Checkup { why, status, .. }: &Checkup) -> Vec<Vec<String>> {
+fn summary_rows(Checkup { why, status, .. }: &Checkup) -> Vec<Vec<String>> {
     let row = |name: &str, value: String| vec![name.to_owned(), value];
-    let shown = |text: &str| Escaped::new(text).to_string();
+    let display = |text: &str| Escaped::new(text).to_string();
     let leader = status.leader.map_or_else(|| "unknown".to_owned(), |leader| leader.to_string());
     let cluster = if status.cluster.is_empty() { "unknown" } else { &status.cluster };
     let lookups = if status.readable { "served locally" } else { "not served locally" };
     let mut rows = vec![
-        row("health", shown(why)),
+        row("health", display(why)),
         row("server", format!("{}, {}", status.node, status.role.as_str())),
         row("lookups", lookups.to_owned()),
-        row("cluster", shown(cluster)),
+        row("cluster", display(cluster)),
         row("leader", format!("{leader}, epoch {}", status.epoch)),
         row("revision", status.revision.to_string()),
     ];
@@ -178,7 +182,7 @@ fn members(Checkup { status, .. }: &Checkup) -> Vec<Vec<String>> {
         let leads = status.leader == Some(member.node);
         let mark = if leads { "*" } else { "" };
         let mut row = vec!["member".to_owned(), member.node.to_string(), mark.to_owned()];
-        row.extend(known(member, leads));
+        row.extend(member_cells(member, leads));
         row.push(Escaped::new(&member.url).to_string());
         row
     };
@@ -189,28 +193,30 @@ fn members(Checkup { status, .. }: &Checkup) -> Vec<Vec<String>> {
 fn versions(status: &message::Status) -> Option<String> {
     let own = status.version.as_ref()?;
     // A member that reports a role but no version predates version reporting, so it counts as different.
-    let said = status.members.iter().filter(|member| member.role.is_some());
-    let differ = said.map(|member| &member.version).any(|version| version.as_ref() != Some(own));
+    let reported = status.members.iter().filter(|member| member.role.is_some());
+    let differ =
+        reported.map(|member| &member.version).any(|version| version.as_ref() != Some(own));
     let also = if differ { ", and other servers have other versions" } else { "" };
     Some(format!("{}{also}", Escaped::new(own)))
 }
 
 /// A member's role or state, epoch, lag, connection count and version as table cells, empty where unknown.
-fn known(member: &MemberStatus, leads: bool) -> [String; 5] {
+fn member_cells(member: &MemberStatus, leads: bool) -> [String; 5] {
     let state = match member.state {
         MemberState::Up => member.role.map_or("up", Role::as_str),
         MemberState::Down => "down",
     };
-    let said = |value: Option<u64>, words: fn(u64) -> String| value.map_or_else(String::new, words);
+    let reported =
+        |value: Option<u64>, words: fn(u64) -> String| value.map_or_else(String::new, words);
     [
         state.to_owned(),
-        said(member.epoch, |epoch| format!("epoch {epoch}")),
+        reported(member.epoch, |epoch| format!("epoch {epoch}")),
         // Lag is relative to the leader, so omit it for the leader.
-        said(member.lag.filter(|_| !leads), |lag| match lag {
+        reported(member.lag.filter(|_| !leads), |lag| match lag {
             0 => "up to date".to_owned(),
             lag => format!("{lag} behind"),
         }),
-        said(member.links, |links| counted(links, "connection")),
+        reported(member.links, |links| counted(links, "connection")),
         member.version.as_ref().map_or_else(String::new, |it| Escaped::new(it).to_string()),
     ]
 }
@@ -228,9 +234,9 @@ fn uptime(time: Duration) -> String {
 }
 
 /// The timeout per server. A server responds within a second even without a leader.
-const PATIENCE: Duration = Duration::from_secs(2);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// An upper bound on the size of a status response.
-const MOST_BYTES: usize = 1 << 20;
+const MAX_BODY_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
 EXAMPLES
@@ -262,17 +268,17 @@ mod tests {
         assert_eq!(versions(&other(r#","role":"follower","version":"0.2.0""#)), "0.2.0");
         assert_eq!(versions(&other("")), "0.2.0", "it has said nothing yet");
         for older in [r#","role":"follower","version":"0.1.0""#, r#","role":"follower""#] {
-            let said = versions(&other(older));
-            assert_eq!(said, "0.2.0, and other servers have other versions");
+            let reported = versions(&other(older));
+            assert_eq!(reported, "0.2.0, and other servers have other versions");
         }
     }
 
     #[test]
     fn uptime_has_two_units_at_most() {
-        let shown = |seconds| uptime(Duration::from_secs(seconds));
-        assert_eq!(shown(59), "59 s");
-        assert_eq!(shown(61), "1 min 1 s");
-        assert_eq!(shown(3_661), "1 h 1 min");
-        assert_eq!(shown(90_061), "1 d 1 h");
+        let display = |seconds| uptime(Duration::from_secs(seconds));
+        assert_eq!(display(59), "59 s");
+        assert_eq!(display(61), "1 min 1 s");
+        assert_eq!(display(3_661), "1 h 1 min");
+        assert_eq!(display(90_061), "1 d 1 h");
     }
 }

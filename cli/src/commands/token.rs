@@ -69,20 +69,22 @@ impl Token {
             ));
         };
         if self.lasting {
-            let (token, digest) = issue::static_token().map_err(|why| failed(&why))?;
+            let (token, digest) = issue::static_token().map_err(|error| failed(&error))?;
             let rights = self.rights.as_deref().and_then(|text| serde_json::from_str(text).ok());
             let rights =
                 rights.map_or_else(String::new, |it: Value| format!(", rights = {}", toml_of(&it)));
-            output::aside("add this line under [auth.tokens] in each server's configuration file:");
-            output::aside(format_args!("\"{digest}\" = {{ sub = {subject:?}{rights} }}"));
+            output::stderr_line(
+                "add this line under [auth.tokens] in each server's configuration file:",
+            );
+            output::stderr_line(format_args!("\"{digest}\" = {{ sub = {subject:?}{rights} }}"));
             return output::line(token);
         }
-        let of_file = |file: &Path, why: &dyn std::fmt::Display| {
-            Failure::Refused(format!("{}: {why}", file.display()))
+        let of_file = |file: &Path, error: &dyn std::fmt::Display| {
+            Failure::Refused(format!("{}: {error}", file.display()))
         };
         let rights: Option<Value> =
             self.rights.as_deref().and_then(|it| serde_json::from_str(it).ok());
-        let wish = Wish {
+        let request = Wish {
             subject,
             seconds: self.lifetime_s,
             issuer: self.issuer.as_deref(),
@@ -90,22 +92,24 @@ impl Token {
             rights: rights.as_ref(),
         };
         if let Some(file) = &self.secret_file {
-            return output::line(wish.sign_with_secret(file).map_err(|why| of_file(file, &why))?);
+            return output::line(
+                request.sign_with_secret(file).map_err(|error| of_file(file, &error))?,
+            );
         }
         let file = &self.signing_key;
-        let (key, made) = SigningKey::open(file).map_err(|why| of_file(file, &why))?;
-        if made {
-            output::aside(format_args!(
+        let (key, created) = SigningKey::open(file).map_err(|error| of_file(file, &error))?;
+        if created {
+            output::stderr_line(format_args!(
                 "created {}; keep it secret, because it can sign tokens for any user",
                 file.display()
             ));
-            key.publish(&self.keys).map_err(|why| of_file(&self.keys, &why))?;
+            key.publish(&self.keys).map_err(|error| of_file(&self.keys, &error))?;
             let keys = self.keys.display();
-            output::aside(format_args!(
+            output::stderr_line(format_args!(
                 "added the public key to {keys}; in [auth], set keys = \"{keys}\""
             ));
         }
-        output::line(key.sign(&wish).map_err(|why| failed(&why))?)
+        output::line(key.sign(&request).map_err(|error| failed(&error))?)
     }
 }
 
@@ -118,13 +122,13 @@ async fn explain(token: &str, auth: Option<&Path>) -> Result<(), Failure> {
         None => output::line("not a JWT")?,
     }
     let Some(auth) = auth else { return Ok(()) };
-    let judge = Judge::open(auth).map_err(|why| Failure::Usage(why.to_string()))?;
-    if let Err(why) = judge.fetch_keys().await {
-        output::aside(format_args!("warning: {why}"));
+    let verifier = Judge::open(auth).map_err(|error| Failure::Usage(error.to_string()))?;
+    if let Err(error) = verifier.fetch_keys().await {
+        output::stderr_line(format_args!("warning: {error}"));
     }
-    match judge.judge(token) {
+    match verifier.judge(token) {
         Ok(grant) => output::line(format_args!("accepted: {}", Escaped::new(&grant))),
-        Err(why) => Err(Failure::Refused(format!("not accepted: {why}"))),
+        Err(error) => Err(Failure::Refused(format!("not accepted: {error}"))),
     }
 }
 
@@ -140,8 +144,8 @@ fn expiry(exp: Option<f64>) -> String {
     }
 }
 
-fn failed(why: &dyn std::fmt::Display) -> Failure {
-    Failure::Refused(format!("cannot create a token: {why}"))
+fn failed(error: &dyn std::fmt::Display) -> Failure {
+    Failure::Refused(format!("cannot create a token: {error}"))
 }
 
 /// Formats permissions as a TOML inline table.

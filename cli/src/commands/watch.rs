@@ -14,7 +14,7 @@ use rollcall_shared::message::api::With;
 use rollcall_shared::message::{Filter, Reason, Subscribed, tag};
 
 use super::client;
-use super::lookup::{address_row, shown_address};
+use super::lookup::{address_row, format_address};
 use super::signals::Signals;
 use crate::output;
 use crate::output::escape::Escaped;
@@ -36,7 +36,7 @@ pub(crate) struct Watch {
     selection: Selection,
     /// Also print messages, starting with the last COUNT
     #[arg(long, value_name = "COUNT", num_args = 0..=1, require_equals = true,
-          default_missing_value = NONE_BEFORE, value_parser = whole(0..=limits::MESSAGES.into()))]
+          default_missing_value = DEFAULT_HISTORY, value_parser = whole(0..=limits::MESSAGES.into()))]
     messages: Option<u64>,
     /// Resume after this cursor (from --json output or a client library) or revision
     #[arg(long, value_name = "CURSOR", value_parser = |text: &str| Cursor::parse(text).map_err(|it| it.message))]
@@ -61,14 +61,14 @@ struct Selection {
 }
 
 /// The number of history messages for `--messages` without a count.
-const NONE_BEFORE: &str = "0";
+const DEFAULT_HISTORY: &str = "0";
 
 impl Watch {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let filter = self.filter()?;
         let mut signals = Signals::listen()?;
         let connecting = client::connect(&self.client);
-        let Some(cluster) = client::unless_ended(connecting, &mut signals).await? else {
+        let Some(cluster) = client::unless_interrupted(connecting, &mut signals).await? else {
             return Ok(());
         };
         let messages = self.messages.and_then(|count| u32::try_from(count).ok());
@@ -79,7 +79,7 @@ impl Watch {
                 None => cluster.subscribe(wanted).await,
             }
         };
-        let Some(mut watch) = client::unless_ended(subscribing, &mut signals).await? else {
+        let Some(mut watch) = client::unless_interrupted(subscribing, &mut signals).await? else {
             return Ok(());
         };
         let mut events = cluster.events();
@@ -139,13 +139,13 @@ impl Watch {
 async fn ended(watch: &Subscription, cluster: &Client) -> Failure {
     match watch.ended() {
         Some(error) => error.into(),
-        None => client::ending(cluster).await,
+        None => client::close_reason(cluster).await,
     }
 }
 
 fn subscribed(watch: &Subscription, origin: Option<&str>) -> String {
     let payload = Subscribed {
-        subscription: ONLY,
+        subscription: SUBSCRIPTION_ID,
         revision: watch.revision(),
         recovered: watch.recovered(),
         users: watch.users().to_vec(),
@@ -165,7 +165,7 @@ struct Gaps {
 impl Gaps {
     fn warn(&mut self, watch: &Subscription) {
         if std::mem::replace(&mut self.warned, watch.gaps()) < self.warned {
-            output::aside(
+            output::stderr_line(
                 "warning: some events are no longer available; continuing from the current state",
             );
         }
@@ -209,8 +209,8 @@ fn describe(change: &WatchChange) -> String {
         let time = change.sent_at_ms.map_or_else(clock, |at| clock_at(at / 1000));
         return format!("{time}  {sign} {name:<16}  {device:<10} {to} {data}");
     }
-    let place = match (change.reason, change.online) {
-        (None, _) => shown_address(&change.presence),
+    let detail = match (change.reason, change.online) {
+        (None, _) => format_address(&change.presence),
         (Some(Reason::Left), true) => "left, still online".to_owned(),
         (Some(Reason::Left), false) => "left".to_owned(),
         (Some(Reason::Expired), true) => "expired, still online".to_owned(),
@@ -219,7 +219,7 @@ fn describe(change: &WatchChange) -> String {
     let meta = change.meta.as_ref().map_or("", |meta| meta.as_str());
     let revision = change.revision;
     let line = format!(
-        "{}  {sign} {name:<16}  {device:<10}  {place:<21}  revision {revision:<8}  {}",
+        "{}  {sign} {name:<16}  {device:<10}  {detail:<21}  revision {revision:<8}  {}",
         clock(),
         Escaped::new(meta)
     );
@@ -246,7 +246,7 @@ pub(super) fn clock_at(unix_s: u64) -> String {
 }
 
 /// A client numbers its subscriptions from 1, and this command makes only one.
-const ONLY: SubscriptionId = SubscriptionId(1);
+const SUBSCRIPTION_ID: SubscriptionId = SubscriptionId(1);
 const CLOCK_WIDTH: usize = "00:00:00Z".len();
 
 const EXAMPLES: &str = "\

@@ -30,7 +30,7 @@ impl fmt::Display for Escaped<'_> {
             match c {
                 '\n' if self.keep_lines => f.write_char(c)?,
                 '\n' | '\r' | '\t' => write!(f, "{}", c.escape_default())?,
-                _ if deceives(c) => write!(f, "{}", c.escape_unicode())?,
+                _ if needs_escape(c) => write!(f, "{}", c.escape_unicode())?,
                 _ => f.write_char(c)?,
             }
         }
@@ -40,7 +40,7 @@ impl fmt::Display for Escaped<'_> {
 
 /// Whether a character could mislead a reader: control characters, line and paragraph separators, direction
 /// overrides and invisible characters. Joiners are allowed because some scripts and emoji need them.
-pub(crate) fn deceives(c: char) -> bool {
+pub(crate) fn needs_escape(c: char) -> bool {
     c.is_control()
         || matches!(c,
             '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}'
@@ -53,11 +53,11 @@ mod tests {
 
     #[test]
     fn control_and_direction_characters_are_escaped() {
-        let shown = |text| Escaped::new(text).to_string();
-        assert_eq!(shown("\x1b[2Jhi\r\n"), r"\u{1b}[2Jhi\r\n");
-        assert_eq!(shown("a\u{202e}b\u{2066}c"), r"a\u{202e}b\u{2066}c");
-        assert_eq!(shown("\u{9b}31m"), r"\u{9b}31m");
-        assert_eq!(shown("名前 é 👩\u{200d}🚀"), "名前 é 👩\u{200d}🚀");
+        let escaped = |text| Escaped::new(text).to_string();
+        assert_eq!(escaped("\x1b[2Jhi\r\n"), r"\u{1b}[2Jhi\r\n");
+        assert_eq!(escaped("a\u{202e}b\u{2066}c"), r"a\u{202e}b\u{2066}c");
+        assert_eq!(escaped("\u{9b}31m"), r"\u{9b}31m");
+        assert_eq!(escaped("名前 é 👩\u{200d}🚀"), "名前 é 👩\u{200d}🚀");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::reload;
 
-use super::escape::{Escaped, deceives};
+use super::escape::{Escaped, needs_escape};
 use crate::settings::flags::LogFormat;
 
 /// Starts logging the events that pass `filter` to standard error, tagged with the `server` id if there is one.
@@ -98,7 +98,7 @@ fn write_field(
     }
 }
 
-/// A log writer that adds the server id to each JSON event, and writes characters matched by [`deceives`] as `\u`
+/// A log writer that adds the server id to each JSON event, and writes characters matched by [`needs_escape`] as `\u`
 /// escapes. That is valid because such characters occur only inside JSON strings.
 struct Json<W>(W, Option<NodeId>);
 
@@ -132,7 +132,7 @@ impl<W: Write> Write for JsonWriter<W> {
 fn json_escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        if deceives(c) && c != '\n' {
+        if needs_escape(c) && c != '\n' {
             for unit in c.encode_utf16(&mut [0; 2]) {
                 let _ = write!(out, "\\u{unit:04x}");
             }
@@ -180,7 +180,7 @@ mod tests {
             tracing::info!(name = HOSTILE, other = %HOSTILE, "seen {HOSTILE}");
         });
         assert_eq!(line.matches('\n').count(), 1, "{line}");
-        assert!(line.trim_end().chars().all(|c| !deceives(c)), "{line:?}");
+        assert!(line.trim_end().chars().all(|c| !needs_escape(c)), "{line:?}");
         assert_eq!(line.matches("[2J").count(), 3, "{line}");
         assert!(line.contains(" server 7  INFO "), "{line}");
     }
@@ -191,7 +191,7 @@ mod tests {
             tracing::info!(name = HOSTILE, "seen");
         });
         assert_eq!(line.matches('\n').count(), 1, "{line}");
-        assert!(line.trim_end().chars().all(|c| !deceives(c)), "{line:?}");
+        assert!(line.trim_end().chars().all(|c| !needs_escape(c)), "{line:?}");
         let event: serde_json::Value = serde_json::from_str(&line).expect("it is JSON");
         assert_eq!((&event["server"], &event["name"]), (&7.into(), &HOSTILE.into()));
         assert_eq!(event["message"], "seen");

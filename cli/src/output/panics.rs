@@ -10,14 +10,14 @@ use super::escape::Escaped;
 use crate::output;
 
 /// Installs a hook that logs any panic and exits the process.
-pub(crate) fn end_the_process() {
+pub(crate) fn install_hook() {
     std::panic::set_hook(Box::new(|panic| {
-        tell(panic);
+        log_panic(panic);
         std::process::exit(1);
     }));
 }
 
-fn tell(panic: &PanicHookInfo<'_>) {
+fn log_panic(panic: &PanicHookInfo<'_>) {
     let place = panic.location().map(ToString::to_string).unwrap_or_default();
     let text = format!(
         "panicked at {place}: {}. This is a bug in Rollcall {} and the process is exiting; \
@@ -33,7 +33,7 @@ fn tell(panic: &PanicHookInfo<'_>) {
     if tracing::enabled!(target: TARGET, tracing::Level::ERROR) {
         tracing::error!(target: TARGET, thread = thread.name(), trace, "{text}");
     } else {
-        output::aside(format_args!("error: {}", Escaped::new(&text)));
+        output::stderr_line(format_args!("error: {}", Escaped::new(&text)));
     }
 }
 
@@ -72,9 +72,9 @@ mod tests {
         let last: serde_json::Value = last.expect("it said something").expect("JSON was asked for");
         assert_eq!(last["level"], "ERROR", "{last}");
         assert_eq!(last["thread"], "planned", "{last}");
-        let said = last["message"].as_str().unwrap_or_default();
+        let message = last["message"].as_str().unwrap_or_default();
         let expected = ["panicked at cli/src/output/panics.rs:", "as planned", "please report"];
-        assert!(expected.iter().all(|part| said.contains(part)), "{said}");
+        assert!(expected.iter().all(|part| message.contains(part)), "{message}");
     }
 
     fn serve_until_a_task_panics(listen: &str) {

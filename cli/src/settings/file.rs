@@ -9,44 +9,54 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use super::{Kind, Said, Setting, nearest};
+use super::{Assignment, Kind, Setting, nearest};
 use crate::output::failure::redact;
 
 /// One setting in the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) table: String,
-    pub(super) said: Said,
+    pub(super) assignment: Assignment,
 }
 
 /// Reads the valid entries of a configuration file, and collects errors for the rest.
-pub(super) fn read(path: &Path, settings: &[Setting], faults: &mut Vec<String>) -> Vec<Entry> {
+pub(super) fn read(path: &Path, settings: &[Setting], diagnostics: &mut Vec<String>) -> Vec<Entry> {
     let name = path.display().to_string();
     match rollcall_config_files::read_text(path) {
-        Ok(text) => parse(&name, &text, settings, faults),
+        Ok(text) => parse(&name, &text, settings, diagnostics),
         Err(error) => {
-            faults.push(format!("the configuration file {name} cannot be read: {error}"));
+            diagnostics.push(format!("the configuration file {name} cannot be read: {error}"));
             Vec::new()
         }
     }
 }
 
 /// Parses the text of the configuration file `name`. Returns its valid entries, and collects errors for the rest.
-fn parse(name: &str, text: &str, settings: &[Setting], faults: &mut Vec<String>) -> Vec<Entry> {
-    let mut reader = Reader { name, text, settings, faults: Vec::new() };
+fn parse(
+    name: &str,
+    text: &str,
+    settings: &[Setting],
+    diagnostics: &mut Vec<String>,
+) -> Vec<Entry> {
+    let mut reader = Reader { name, text, settings, diagnostics: Vec::new() };
     let mut entries = Vec::new();
     let (table, errors) = DeTable::parse_recoverable(text);
     for (key, value) in table.get_ref() {
         match value.get_ref() {
             // The server parses this table itself, so point the `auth` setting at this file.
             DeValue::Table(_) if key.get_ref() == AUTH => {
-                entries.push(reader.said("", AUTH, vec![name.to_owned()], &key.span()));
+                entries.push(reader.assignment("", AUTH, vec![name.to_owned()], &key.span()));
             }
             DeValue::Array(_) | DeValue::Table(_) if key.get_ref() == WEBHOOKS => {
-                entries.push(reader.said("", WEBHOOKS, vec![name.to_owned()], &key.span()));
+                entries.push(reader.assignment("", WEBHOOKS, vec![name.to_owned()], &key.span()));
             }
             DeValue::Array(_) | DeValue::Table(_) if key.get_ref() == "pusher" => {
-                entries.push(reader.said("", "pusher_apps", vec![name.to_owned()], &key.span()));
+                entries.push(reader.assignment(
+                    "",
+                    "pusher_apps",
+                    vec![name.to_owned()],
+                    &key.span(),
+                ));
             }
             DeValue::Table(inner) if reader.has_table(key.get_ref()) => {
                 let table = key.get_ref();
@@ -57,15 +67,18 @@ fn parse(name: &str, text: &str, settings: &[Setting], faults: &mut Vec<String>)
         }
     }
     // On a line with a syntax error, other errors are unreliable, so report only the syntax error.
-    let no_toml: Vec<_> = errors.iter().map(|it| reader.line(&it.span().unwrap_or(0..0))).collect();
-    reader.faults.retain(|(line, _)| !no_toml.contains(line));
-    for (line, error) in no_toml.into_iter().zip(&errors) {
-        if !reader.faults.iter().any(|(known, _)| *known == line) {
-            reader.faults.push((line, format!("invalid TOML: {}", error.message())));
+    let invalid_lines: Vec<_> =
+        errors.iter().map(|it| reader.line(&it.span().unwrap_or(0..0))).collect();
+    reader.diagnostics.retain(|(line, _)| !invalid_lines.contains(line));
+    for (line, error) in invalid_lines.into_iter().zip(&errors) {
+        if !reader.diagnostics.iter().any(|(known, _)| *known == line) {
+            reader.diagnostics.push((line, format!("invalid TOML: {}", error.message())));
         }
     }
-    reader.faults.sort_by_key(|(line, _)| *line);
-    faults.extend(reader.faults.iter().map(|(line, what)| format!("{name}:{line}: {what}")));
+    reader.diagnostics.sort_by_key(|(line, _)| *line);
+    diagnostics.extend(
+        reader.diagnostics.iter().map(|(line, message)| format!("{name}:{line}: {message}")),
+    );
     entries
 }
 
@@ -74,7 +87,7 @@ struct Reader<'a> {
     text: &'a str,
     settings: &'a [Setting],
     /// Each error's line number and message.
-    faults: Vec<(usize, String)>,
+    diagnostics: Vec<(usize, String)>,
 }
 
 impl Reader<'_> {
@@ -95,7 +108,7 @@ impl Reader<'_> {
         };
         let Some(setting) = self.settings.iter().find(found) else {
             if table.is_empty() && (key == AUTH || self.has_table(key)) {
-                self.fault(
+                self.add_error(
                     &at,
                     format!("{key} must be a table, which begins with the line [{key}]"),
                 );
@@ -103,7 +116,7 @@ impl Reader<'_> {
             }
             let advice = self.advice(table, key);
             let within = if table.is_empty() { String::new() } else { format!(" in [{table}]") };
-            self.fault(&at, format!("unknown key {key:?}{within}; {advice}"));
+            self.add_error(&at, format!("unknown key {key:?}{within}; {advice}"));
             return None;
         };
         let (values, wrong) = match texts(setting.kind(), value.get_ref()) {
@@ -111,8 +124,8 @@ impl Reader<'_> {
                 let wrong = values.iter().filter_map(|value| {
                     let reason = setting.check(value).err()?;
                     let value = redact(value);
-                    let shown = setting.key != "token";
-                    Some(if shown { format!("is {value:?} but {reason}") } else { reason })
+                    let may_display = setting.key != "token";
+                    Some(if may_display { format!("is {value:?} but {reason}") } else { reason })
                 });
                 let wrong: Vec<String> = wrong.collect();
                 (values, wrong)
@@ -121,19 +134,22 @@ impl Reader<'_> {
         };
         for reason in &wrong {
             let full = if table.is_empty() { key.to_owned() } else { format!("{table}.{key}") };
-            self.fault(&at, format!("{full} {reason}; example: {}", example(setting)));
+            self.add_error(&at, format!("{full} {reason}; example: {}", example(setting)));
         }
-        wrong.is_empty().then(|| self.said(table, &setting.key, values, &at))
+        wrong.is_empty().then(|| self.assignment(table, &setting.key, values, &at))
     }
 
-    fn said(&self, table: &str, key: &str, values: Vec<String>, at: &Range<usize>) -> Entry {
-        let place = format!("{}:{}", self.name, self.line(at));
-        Entry { table: table.to_owned(), said: Said { key: key.to_owned(), values, place } }
+    fn assignment(&self, table: &str, key: &str, values: Vec<String>, at: &Range<usize>) -> Entry {
+        let origin = format!("{}:{}", self.name, self.line(at));
+        Entry {
+            table: table.to_owned(),
+            assignment: Assignment { key: key.to_owned(), values, origin },
+        }
     }
 
     /// Suggests a correction for an unknown key.
     fn advice(&self, table: &str, key: &str) -> String {
-        let place = |table: &str| match table {
+        let origin = |table: &str| match table {
             "" => "at the top level, above the first [table]".to_owned(),
             table => format!("in [{table}]"),
         };
@@ -147,14 +163,14 @@ impl Reader<'_> {
         known.sort_unstable();
         known.dedup();
         match (elsewhere, nearest(key, known.iter().copied())) {
-            (Some(setting), _) => format!("it belongs {}", place(&setting.table)),
+            (Some(setting), _) => format!("it belongs {}", origin(&setting.table)),
             (None, Some(near)) => format!("did you mean {near:?}?"),
             (None, None) => format!("valid keys: {}", known.join(", ")),
         }
     }
 
-    fn fault(&mut self, at: &Range<usize>, what: String) {
-        self.faults.push((self.line(at), what));
+    fn add_error(&mut self, at: &Range<usize>, message: String) {
+        self.diagnostics.push((self.line(at), message));
     }
 
     fn line(&self, at: &Range<usize>) -> usize {
@@ -169,11 +185,11 @@ fn texts(kind: Kind, value: &DeValue<'_>) -> Result<Vec<String>, &'static str> {
     match (kind, value) {
         (Kind::Boolean, DeValue::Boolean(value)) => Ok(vec![value.to_string()]),
         (Kind::Boolean, _) => Err("must be true or false"),
-        (Kind::Whole, DeValue::Integer(number)) => Ok(vec![decimal(number)]),
+        (Kind::Integer, DeValue::Integer(number)) => Ok(vec![decimal(number)]),
         (Kind::Milliseconds, DeValue::Integer(number)) => {
             Ok(vec![format!("{}ms", decimal(number))])
         }
-        (Kind::Whole | Kind::Milliseconds, _) => Err("must be a whole number"),
+        (Kind::Integer | Kind::Milliseconds, _) => Err("must be a whole number"),
         (Kind::Text, value) => text(value).map(|one| vec![one]).ok_or("must be a string"),
         (Kind::Texts | Kind::Members, DeValue::String(one)) => Ok(vec![one.to_string()]),
         (Kind::Texts | Kind::Members, DeValue::Array(array)) => array
@@ -204,7 +220,7 @@ fn example(setting: &Setting) -> String {
     let key = setting.key.as_str();
     match (setting.kind(), default) {
         (Kind::Boolean, _) => format!("{key} = true"),
-        (Kind::Whole, default) => format!("{key} = {}", default.unwrap_or("1")),
+        (Kind::Integer, default) => format!("{key} = {}", default.unwrap_or("1")),
         (Kind::Milliseconds, _) => format!("{key} = 5000"),
         (Kind::Members, _) => format!(r#"{key} = {{ 2 = "ws://127.0.0.1:7102/peer" }}"#),
         (kind, default) => {
@@ -261,9 +277,9 @@ mod tests {
         for (at, c) in text.char_indices() {
             let (before, after) = (&text[..at], &text[at + c.len_utf8()..]);
             for other in ["", "\"", "'", "[", "{", "=", "\n", "\0", "é", "9"] {
-                let mut faults = Vec::new();
-                parse("f", &format!("{before}{other}{after}"), &settings, &mut faults);
-                if faults.is_empty() { right += 1 } else { wrong += 1 }
+                let mut diagnostics = Vec::new();
+                parse("f", &format!("{before}{other}{after}"), &settings, &mut diagnostics);
+                if diagnostics.is_empty() { right += 1 } else { wrong += 1 }
             }
         }
         assert!(right > 0 && wrong > 0, "{right} right, {wrong} wrong");

@@ -53,7 +53,7 @@ pub(crate) struct Storage {
     /// Store the state in this directory, which is created if missing and must not be shared between servers; dev
     /// creates a subdirectory per server [default: ./rollcall-data/ID; for dev, a temporary directory that is
     /// removed on exit]
-    #[arg(long, value_name = "DIR", value_parser = values::folder)]
+    #[arg(long, value_name = "DIR", value_parser = values::directory)]
     pub(crate) data_dir: Option<PathBuf>,
 }
 

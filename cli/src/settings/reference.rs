@@ -52,7 +52,7 @@ fn setting_row(setting: &Setting) -> String {
     let kind = match setting.kind() {
         Kind::Boolean => "boolean".to_owned(),
         // Only the parser knows the range, and its error states it.
-        Kind::Whole => {
+        Kind::Integer => {
             let error = setting.check("x").err().unwrap_or_default();
             let range = error.strip_prefix("must be a whole number from ");
             range.map_or_else(|| "integer".to_owned(), |range| format!("integer, {range}"))

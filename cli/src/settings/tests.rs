@@ -64,21 +64,21 @@ fn check(arguments: &str, environment: &[(&str, &str)], text: Option<&str>, expe
     }
 }
 
-fn faults(arguments: &str, environment: &[(&str, &str)], text: Option<&str>) -> Vec<String> {
-    resolve(arguments, environment, text).expect("clap is content").faults
+fn errors(arguments: &str, environment: &[(&str, &str)], text: Option<&str>) -> Vec<String> {
+    resolve(arguments, environment, text).expect("clap is content").errors
 }
 
 #[track_caller]
-fn check_fault(
+fn check_error(
     arguments: &str,
     environment: &[(&str, &str)],
     text: Option<&str>,
     expected: &[&str],
 ) {
-    let faults = faults(arguments, environment, text);
-    let [fault] = faults.as_slice() else { panic!("that is not one fault: {faults:?}") };
+    let messages = errors(arguments, environment, text);
+    let [error] = messages.as_slice() else { panic!("that is not one fault: {messages:?}") };
     for part in expected {
-        assert!(fault.contains(part), "{part:?} is not in {fault:?}");
+        assert!(error.contains(part), "{part:?} is not in {error:?}");
     }
 }
 
@@ -172,7 +172,7 @@ fn gateway_store_is_read_from_the_file_or_the_environment() {
     check("gateway", &variables, None, &[url, "--log-level=warn"]);
     check("serve", &variables, file, &["--log=warn"]);
     assert!(matches!(resolve("gateway", &[], None), Err(Failure::Clap(_))));
-    check_fault("gateway", &[], Some("[gateway]\nlog = 'x'"), &["store = \"etcd://"]);
+    check_error("gateway", &[], Some("[gateway]\nlog = 'x'"), &["store = \"etcd://"]);
 }
 
 #[test]
@@ -188,9 +188,9 @@ fn store_settings_accept_current_and_deprecated_names() {
         check("gateway", &[("ROLLCALL_STORE", "etcd://a:1"), (ca, "c")], None, &expected);
     }
     check("gateway --store etcd://a:1 --log a::b=debug", &[], None, &["--log-level=a::b=debug"]);
-    check_fault("gateway --store etcd://a --log etcd://b", &[], None, &["--log repeats --store"]);
+    check_error("gateway --store etcd://a --log etcd://b", &[], None, &["--log repeats --store"]);
     let both = Some("[gateway]\nlog = 'etcd://a'\nstore = 'etcd://b'");
-    check_fault("gateway", &[], both, &["store is also set under its deprecated name"]);
+    check_error("gateway", &[], both, &["store is also set under its deprecated name"]);
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn higher_source_wins_among_mutually_exclusive_settings() {
     assert_eq!(of("serve", &[("ROLLCALL_IN_MEMORY", "false")], memory), (false, None));
     let off = [("ROLLCALL_IN_MEMORY", "0")];
     assert_eq!(of("serve", &off, Some("data_dir = 'f'")), (false, Some("f".into())));
-    check_fault(
+    check_error(
         "serve",
         &[],
         Some("in_memory = true\ndata_dir = 'f'"),
@@ -224,53 +224,53 @@ fn higher_source_wins_among_mutually_exclusive_settings() {
 
 #[test]
 fn file_errors_name_the_file_line_key_and_fix() {
-    let fault = |text: &str, expected: &[&str]| check_fault("serve", &[], Some(text), expected);
-    fault(
+    let error = |text: &str, expected: &[&str]| check_error("serve", &[], Some(text), expected);
+    error(
         "id = 1\nheartbeat = 5000\n",
         &[".toml:2: ", "unknown key \"heartbeat\"", "did you mean \"heartbeat_ms\"?"],
     );
-    fault(
+    error(
         "\n\nheartbeat_ms = 1\n",
         &[".toml:3: ", "heartbeat_ms is \"1\" but must be", "10 to 600000", "heartbeat_ms = 5000"],
     );
-    fault("heartbeat_ms = \"5000\"", &[":1: ", "must be a whole number", "heartbeat_ms = 5000"]);
-    fault("in_memory = 1", &["in_memory must be true or false", "in_memory = true"]);
-    fault("listen = \"here\"", &["listen is \"here\"", "listen = \"127.0.0.1:7101\""]);
-    fault("log_format = \"xml\"", &["must be one of human, json", "log_format = \"human\""]);
-    fault("members = { x = \"ws://a:1/peer\" }", &["members", "id before"]);
-    fault("members = [2]", &["array of strings", "members = { 2 = "]);
-    fault("servers = []", &["unknown key \"servers\"", "belongs in [client]"]);
-    fault("[client]\nlisten = \"a\"", &[":2: ", "in [client]", "top level, above the first"]);
-    fault("client = 3", &[":1: ", "must be a table, which begins with the line [client]"]);
-    fault("[clent]\njson = true", &[":1: ", "\"clent\"", "did you mean \"client\"?"]);
-    fault("[client]\ntimeout_ms = \"5s\"", &[":2: ", "client.timeout_ms", "timeout_ms = 5000"]);
-    fault("zzz = 1", &["unknown key \"zzz\"; valid keys", "heartbeat_ms"]);
-    fault("config = \"other.toml\"", &["unknown key \"config\""]);
-    fault("id = 1\nid = 2", &[":2: ", "invalid TOML"]);
-    fault("listen = 0.0.0.0:7101", &[":1: ", "invalid TOML"]);
-    fault("id = ", &[":1: ", "invalid TOML"]);
+    error("heartbeat_ms = \"5000\"", &[":1: ", "must be a whole number", "heartbeat_ms = 5000"]);
+    error("in_memory = 1", &["in_memory must be true or false", "in_memory = true"]);
+    error("listen = \"here\"", &["listen is \"here\"", "listen = \"127.0.0.1:7101\""]);
+    error("log_format = \"xml\"", &["must be one of human, json", "log_format = \"human\""]);
+    error("members = { x = \"ws://a:1/peer\" }", &["members", "id before"]);
+    error("members = [2]", &["array of strings", "members = { 2 = "]);
+    error("servers = []", &["unknown key \"servers\"", "belongs in [client]"]);
+    error("[client]\nlisten = \"a\"", &[":2: ", "in [client]", "top level, above the first"]);
+    error("client = 3", &[":1: ", "must be a table, which begins with the line [client]"]);
+    error("[clent]\njson = true", &[":1: ", "\"clent\"", "did you mean \"client\"?"]);
+    error("[client]\ntimeout_ms = \"5s\"", &[":2: ", "client.timeout_ms", "timeout_ms = 5000"]);
+    error("zzz = 1", &["unknown key \"zzz\"; valid keys", "heartbeat_ms"]);
+    error("config = \"other.toml\"", &["unknown key \"config\""]);
+    error("id = 1\nid = 2", &[":2: ", "invalid TOML"]);
+    error("listen = 0.0.0.0:7101", &[":1: ", "invalid TOML"]);
+    error("id = ", &[":1: ", "invalid TOML"]);
 }
 
 #[test]
 fn unreadable_file_is_named_in_the_error() {
     let missing = "serve --config no/such/file.toml";
-    check_fault(missing, &[], None, &["no/such/file.toml", "cannot be read"]);
+    check_error(missing, &[], None, &["no/such/file.toml", "cannot be read"]);
     let variable = [("ROLLCALL_CONFIG", "no/such/other.toml")];
-    check_fault("status", &variable, None, &["no/such/other.toml"]);
+    check_error("status", &variable, None, &["no/such/other.toml"]);
 }
 
 #[test]
 fn environment_errors_name_the_variable() {
-    let fault =
-        |name, value, expected: &[&str]| check_fault("serve", &[(name, value)], None, expected);
-    fault(
+    let error =
+        |name, value, expected: &[&str]| check_error("serve", &[(name, value)], None, expected);
+    error(
         "ROLLCALL_HEARTBEAT_MS",
         "soon",
         &["ROLLCALL_HEARTBEAT_MS", "\"soon\"", "whole number from 10 to 600000"],
     );
-    fault("ROLLCALL_IN_MEMORY", "maybe", &["ROLLCALL_IN_MEMORY", "true or false"]);
-    fault("ROLLCALL_LOG_FORMAT", "xml", &["ROLLCALL_LOG_FORMAT", "human, json"]);
-    fault("ROLLCALL_LOG", "inof", &["ROLLCALL_LOG", "level"]);
+    error("ROLLCALL_IN_MEMORY", "maybe", &["ROLLCALL_IN_MEMORY", "true or false"]);
+    error("ROLLCALL_LOG_FORMAT", "xml", &["ROLLCALL_LOG_FORMAT", "human, json"]);
+    error("ROLLCALL_LOG", "inof", &["ROLLCALL_LOG", "level"]);
     // Variables that the command does not use are not validated.
     assert!(resolve("serve", &[("ROLLCALL_COUNT", "x")], None).is_ok());
 }
@@ -281,38 +281,38 @@ fn all_errors_are_reported_at_once() {
     let text = &format!("\u{feff}{text}");
     let members = "2=ws://a:1/peer,x,3=y";
     let environment = [("ROLLCALL_THREADS", "many"), ("ROLLCALL_MEMBER", members)];
-    let found = faults("serve", &environment, Some(text));
+    let found = errors("serve", &environment, Some(text));
     let expected =
         ["ROLLCALL_MEMBER: \"x\"", "\"3=y\"", "ROLLCALL_THREADS", ":1: ", ":2: ", ":4: ", ":6: "];
     assert_eq!(found.len(), expected.len(), "{found:?}");
-    for (fault, part) in found.iter().zip(expected) {
-        assert!(fault.contains(part), "{part:?} is not in {fault:?}");
+    for (error, part) in found.iter().zip(expected) {
+        assert!(error.contains(part), "{part:?} is not in {error:?}");
     }
 }
 
 #[test]
 fn misspelt_variables_warn_and_unrelated_ones_do_not() {
-    let doubts = |names: &[&str]| {
+    let warnings = |names: &[&str]| {
         let environment: Vec<_> = names.iter().map(|name| (*name, "1")).collect();
-        resolve("lookup ann", &environment, None).expect("it is valid").doubts
+        resolve("lookup ann", &environment, None).expect("it is valid").warnings
     };
-    let [doubt] = &doubts(&["ROLLCALL_HARTBEAT_MS"])[..] else { panic!("it is one slip") };
-    assert!(doubt.ends_with("did you mean ROLLCALL_HEARTBEAT_MS?"), "{doubt}");
-    assert_eq!(doubts(&["ROLLCALL_SERVERS", "ROLLCALL_LISTEN_ADDRESS"]).len(), 2);
+    let [warning] = &warnings(&["ROLLCALL_HARTBEAT_MS"])[..] else { panic!("it is one slip") };
+    assert!(warning.ends_with("did you mean ROLLCALL_HEARTBEAT_MS?"), "{warning}");
+    assert_eq!(warnings(&["ROLLCALL_SERVERS", "ROLLCALL_LISTEN_ADDRESS"]).len(), 2);
     // No warnings for the settings of any command, for the test suite's variables, or for those that Kubernetes
     // sets.
     let known = ["ROLLCALL_LOG", "ROLLCALL_HEARTBEAT_MS", "ROLLCALL_BIN", "ROLLCALL_HUNT"];
     let service = ["ROLLCALL_SERVICE_HOST", "ROLLCALL_SERVER_PORT_7101_TCP", "ROLLCALL_PORT"];
-    assert_eq!(doubts(&[&known[..], &service].concat()), Vec::<String>::new());
+    assert_eq!(warnings(&[&known[..], &service].concat()), Vec::<String>::new());
 }
 
 #[test]
 fn a_token_is_not_repeated_in_messages() {
     let long = "x".repeat(rollcall_shared::limits::TOKEN_BYTES + 1);
     let text = format!("[client]\ntoken = \"{long}\"");
-    let found = faults("status", &[("ROLLCALL_TOKEN", &long)], Some(&text)).join("\n");
-    for said in ["ROLLCALL_TOKEN", "client.token"] {
-        assert!(found.contains(said) && !found.contains("xxx"), "{found}");
+    let found = errors("status", &[("ROLLCALL_TOKEN", &long)], Some(&text)).join("\n");
+    for source in ["ROLLCALL_TOKEN", "client.token"] {
+        assert!(found.contains(source) && !found.contains("xxx"), "{found}");
     }
 }
 
@@ -340,7 +340,7 @@ fn help_has_examples_defaults_and_variables_for_every_command() {
 fn every_setting_has_a_variable_and_a_key_of_its_own() {
     let command = command();
     let settings = settings(&command);
-    let places: BTreeSet<_> =
+    let keys: BTreeSet<_> =
         settings.iter().map(|setting| (setting.table.clone(), setting.key.clone())).collect();
     for setting in &settings {
         let near = settings.iter().find(|other| {
@@ -355,7 +355,7 @@ fn every_setting_has_a_variable_and_a_key_of_its_own() {
         );
     }
     for key in ["id", "listen", "members", "advertise", "auth", "link_queue_bytes", "log"] {
-        assert!(places.contains(&(String::new(), key.to_owned())), "{key}");
+        assert!(keys.contains(&(String::new(), key.to_owned())), "{key}");
     }
 }
 
@@ -368,7 +368,7 @@ fn every_released_variable_is_read() {
     let command = command();
     let settings = settings(&command);
     // `ROLLCALL_CONFIG` is a path, so its error names the file instead of the variable.
-    check_fault("serve", &[(CONFIG, "missing.toml")], None, &["missing.toml"]);
+    check_error("serve", &[(CONFIG, "missing.toml")], None, &["missing.toml"]);
     let names: BTreeSet<_> = released.into_iter().flat_map(str::lines).collect();
     for name in names.into_iter().filter(|name| *name != CONFIG) {
         let setting = settings.iter().find(|setting| setting.variables().any(|it| it == name));
@@ -378,8 +378,8 @@ fn every_released_variable_is_read() {
         let required = sub.get_positionals().filter(is_required).map(|_| "1");
         let line = ["rollcall", sub.get_name()].into_iter().chain(required).map(OsString::from);
         let environment = [(name.to_owned(), OsString::from_vec(vec![0xff]))].into();
-        let faults = parse(&line.collect::<Vec<_>>(), &environment).expect(name).faults;
-        assert_eq!(faults, [format!("environment variable {name} must be UTF-8")]);
+        let messages = parse(&line.collect::<Vec<_>>(), &environment).expect(name).errors;
+        assert_eq!(messages, [format!("environment variable {name} must be UTF-8")]);
     }
 }
 
@@ -405,7 +405,7 @@ fn resolved_settings_convert_back_to_valid_flags() {
 fn auth_table_makes_the_config_file_the_auth_file() {
     let file = Some("[auth]\nkeys = \"keys.json\"\n");
     let invocation = resolve("dev", &[], file).expect("it is valid");
-    assert_eq!(invocation.faults, Vec::<String>::new());
+    assert_eq!(invocation.errors, Vec::<String>::new());
     let flags = flags(&invocation.matches, &["auth".to_owned()]);
     let named = flags[0].to_str().and_then(|flag| flag.strip_prefix("--auth="));
     assert!(named.is_some_and(|named| named.ends_with(".toml")), "{flags:?}");

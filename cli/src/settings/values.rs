@@ -103,9 +103,9 @@ pub(crate) fn token(text: &str) -> Result<String, String> {
 }
 
 pub(crate) fn subject(text: &str) -> Result<String, String> {
-    Subject::new(text).map(|subject| subject.to_string()).map_err(|fault| {
+    Subject::new(text).map(|subject| subject.to_string()).map_err(|error| {
         format!(
-            "{fault}; it must be 1 to {} bytes without control characters",
+            "{error}; it must be 1 to {} bytes without control characters",
             limits::SUBJECT_BYTES
         )
     })
@@ -121,15 +121,15 @@ pub(crate) fn rights(text: &str) -> Result<String, String> {
 }
 
 pub(crate) fn username(text: &str) -> Result<Username, String> {
-    Username::new(text).map_err(|fault| format!("{fault}; {}", name_rule(limits::USERNAME_BYTES)))
+    Username::new(text).map_err(|error| format!("{error}; {}", name_rule(limits::USERNAME_BYTES)))
 }
 
 pub(crate) fn prefix(text: &str) -> Result<Prefix, String> {
-    Prefix::new(text).map_err(|fault| format!("{fault}; {}", name_rule(limits::USERNAME_BYTES)))
+    Prefix::new(text).map_err(|error| format!("{error}; {}", name_rule(limits::USERNAME_BYTES)))
 }
 
 pub(crate) fn device(text: &str) -> Result<Device, String> {
-    Device::new(text).map_err(|fault| format!("{fault}; {}", name_rule(limits::DEVICE_BYTES)))
+    Device::new(text).map_err(|error| format!("{error}; {}", name_rule(limits::DEVICE_BYTES)))
 }
 
 fn name_rule(bytes: usize) -> String {
@@ -146,29 +146,29 @@ pub(crate) fn ip(text: &str) -> Result<Ip, String> {
 }
 
 pub(crate) fn meta(text: &str) -> Result<Meta, String> {
-    Meta::new(text).map_err(|fault| {
-        format!("{fault}; it must be a JSON object of at most {} bytes", limits::META_BYTES)
+    Meta::new(text).map_err(|error| {
+        format!("{error}; it must be a JSON object of at most {} bytes", limits::META_BYTES)
     })
 }
 
-pub(crate) fn folder(text: &str) -> Result<PathBuf, String> {
+pub(crate) fn directory(text: &str) -> Result<PathBuf, String> {
     if text.is_empty() { Err("must be a directory path".to_owned()) } else { Ok(text.into()) }
 }
 
 pub(crate) fn log_address(text: &str) -> Result<String, String> {
-    text.parse::<config::Address>().map_err(|fault| fault.to_string())?;
+    text.parse::<config::Address>().map_err(|error| error.to_string())?;
     Ok(text.to_owned())
 }
 
 /// Validates a log filter: a level, or targets with levels. Any other bare word is rejected, because `Targets`
 /// would read it as a target name and disable all other logging.
 pub(crate) fn log_filter(text: &str) -> Result<String, String> {
-    let is_meant = |directive: &str| {
+    let is_valid = |directive: &str| {
         let directive = directive.trim();
         let is_level = !directive.is_empty() && directive.parse::<LevelFilter>().is_ok();
         is_level || directive.contains('=')
     };
-    if text.split(',').all(is_meant) && text.parse::<Targets>().is_ok() {
+    if text.split(',').all(is_valid) && text.parse::<Targets>().is_ok() {
         return Ok(text.to_owned());
     }
     Err("must be a level (error, warn, info, debug, trace, off), or levels per module such as \
@@ -206,9 +206,9 @@ mod tests {
     fn members_name_an_id_and_a_peer_url() {
         let url = "ws://127.0.0.1:7102/peer";
         assert_eq!(member(&format!("2={url}")), Ok((NodeId(2), url.to_owned())));
-        assert!(member(url).is_err_and(|fault| fault.contains("ID=URL")));
-        assert!(member(&format!("0={url}")).is_err_and(|fault| fault.contains("before")));
-        assert!(member("2=http://a").is_err_and(|fault| fault.contains("after")));
+        assert!(member(url).is_err_and(|error| error.contains("ID=URL")));
+        assert!(member(&format!("0={url}")).is_err_and(|error| error.contains("before")));
+        assert!(member("2=http://a").is_err_and(|error| error.contains("after")));
     }
 
     #[test]

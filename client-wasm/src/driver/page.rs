@@ -73,7 +73,7 @@ impl Core {
             Some("pageshow") if page.is_cached => {
                 page.is_cached = false;
                 if !identity.resume() {
-                    self.session.rename(identity::another());
+                    self.session.rename(identity::replacement_id());
                 }
                 while let Some((link, socket)) = self.sockets.pop_first() {
                     socket.close(NORMAL_CLOSURE);

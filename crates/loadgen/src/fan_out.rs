@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep_until;
 
-use crate::link::{Heard, Link, Protocol, Stream};
+use crate::link::{Incoming, Link, Protocol, Stream};
 use crate::outcome::{Outcome, Recorder};
 use crate::requests::run_for;
 
@@ -60,7 +60,7 @@ struct Flight {
     /// A ring buffer indexed by message number: the send time in nanoseconds after `start`, and the number of
     /// subscribers that have received the message. Messages complete in order, so a slot is free by the time it is
     /// reused.
-    places: Vec<(AtomicU64, AtomicU64)>,
+    slots: Vec<(AtomicU64, AtomicU64)>,
     /// One permit for each further message that may be in flight.
     free: Semaphore,
 }
@@ -70,7 +70,7 @@ impl Flight {
         Self {
             start: Instant::now(),
             subscribers: subscribers as u64,
-            places: std::iter::repeat_with(Default::default).take(in_flight).collect(),
+            slots: std::iter::repeat_with(Default::default).take(in_flight).collect(),
             free: Semaphore::new(in_flight),
         }
     }
@@ -88,24 +88,24 @@ impl Flight {
     }
 
     fn sent(&self, number: u64) {
-        let (sent, arrived) = self.place(number);
+        let (sent, arrived) = self.slot(number);
         arrived.store(0, Ordering::Relaxed);
         sent.store(self.nanos(Instant::now()), Ordering::Release);
     }
 
     /// Records that one subscriber received the message at `now`, and returns the latency.
     fn arrived(&self, number: u64, now: Instant) -> Duration {
-        let (sent, arrived) = self.place(number);
-        let way = self.nanos(now).saturating_sub(sent.load(Ordering::Acquire));
+        let (sent, arrived) = self.slot(number);
+        let latency = self.nanos(now).saturating_sub(sent.load(Ordering::Acquire));
         if arrived.fetch_add(1, Ordering::AcqRel) + 1 == self.subscribers {
             self.free.add_permits(1);
         }
-        Duration::from_nanos(way)
+        Duration::from_nanos(latency)
     }
 
-    fn place(&self, number: u64) -> &(AtomicU64, AtomicU64) {
-        let count = self.places.len() as u64;
-        &self.places[usize::try_from(number % count).expect("it is below a usize")]
+    fn slot(&self, number: u64) -> &(AtomicU64, AtomicU64) {
+        let count = self.slots.len() as u64;
+        &self.slots[usize::try_from(number % count).expect("it is below a usize")]
     }
 
     fn nanos(&self, time: Instant) -> u64 {
@@ -124,13 +124,13 @@ async fn subscribe<S: Stream, P: Protocol>(
     loop {
         link.receive().await?;
         let now = Instant::now();
-        let heard = |heard| {
-            if heard == Heard::Push {
+        let incoming = |incoming| {
+            if incoming == Incoming::Push {
                 recorder.of(index).record(flight.arrived(number, now), None);
                 number += 1;
             }
         };
-        link.take(&mut protocol, heard)?;
+        link.take(&mut protocol, incoming)?;
         link.flush().await?;
     }
 }
@@ -146,11 +146,11 @@ async fn publish<S: Stream, P: Protocol>(
         tokio::select! {
             received = link.receive() => {
                 received?;
-                link.take(&mut protocol, |heard| {
-                    if heard != Heard::Other {
+                link.take(&mut protocol, |incoming| {
+                    if incoming != Incoming::Other {
                         unanswered = unanswered.saturating_sub(1);
                     }
-                    if let Heard::Answer { error: Some(error), .. } = heard {
+                    if let Incoming::Answer { error: Some(error), .. } = incoming {
                         errors.of(0).record(Duration::ZERO, Some(error));
                     }
                 })?;

@@ -9,12 +9,12 @@
 mod fan_out;
 mod link;
 mod outcome;
-mod processor;
+mod procfs;
 mod requests;
 pub mod websocket;
 
 pub use fan_out::{FanOut, fan_out};
-pub use link::{Heard, Link, Protocol, Stream};
+pub use link::{Incoming, Link, Protocol, Stream};
 pub use outcome::{Outcome, Recorder};
-pub use processor::{listening, worked};
-pub use requests::{ask_all, ask_for};
+pub use procfs::{cpu_time, listening};
+pub use requests::{request_all, request_for};

@@ -21,12 +21,16 @@ pub trait Protocol: Send + 'static {
     ///
     /// # Errors
     /// The server sent a message that ends the connection.
-    fn hear(&mut self, came: &[u8], to_send: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>>;
+    fn parse(
+        &mut self,
+        received: &[u8],
+        to_send: &mut Vec<u8>,
+    ) -> io::Result<Option<(usize, Incoming)>>;
 }
 
 /// The kind of an incoming message, as far as the load generator cares.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Incoming {
     /// The response to the request with this number, or to the oldest request if `number` is `None`. `error` names
     /// the error if the request failed.
     Answer { number: Option<u64>, error: Option<String> },
@@ -36,7 +40,7 @@ pub enum Heard {
     Other,
 }
 
-impl Heard {
+impl Incoming {
     /// A successful response to the oldest outstanding request.
     pub const DONE: Self = Self::Answer { number: None, error: None };
 }
@@ -47,14 +51,14 @@ pub struct Link<S> {
     stream: S,
     /// The number of the most recent request.
     last: u64,
-    came: Vec<u8>,
+    received: Vec<u8>,
     pub(crate) to_send: Vec<u8>,
 }
 
 impl<S: Stream> Link<S> {
     /// Wraps a stream from which nothing has been read yet.
     pub const fn new(stream: S) -> Self {
-        Self { stream, last: 0, came: Vec::new(), to_send: Vec::new() }
+        Self { stream, last: 0, received: Vec::new(), to_send: Vec::new() }
     }
 
     /// Allocates the next request number.
@@ -90,8 +94,8 @@ impl<S: Stream> Link<S> {
 
     /// Waits until more bytes arrive. Cancel-safe.
     pub(crate) async fn receive(&mut self) -> io::Result<()> {
-        self.came.reserve(READ_BYTES);
-        match self.stream.read_buf(&mut self.came).await? {
+        self.received.reserve(READ_BYTES);
+        match self.stream.read_buf(&mut self.received).await? {
             0 => Err(io::Error::other("the server closed a connection")),
             _ => Ok(()),
         }
@@ -101,14 +105,16 @@ impl<S: Stream> Link<S> {
     pub(crate) fn take(
         &mut self,
         protocol: &mut impl Protocol,
-        mut each: impl FnMut(Heard),
+        mut each: impl FnMut(Incoming),
     ) -> io::Result<()> {
         let mut taken = 0;
-        while let Some((length, heard)) = protocol.hear(&self.came[taken..], &mut self.to_send)? {
+        while let Some((length, incoming)) =
+            protocol.parse(&self.received[taken..], &mut self.to_send)?
+        {
             taken += length;
-            each(heard);
+            each(incoming);
         }
-        self.came.drain(..taken);
+        self.received.drain(..taken);
         Ok(())
     }
 
@@ -116,12 +122,14 @@ impl<S: Stream> Link<S> {
     ///
     /// # Errors
     /// The connection is lost, or the protocol reports an error.
-    pub async fn first(&mut self, protocol: &mut impl Protocol) -> io::Result<Heard> {
+    pub async fn first(&mut self, protocol: &mut impl Protocol) -> io::Result<Incoming> {
         loop {
-            while let Some((length, heard)) = protocol.hear(&self.came, &mut self.to_send)? {
-                self.came.drain(..length);
-                if heard != Heard::Other {
-                    return Ok(heard);
+            while let Some((length, incoming)) =
+                protocol.parse(&self.received, &mut self.to_send)?
+            {
+                self.received.drain(..length);
+                if incoming != Incoming::Other {
+                    return Ok(incoming);
                 }
             }
             self.flush().await?;

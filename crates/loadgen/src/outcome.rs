@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use crate::processor::worked;
+use crate::procfs::cpu_time;
 
 /// The results of a load run.
 #[derive(Debug)]
@@ -18,8 +18,8 @@ pub struct Outcome {
     /// The number of occurrences of each error.
     pub errors: BTreeMap<String, u64>,
     /// The CPU time used by this process and by the servers, if the operating system reports it.
-    pub worked_here: Option<Duration>,
-    pub worked_servers: Option<Duration>,
+    pub cpu_here: Option<Duration>,
+    pub cpu_servers: Option<Duration>,
 }
 
 impl Outcome {
@@ -48,8 +48,8 @@ pub struct Recorder {
     /// Connections are spread over the shards by index, to reduce lock contention.
     shards: Vec<Mutex<Shard>>,
     servers: Vec<u32>,
-    begun: Instant,
-    worked: [Option<Duration>; 2],
+    started: Instant,
+    cpu_at_start: [Option<Duration>; 2],
 }
 
 #[derive(Debug)]
@@ -76,8 +76,8 @@ impl Recorder {
         Self {
             shards: std::iter::repeat_with(shard).take(SHARDS).collect(),
             servers: servers.to_vec(),
-            begun: Instant::now(),
-            worked: work(servers),
+            started: Instant::now(),
+            cpu_at_start: cpu_times(servers),
         }
     }
 
@@ -96,9 +96,9 @@ impl Recorder {
     /// Merges everything recorded so far into one result.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
-        let time = self.begun.elapsed();
-        let since = work(&self.servers);
-        let worked = |which: usize| Some(since[which]? - self.worked[which]?);
+        let time = self.started.elapsed();
+        let since = cpu_times(&self.servers);
+        let cpu_used = |which: usize| Some(since[which]? - self.cpu_at_start[which]?);
         let (mut latency, mut errors) = (histogram(), BTreeMap::new());
         for shard in (0..SHARDS).map(|shard| self.of(shard)) {
             latency.add(&shard.latency).expect("all histograms have the same bounds");
@@ -106,14 +106,14 @@ impl Recorder {
                 *errors.entry(error.clone()).or_default() += count;
             }
         }
-        Outcome { time, latency, errors, worked_here: worked(0), worked_servers: worked(1) }
+        Outcome { time, latency, errors, cpu_here: cpu_used(0), cpu_servers: cpu_used(1) }
     }
 }
 
 /// The CPU time of this process, and the total CPU time of the server processes.
-fn work(servers: &[u32]) -> [Option<Duration>; 2] {
-    let all = servers.iter().map(|pid| worked(*pid)).sum::<Option<Duration>>();
-    [worked(std::process::id()), all.filter(|_| !servers.is_empty())]
+fn cpu_times(servers: &[u32]) -> [Option<Duration>; 2] {
+    let all = servers.iter().map(|pid| cpu_time(*pid)).sum::<Option<Duration>>();
+    [cpu_time(std::process::id()), all.filter(|_| !servers.is_empty())]
 }
 
 fn histogram() -> Histogram<u64> {
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(outcome.quantile(1.0).as_micros() / 100, 500);
         assert_eq!(outcome.errors["overloaded"], 1);
         // The two CPU times are sampled one after the other, so they may differ although the process is the same.
-        assert!(outcome.worked_here.is_some() && outcome.worked_servers.is_some());
-        assert_eq!(Recorder::new(&[]).outcome().worked_servers, None);
+        assert!(outcome.cpu_here.is_some() && outcome.cpu_servers.is_some());
+        assert_eq!(Recorder::new(&[]).outcome().cpu_servers, None);
     }
 }

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
-use crate::link::{Heard, Link, Protocol, Stream};
+use crate::link::{Incoming, Link, Protocol, Stream};
 use crate::outcome::{Outcome, Recorder};
 
 /// Sends requests on all connections for `time`, and measures the CPU time of the `servers` processes.
 ///
 /// # Errors
 /// A connection is lost.
-pub async fn ask_for<S: Stream, P: Protocol>(
+pub async fn request_for<S: Stream, P: Protocol>(
     links: Vec<(Link<S>, P)>,
     in_flight: usize,
     time: Duration,
@@ -32,7 +32,7 @@ pub async fn ask_for<S: Stream, P: Protocol>(
 ///
 /// # Errors
 /// A connection is lost, or no response arrives for 10 s.
-pub async fn ask_all<S: Stream, P: Protocol>(
+pub async fn request_all<S: Stream, P: Protocol>(
     links: Vec<(Link<S>, P)>,
     in_flight: usize,
 ) -> io::Result<(Vec<Link<S>>, Outcome)> {
@@ -61,13 +61,13 @@ fn begin<S: Stream, P: Protocol>(
     for (index, (mut link, mut protocol)) in links.into_iter().enumerate() {
         let recorder = Arc::clone(recorder);
         running.spawn(async move {
-            ask(&mut link, &mut protocol, in_flight, &recorder, index).await.map(|()| link)
+            request_loop(&mut link, &mut protocol, in_flight, &recorder, index).await.map(|()| link)
         });
     }
     running
 }
 
-async fn ask<S: Stream, P: Protocol>(
+async fn request_loop<S: Stream, P: Protocol>(
     link: &mut Link<S>,
     protocol: &mut P,
     in_flight: usize,
@@ -91,8 +91,8 @@ async fn ask<S: Stream, P: Protocol>(
         link.receive().await?;
         now = Instant::now();
         let mut answers = recorder.of(index);
-        link.take(protocol, |heard| {
-            let Heard::Answer { number, error } = heard else { return };
+        link.take(protocol, |incoming| {
+            let Incoming::Answer { number, error } = incoming else { return };
             // Responses may arrive in any order, but usually follow the order of the requests.
             let is_it = |(waiting, _): &(u64, Instant)| number.is_none_or(|it| it == *waiting);
             if let Some((_, sent)) =
@@ -127,7 +127,7 @@ fn joined<T>(ended: Result<io::Result<T>, JoinError>) -> io::Result<T> {
     }
 }
 
-/// How long `ask_all` waits without any response before it fails.
+/// How long `request_all` waits without any response before it fails.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
@@ -147,22 +147,26 @@ mod tests {
             is_one
         }
 
-        fn hear(&mut self, came: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>> {
+        fn parse(
+            &mut self,
+            received: &[u8],
+            _: &mut Vec<u8>,
+        ) -> io::Result<Option<(usize, Incoming)>> {
             let answer = |byte: &u8| {
                 let error = (*byte == 7).then(|| "seven".to_owned());
-                (1, Heard::Answer { number: Some(u64::from(*byte)), error })
+                (1, Incoming::Answer { number: Some(u64::from(*byte)), error })
             };
-            Ok(came.first().map(answer))
+            Ok(received.first().map(answer))
         }
     }
 
     /// Echoes each batch of requests in reverse order, and returns the size of the largest batch.
     async fn answer(mut server: DuplexStream) -> usize {
-        let (mut came, mut most) = ([0; 64], 0);
-        while let Ok(count @ 1..) = server.read(&mut came).await {
+        let (mut received, mut most) = ([0; 64], 0);
+        while let Ok(count @ 1..) = server.read(&mut received).await {
             most = most.max(count);
-            came[..count].reverse();
-            server.write_all(&came[..count]).await.expect("somebody waits");
+            received[..count].reverse();
+            server.write_all(&received[..count]).await.expect("somebody waits");
         }
         most
     }
@@ -172,7 +176,7 @@ mod tests {
         let (client, server) = duplex(64);
         let server = tokio::spawn(answer(server));
         let links = vec![(Link::new(client), Bytes(10))];
-        let (links, outcome) = ask_all(links, 4).await.expect("the link stays");
+        let (links, outcome) = request_all(links, 4).await.expect("the link stays");
         drop(links);
         assert_eq!((outcome.done(), outcome.errors["seven"]), (9, 1));
         assert_eq!(server.await.expect("it has not panicked"), 4);
@@ -182,6 +186,6 @@ mod tests {
     async fn a_lost_connection_fails_the_run() {
         let (client, _) = duplex(64);
         let links = vec![(Link::new(client), Bytes(10))];
-        assert!(ask_for(links, 4, Duration::from_secs(60), &[]).await.is_err());
+        assert!(request_for(links, 4, Duration::from_secs(60), &[]).await.is_err());
     }
 }

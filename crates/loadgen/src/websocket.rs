@@ -8,7 +8,7 @@ use tokio_tungstenite::tungstenite::http::StatusCode;
 use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
-use crate::link::{Heard, Link, Protocol, Stream};
+use crate::link::{Incoming, Link, Protocol, Stream};
 
 /// Performs the WebSocket handshake on a connection.
 ///
@@ -29,10 +29,10 @@ impl Protocol for Upgrade {
         false
     }
 
-    fn hear(&mut self, came: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>> {
-        match Response::try_parse(came).map_err(io::Error::other)? {
+    fn parse(&mut self, received: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Incoming)>> {
+        match Response::try_parse(received).map_err(io::Error::other)? {
             Some((length, answer)) if answer.status() == StatusCode::SWITCHING_PROTOCOLS => {
-                Ok(Some((length, Heard::DONE)))
+                Ok(Some((length, Incoming::DONE)))
             }
             Some((_, answer)) => {
                 let status = answer.status();
@@ -47,7 +47,7 @@ impl Protocol for Upgrade {
 ///
 /// # Errors
 /// The connection is lost or closed.
-pub async fn ask<S: Stream>(link: &mut Link<S>, text: &str) -> io::Result<String> {
+pub async fn round_trip<S: Stream>(link: &mut Link<S>, text: &str) -> io::Result<String> {
     let mut answer = WebSocket::new(Answer(String::new()));
     write_frame(OpCode::Data(Data::Text), text.as_bytes(), &mut link.to_send);
     link.flush().await?;
@@ -62,9 +62,9 @@ impl Protocol for Answer {
         false
     }
 
-    fn hear(&mut self, text: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>> {
+    fn parse(&mut self, text: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Incoming)>> {
         self.0 = String::from_utf8_lossy(text).into_owned();
-        Ok(Some((text.len(), Heard::DONE)))
+        Ok(Some((text.len(), Incoming::DONE)))
     }
 }
 
@@ -96,30 +96,34 @@ impl<P: Protocol> Protocol for WebSocket<P> {
         is_one
     }
 
-    fn hear(&mut self, came: &[u8], to_send: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>> {
-        let mut head = Cursor::new(came);
+    fn parse(
+        &mut self,
+        received: &[u8],
+        to_send: &mut Vec<u8>,
+    ) -> io::Result<Option<(usize, Incoming)>> {
+        let mut head = Cursor::new(received);
         let header = FrameHeader::parse(&mut head).map_err(io::Error::other)?;
         let Some((header, length)) = header else { return Ok(None) };
-        let body = &came[usize::try_from(head.position()).map_err(io::Error::other)?..];
+        let body = &received[usize::try_from(head.position()).map_err(io::Error::other)?..];
         let Some(message) = usize::try_from(length).ok().and_then(|length| body.get(..length))
         else {
             return Ok(None);
         };
-        let heard = match header.opcode {
+        let incoming = match header.opcode {
             OpCode::Data(Data::Text | Data::Binary) => {
-                let heard = self.messages.hear(message, &mut self.message)?;
+                let incoming = self.messages.parse(message, &mut self.message)?;
                 self.send_message(to_send);
-                heard.map_or(Heard::Other, |(_, heard)| heard)
+                incoming.map_or(Incoming::Other, |(_, incoming)| incoming)
             }
             OpCode::Control(Control::Ping) => {
                 write_frame(OpCode::Control(Control::Pong), message, to_send);
-                Heard::Other
+                Incoming::Other
             }
             OpCode::Control(Control::Close) => return Err(closed(message)),
             // Continuation frames are ignored: the first frame of a fragmented message determines its kind.
-            _ => Heard::Other,
+            _ => Incoming::Other,
         };
-        Ok(Some((came.len() - body.len() + message.len(), heard)))
+        Ok(Some((received.len() - body.len() + message.len(), incoming)))
     }
 }
 
@@ -151,19 +155,20 @@ mod tests {
     fn parses_partial_ping_long_and_close_frames() {
         let mut socket = WebSocket::new(Answer(String::new()));
         let mut to_send = Vec::new();
-        let mut came = vec![0x81, 2, b'h', b'i', 0x89, 1, b'?'];
-        let mut hear = |came: &[u8]| socket.hear(came, &mut to_send).expect("it is right");
-        assert_eq!(hear(&came[..1]), None);
-        assert_eq!(hear(&came[..3]), None);
-        assert_eq!(hear(&came), Some((4, Heard::DONE)));
-        assert_eq!(hear(&came[4..]), Some((3, Heard::Other)));
-        came = vec![0x81, 126, 1, 0];
-        came.extend([b'x'; 256]);
-        assert_eq!(hear(&came[..259]), None);
-        assert_eq!(hear(&came), Some((260, Heard::DONE)));
+        let mut received = vec![0x81, 2, b'h', b'i', 0x89, 1, b'?'];
+        let mut parse =
+            |received: &[u8]| socket.parse(received, &mut to_send).expect("it is right");
+        assert_eq!(parse(&received[..1]), None);
+        assert_eq!(parse(&received[..3]), None);
+        assert_eq!(parse(&received), Some((4, Incoming::DONE)));
+        assert_eq!(parse(&received[4..]), Some((3, Incoming::Other)));
+        received = vec![0x81, 126, 1, 0];
+        received.extend([b'x'; 256]);
+        assert_eq!(parse(&received[..259]), None);
+        assert_eq!(parse(&received), Some((260, Incoming::DONE)));
         assert_eq!(to_send, [0x8a, 0x81, 0, 0, 0, 0, b'?']);
         assert_eq!(socket.messages.0.len(), 256);
-        let closed = socket.hear(&[0x88, 4, 0x0f, 0xa0, b'n', b'o'], &mut to_send);
+        let closed = socket.parse(&[0x88, 4, 0x0f, 0xa0, b'n', b'o'], &mut to_send);
         let why = closed.expect_err("that was the end").to_string();
         assert_eq!(why, "the server closed a connection with code 4000: no");
     }

@@ -18,7 +18,7 @@ use parameters::Parameters;
 /// `Display` and `Debug` omit the credentials and the parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    pub(crate) keeper: Keeper,
+    pub(crate) kind: StoreKind,
     /// Whether the scheme demands TLS.
     pub(crate) tls: bool,
     /// `HOST:PORT` of each server before the path.
@@ -33,7 +33,7 @@ pub struct Address {
 
 /// The kind of log store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Keeper {
+pub(crate) enum StoreKind {
     Etcd,
     /// The database is empty if the URL leaves it to the environment.
     Postgres {
@@ -64,18 +64,18 @@ impl FromStr for Address {
         let has_fixed_defaults = scheme != "postgresql"
             && location == all
             && !members.iter().any(|member| member.starts_with([':', '%']));
-        let (keeper, name) = if is_etcd {
+        let (kind, name) = if is_etcd {
             if !query.is_empty() {
                 return Err(InvalidAddress::new("an etcd URL takes no parameters"));
             }
-            (Keeper::Etcd, path)
+            (StoreKind::Etcd, path)
         } else {
             let (database, name) = path.split_once('/').unwrap_or((path, ""));
             parameters.set("dbname", decode(database)?);
             parameters.add_query(query)?;
             let default = if has_fixed_defaults { "rollcall" } else { "" };
             let database = parameters.get("dbname").unwrap_or(default).to_owned();
-            (Keeper::Postgres { database }, name)
+            (StoreKind::Postgres { database }, name)
         };
         if parameters.has_misplaced_password() {
             return Err(InvalidAddress::new(
@@ -83,14 +83,14 @@ impl FromStr for Address {
             ));
         }
         let name = directory_name(name)?;
-        Ok(Self { keeper, tls, members, name, parameters, has_fixed_defaults })
+        Ok(Self { kind, tls, members, name, parameters, has_fixed_defaults })
     }
 }
 
 impl Address {
     /// Whether a user name is known without a separate setting. PostgreSQL always has a default.
     pub fn has_user(&self) -> bool {
-        self.keeper != Keeper::Etcd || self.parameters.get("user").is_some()
+        self.kind != StoreKind::Etcd || self.parameters.get("user").is_some()
     }
 }
 
@@ -165,9 +165,9 @@ fn directory_name(name: &str) -> Result<String, InvalidAddress> {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (scheme, database) = match &self.keeper {
-            Keeper::Etcd => ("etcd", String::new()),
-            Keeper::Postgres { database } => ("postgres", format!("{database}/")),
+        let (scheme, database) = match &self.kind {
+            StoreKind::Etcd => ("etcd", String::new()),
+            StoreKind::Postgres { database } => ("postgres", format!("{database}/")),
         };
         let tls = if self.tls { "s" } else { "" };
         write!(f, "{scheme}{tls}://{}/{database}{}", self.members.join(","), self.name)

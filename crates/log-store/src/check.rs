@@ -1,7 +1,7 @@
 //! Validates the settings of either store without connecting to it.
 
 use crate::{
-    address::Keeper,
+    address::StoreKind,
     error::OpenError,
     libpq::{Dialer, identity},
     settings::Settings,
@@ -16,9 +16,9 @@ impl Settings {
         if let Some((cert, key)) = &self.client_cert {
             identity(cert, key)?;
         }
-        match &self.address.keeper {
-            Keeper::Etcd => self.etcd_tls().map(drop),
-            Keeper::Postgres { database } => Dialer::new(self, database).map(drop),
+        match &self.address.kind {
+            StoreKind::Etcd => self.etcd_tls().map(drop),
+            StoreKind::Postgres { database } => Dialer::new(self, database).map(drop),
         }
     }
 }

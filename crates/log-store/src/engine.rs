@@ -10,10 +10,10 @@ use bytes::Bytes;
 use rollcall_shared::id::NodeId;
 use tokio::sync::{mpsc::Sender, watch};
 
-use crate::{interface::Event, reached::Reached};
+use crate::{history_verifier::HistoryVerifier, interface::Event};
 
 /// The current store error for each kind of operation that is failing.
-pub(crate) type Troubles = watch::Sender<BTreeMap<&'static str, String>>;
+pub(crate) type Outages = watch::Sender<BTreeMap<&'static str, String>>;
 
 /// The store that holds the log of one directory.
 pub(crate) trait Engine: Clone + Debug {
@@ -22,9 +22,9 @@ pub(crate) trait Engine: Clone + Debug {
     /// Creates a store client for one kind of operation, so that different kinds never block each other.
     fn client(&self, work: &'static str) -> Self::Client;
 
-    fn troubles(&self) -> &Troubles;
+    fn outages(&self) -> &Outages;
 
-    fn reached(&self) -> &Reached;
+    fn verifier(&self) -> &HistoryVerifier;
 }
 
 /// The operations on a log store. Unless documented otherwise, each retries until it succeeds.
@@ -37,7 +37,7 @@ pub(crate) trait Client {
 
     /// Sends the entries after a position to `events`, each once and without gaps. Returns if the next entry has
     /// been trimmed.
-    async fn tell(&mut self, after: u64, events: &Sender<Event>);
+    async fn follow(&mut self, after: u64, events: &Sender<Event>);
 
     /// Acquires a node id under a new lease, preferring `node` if it is free. Sets `lease` as soon as the lease may
     /// exist in the store. Returns the node id and the position of the join entry, or `None` if the caller must
@@ -51,14 +51,14 @@ pub(crate) trait Client {
     ) -> Option<(NodeId, u64)>;
 
     /// Renews the lease for `duration`. Returns whether the lease still existed.
-    async fn keep(&mut self, lease: i64, duration: Duration) -> bool;
+    async fn renew_lease(&mut self, lease: i64, duration: Duration) -> bool;
 
     /// Releases the lease if it exists, giving up after a few attempts. Returns whether it succeeded.
     async fn leave(&mut self, lease: i64) -> bool;
 }
 
 /// The gateway's previous node id if it is free, or else the smallest free one.
-pub(crate) fn free_number(taken: &BTreeSet<NodeId>, last: Option<NodeId>) -> NodeId {
+pub(crate) fn free_node_id(taken: &BTreeSet<NodeId>, last: Option<NodeId>) -> NodeId {
     let mut numbers = last.into_iter().chain((1..).map(NodeId));
     let free = numbers.find(|node| !taken.contains(node));
     free.expect("there are fewer gateways than numbers")

@@ -25,10 +25,10 @@ use tokio::sync::mpsc::Sender;
 use tonic::{Code, Status};
 
 use crate::{
-    engine::{self, Engine, Troubles, free_number},
+    engine::{self, Engine, Outages, free_node_id},
     error::OpenError,
+    history_verifier::HistoryVerifier,
     interface::{Event, Gateway},
-    reached::Reached,
     settings::Settings,
 };
 use client::{Access, Client};
@@ -49,16 +49,19 @@ impl Etcd {
     }
 
     /// Creates the log with `base` unless it already exists. Returns the stored base and its position.
-    pub(crate) async fn first_word(&self, base: Vec<u8>) -> Result<(Bytes, u64), OpenError> {
+    pub(crate) async fn get_or_create_base(
+        &self,
+        base: Vec<u8>,
+    ) -> Result<(Bytes, u64), OpenError> {
         let mut client = Client::new(&self.access, "opening the log");
         loop {
-            let found = client.try_to(&Range::one(self.keys.base())).await?;
+            let found = client.retry_briefly(&Range::one(self.keys.base())).await?;
             if let Some(first) = found.pairs.into_iter().next() {
                 client.check_compaction().await;
                 return Ok((first.value, position(first.created_at)));
             }
             let first = Put { key: self.keys.base(), value: base.clone().into(), lease: 0 };
-            client.try_to(&Txn::create(first)).await?;
+            client.retry_briefly(&Txn::create(first)).await?;
         }
     }
 
@@ -66,7 +69,7 @@ impl Etcd {
     pub(crate) async fn base(&self) -> Result<Option<Vec<u8>>, OpenError> {
         let mut client = Client::new(&self.access, "opening the log");
         Ok(client
-            .try_to(&Range::one(self.keys.base()))
+            .retry_briefly(&Range::one(self.keys.base()))
             .await?
             .pairs
             .pop()
@@ -75,7 +78,7 @@ impl Etcd {
 
     pub(crate) async fn gateways(&self) -> Result<Vec<Gateway>, OpenError> {
         let mut client = Client::new(&self.access, "listing gateways");
-        let found = client.try_to(&self.keys.gateways()).await?;
+        let found = client.retry_briefly(&self.keys.gateways()).await?;
         let gateways = found.pairs.into_iter().filter_map(|pair| {
             let Some(Key::Gateway(node)) = self.keys.read(&pair.key) else { return None };
             Some(follow::gateway(node, pair))
@@ -92,12 +95,12 @@ impl Engine for Etcd {
         Worker { client: Client::new(&access, work), access, keys, writer: None, horizon: 0 }
     }
 
-    fn troubles(&self) -> &Troubles {
-        &self.access.troubles
+    fn outages(&self) -> &Outages {
+        &self.access.outages
     }
 
-    fn reached(&self) -> &Reached {
-        &self.access.reached
+    fn verifier(&self) -> &HistoryVerifier {
+        &self.access.verifier
     }
 }
 
@@ -129,8 +132,8 @@ impl engine::Client for Worker {
         }
     }
 
-    async fn tell(&mut self, after: u64, events: &Sender<Event>) {
-        follow::tell(self, after, events).await;
+    async fn follow(&mut self, after: u64, events: &Sender<Event>) {
+        follow::deliver(self, after, events).await;
     }
 
     async fn join(
@@ -142,7 +145,7 @@ impl engine::Client for Worker {
     ) -> Option<(NodeId, u64)> {
         let seconds = duration.as_secs_f64().ceil() as i64;
         match self.try_to_join(about, node, seconds, lease).await {
-            Ok(place) => Some(place),
+            Ok(joined) => Some(joined),
             Err(why) => {
                 self.client.recover(&why).await;
                 None
@@ -150,8 +153,8 @@ impl engine::Client for Worker {
         }
     }
 
-    async fn keep(&mut self, lease: i64, _: Duration) -> bool {
-        self.client.insist(&KeepAlive { id: lease }).await.seconds > 0
+    async fn renew_lease(&mut self, lease: i64, _: Duration) -> bool {
+        self.client.retry_forever(&KeepAlive { id: lease }).await.seconds > 0
     }
 
     async fn leave(&mut self, lease: i64) -> bool {
@@ -167,15 +170,15 @@ impl Worker {
         seconds: i64,
         lease: &mut Option<i64>,
     ) -> Result<(NodeId, u64), Status> {
-        let granted = self.client.ask(Grant { seconds }).await?.id;
+        let granted = self.client.request(Grant { seconds }).await?.id;
         *lease = Some(granted);
         loop {
-            let others = self.client.ask(self.keys.gateways().keys_only()).await?.pairs;
+            let others = self.client.request(self.keys.gateways().keys_only()).await?.pairs;
             let taken = others.iter().filter_map(|pair| match self.keys.read(&pair.key)? {
                 Key::Gateway(node) => Some(node),
                 Key::Log => None,
             });
-            let node = free_number(&taken.collect(), last);
+            let node = free_node_id(&taken.collect(), last);
             let (key, value) = (self.keys.gateway(node), about.to_vec().into());
             let outcome = self.add_entry(Txn::create(Put { key, value, lease: granted })).await?;
             if outcome.is_done {

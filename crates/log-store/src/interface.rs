@@ -107,7 +107,7 @@ pub enum Entry {
     },
     /// The current list of gateways. It replaces compacted entries that were only joins and departures, so a
     /// gateway that has all batches needs no reset when another program compacts etcd.
-    There {
+    Members {
         /// All gateways that hold a lease at this position.
         gateways: Vec<Gateway>,
     },

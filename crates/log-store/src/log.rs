@@ -8,15 +8,15 @@ use tokio::{
 };
 
 use crate::{
-    address::Keeper,
-    engine::{Client as _, Engine, Troubles},
+    address::StoreKind,
+    engine::{Client as _, Engine, Outages},
     error::OpenError,
     etcd::Etcd,
     evidence::Evidence,
+    history_verifier::HistoryVerifier,
     interface::{BATCH_BYTES_MAX, Event, Gateway, Request},
-    place::Place,
+    lease::LeaseHolder,
     postgres::Postgres,
-    reached::Reached,
     records::{Records, Worker},
     settings::Settings,
 };
@@ -28,15 +28,15 @@ pub struct Log {
     pub base: Bytes,
     /// The position of the base. All entries come after it.
     pub begins_at: u64,
-    kept: Kept,
+    store: Store,
     settings: Settings,
 }
 
 /// The store that holds the log.
 #[derive(Clone, Debug)]
-enum Kept {
-    ByEtcd(Etcd),
-    ByPostgres(Postgres),
+enum Store {
+    Etcd(Etcd),
+    Postgres(Postgres),
 }
 
 /// Connects to the log store, and creates the directory's log with the initial value `base` if it does not exist.
@@ -44,19 +44,19 @@ enum Kept {
 /// # Errors
 /// The log cannot be opened. An unreachable store is retried for three seconds first, in case it is still starting.
 pub async fn open(settings: Settings, base: Vec<u8>) -> Result<Log, OpenError> {
-    let (kept, (base, begins_at)) = match &settings.address.keeper {
-        Keeper::Etcd => {
+    let (store, (base, begins_at)) = match &settings.address.kind {
+        StoreKind::Etcd => {
             let etcd = Etcd::new(&settings)?;
-            let first = etcd.first_word(base).await?;
-            (Kept::ByEtcd(etcd), first)
+            let first = etcd.get_or_create_base(base).await?;
+            (Store::Etcd(etcd), first)
         }
-        Keeper::Postgres { database } => {
+        StoreKind::Postgres { database } => {
             let postgres = Postgres::new(&settings, database)?;
-            let first = postgres.first_word(base).await?;
-            (Kept::ByPostgres(postgres), first)
+            let first = postgres.get_or_create_base(base).await?;
+            (Store::Postgres(postgres), first)
         }
     };
-    Ok(Log { base, begins_at, kept, settings })
+    Ok(Log { base, begins_at, store, settings })
 }
 
 /// Opens a log only if its directory exists.
@@ -64,9 +64,9 @@ pub async fn open(settings: Settings, base: Vec<u8>) -> Result<Log, OpenError> {
 /// # Errors
 /// As for [`open`].
 pub async fn open_existing(settings: Settings) -> Result<Option<Log>, OpenError> {
-    let base = match &settings.address.keeper {
-        Keeper::Etcd => Etcd::new(&settings)?.base().await?,
-        Keeper::Postgres { database } => Postgres::new(&settings, database)?.base().await?,
+    let base = match &settings.address.kind {
+        StoreKind::Etcd => Etcd::new(&settings)?.base().await?,
+        StoreKind::Postgres { database } => Postgres::new(&settings, database)?.base().await?,
     };
     let Some(base) = base else { return Ok(None) };
     open(settings, base).await.map(Some)
@@ -79,7 +79,7 @@ impl Log {
     /// # Errors
     /// As for [`open`].
     pub async fn reopen(&self, base: Vec<u8>) -> Result<Option<Self>, OpenError> {
-        if let Keeper::Postgres { database } = &self.settings.address.keeper
+        if let StoreKind::Postgres { database } = &self.settings.address.kind
             && !Postgres::new(&self.settings, database)?.has_tables().await?
         {
             return Ok(None);
@@ -91,14 +91,14 @@ impl Log {
     #[must_use]
     pub fn location(&self) -> String {
         let address = &self.settings.address;
-        let mut hosts = match &self.kept {
-            Kept::ByEtcd(_) => address.members.clone(),
-            Kept::ByPostgres(postgres) => postgres.hosts(),
+        let mut hosts = match &self.store {
+            Store::Etcd(_) => address.members.clone(),
+            Store::Postgres(postgres) => postgres.hosts(),
         };
         hosts.sort();
-        let database = match &address.keeper {
-            Keeper::Etcd => "",
-            Keeper::Postgres { database } => database,
+        let database = match &address.kind {
+            StoreKind::Etcd => "",
+            StoreKind::Postgres { database } => database,
         };
         format!("{}/{database}/{}", hosts.join(","), address.name)
     }
@@ -106,37 +106,37 @@ impl Log {
     /// A connection for records and maintenance.
     #[must_use]
     pub fn records(&self) -> Records {
-        Records::new(match &self.kept {
-            Kept::ByEtcd(etcd) => Worker::Etcd(etcd.client("maintenance").into()),
-            Kept::ByPostgres(postgres) => Worker::Postgres(postgres.client("maintenance").into()),
+        Records::new(match &self.store {
+            Store::Etcd(etcd) => Worker::Etcd(etcd.client("maintenance").into()),
+            Store::Postgres(postgres) => Worker::Postgres(postgres.client("maintenance").into()),
         })
     }
 
     /// Evidence for every entry that this log has delivered or appended.
     #[must_use]
     pub fn evidence(&self) -> Evidence {
-        self.reached().evidence().clone()
+        self.verifier().evidence().clone()
     }
 
     /// Makes all further requests verify this evidence too.
     pub fn adopt(&self, evidence: &Evidence) {
-        self.reached().evidence().merge(evidence);
+        self.verifier().evidence().merge(evidence);
     }
 
     /// Makes all further requests halt the log if this record exists. Only the first call has an effect.
     pub fn set_fence(&self, record: String) {
-        self.reached().fence.get_or_init(|| record);
+        self.verifier().fence.get_or_init(|| record);
     }
 
     /// Waits until the store contradicts the evidence or contains the fence. No request is sent after that.
     pub async fn halted(&self) {
-        self.reached().lost().await;
+        self.verifier().halted().await;
     }
 
-    fn reached(&self) -> &Reached {
-        match &self.kept {
-            Kept::ByEtcd(etcd) => etcd.reached(),
-            Kept::ByPostgres(postgres) => postgres.reached(),
+    fn verifier(&self) -> &HistoryVerifier {
+        match &self.store {
+            Store::Etcd(etcd) => etcd.verifier(),
+            Store::Postgres(postgres) => postgres.verifier(),
         }
     }
 
@@ -145,9 +145,9 @@ impl Log {
     /// # Errors
     /// The store is unreachable or rejects the request.
     pub async fn gateways(&self) -> Result<Vec<Gateway>, OpenError> {
-        match &self.kept {
-            Kept::ByEtcd(etcd) => etcd.gateways().await,
-            Kept::ByPostgres(postgres) => postgres.gateways().await,
+        match &self.store {
+            Store::Etcd(etcd) => etcd.gateways().await,
+            Store::Postgres(postgres) => postgres.gateways().await,
         }
     }
 
@@ -156,9 +156,9 @@ impl Log {
     ///
     /// The thread must not be blocked for a third of the lease duration, or the lease may expire.
     pub async fn run(self, requests: Receiver<Request>, events: Sender<Event>) {
-        match &self.kept {
-            Kept::ByEtcd(etcd) => self.run_with(etcd, requests, events).await,
-            Kept::ByPostgres(postgres) => self.run_with(postgres, requests, events).await,
+        match &self.store {
+            Store::Etcd(etcd) => self.run_with(etcd, requests, events).await,
+            Store::Postgres(postgres) => self.run_with(postgres, requests, events).await,
         }
     }
 
@@ -168,47 +168,52 @@ impl Log {
         mut requests: Receiver<Request>,
         events: Sender<Event>,
     ) {
-        let mut place = Place::new(engine.client("lease"), &self.settings);
+        let mut lease = LeaseHolder::new(engine.client("lease"), &self.settings);
         let (join, joins) = channel(1);
-        let (go_on, positions) = channel(1);
+        let (to_follow, positions) = channel(1);
         let (to_append, batches) = channel(1);
-        let (ask, tickets) = channel(TICKETS);
+        let (to_read, tickets) = channel(TICKETS);
         let (to_trim, trims) = channel(1);
-        let share_out = async {
+        let dispatch = async {
             while let Some(request) = requests.recv().await {
                 // The receivers live as long as this loop, so no send fails because one was dropped.
                 let _ = match request {
                     Request::Join { about } => join.send(about).await.ok(),
-                    Request::Follow { after } => go_on.send(after).await.ok(),
+                    Request::Follow { after } => to_follow.send(after).await.ok(),
                     Request::Append { number, batch } => to_append.send((number, batch)).await.ok(),
-                    Request::ReadPoint { ticket } => ask.send(ticket).await.ok(),
+                    Request::ReadPoint { ticket } => to_read.send(ticket).await.ok(),
                     Request::Trim { through } => to_trim.try_send(through).ok(),
                 };
             }
         };
         let work = async {
             join!(
-                place.hold(joins, &events),
+                lease.hold(joins, &events),
                 follow(engine, positions, &events),
                 append(engine, batches, &events),
-                self.ask(engine, tickets, &events),
+                self.serve_read_points(engine, tickets, &events),
                 trim(self, trims),
-                report(engine.troubles(), &events),
-                report_loss(engine.reached(), &events),
+                report(engine.outages(), &events),
+                report_loss(engine.verifier(), &events),
             )
         };
         select! {
-            () = share_out => {}
+            () = dispatch => {}
             () = events.closed() => {}
             _ = work => {}
         }
-        place.give_back().await;
+        lease.release().await;
     }
 
-    async fn ask(&self, engine: &impl Engine, mut asked: Receiver<u64>, events: &Sender<Event>) {
+    async fn serve_read_points(
+        &self,
+        engine: &impl Engine,
+        mut requests: Receiver<u64>,
+        events: &Sender<Event>,
+    ) {
         let (mut client, mut tickets) = (engine.client("reading"), Vec::new());
         // One query answers all requests that arrived before it was sent.
-        while asked.recv_many(&mut tickets, TICKETS).await > 0 {
+        while requests.recv_many(&mut tickets, TICKETS).await > 0 {
             let at = client.newest().await.max(self.begins_at);
             for ticket in tickets.drain(..) {
                 let _ = events.send(Event::ReadPoint { ticket, at }).await;
@@ -221,9 +226,9 @@ impl Log {
 async fn follow(engine: &impl Engine, mut positions: Receiver<u64>, events: &Sender<Event>) {
     let (mut client, mut from) = (engine.client("following"), None);
     loop {
-        let telling = async {
+        let delivering = async {
             let Some(after) = from else { return pending().await };
-            client.tell(after, events).await;
+            client.follow(after, events).await;
             // If the receiver is gone, the log is about to shut down anyway.
             let _ = events.send(Event::Trimmed).await;
         };
@@ -232,7 +237,7 @@ async fn follow(engine: &impl Engine, mut positions: Receiver<u64>, events: &Sen
                 Some(after) => Some(after),
                 None => return,
             },
-            () = telling => None,
+            () = delivering => None,
         };
     }
 }
@@ -255,23 +260,23 @@ async fn trim(log: &Log, mut positions: Receiver<u64>) {
 }
 
 /// Emits `Unreachable` when an operation starts failing, and `Reachable` when all succeed again.
-async fn report(troubles: &Troubles, events: &Sender<Event>) {
-    let mut troubles = troubles.subscribe();
+async fn report(outages: &Outages, events: &Sender<Event>) {
+    let mut outages = outages.subscribe();
     loop {
-        let why = match troubles.wait_for(|all| !all.is_empty()).await {
+        let why = match outages.wait_for(|all| !all.is_empty()).await {
             Ok(all) => all.values().next().cloned().unwrap_or_default(),
             Err(_) => return,
         };
         let _ = events.send(Event::Unreachable { why }).await;
-        let _ = troubles.wait_for(|all| all.is_empty()).await;
+        let _ = outages.wait_for(|all| all.is_empty()).await;
         let _ = events.send(Event::Reachable).await;
     }
 }
 
 /// Emits `Unreachable` when the log halts permanently. This is separate from `report`, because the store may
 /// already have been reported as unreachable.
-async fn report_loss(reached: &Reached, events: &Sender<Event>) {
-    let why = reached.lost().await.to_string();
+async fn report_loss(verifier: &HistoryVerifier, events: &Sender<Event>) {
+    let why = verifier.halted().await.to_string();
     let _ = events.send(Event::Unreachable { why }).await;
 }
 

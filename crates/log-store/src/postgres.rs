@@ -27,13 +27,13 @@ use tokio_postgres::{
 };
 
 use crate::{
-    engine::{self, Engine, Troubles, free_number},
+    engine::{self, Engine, Outages, free_node_id},
     error::OpenError,
+    history_verifier::HistoryVerifier,
     interface::{Event, Gateway},
-    reached::Reached,
     settings::Settings,
 };
-use connection::{Access, Client, Trouble};
+use connection::{Access, Client, RequestError};
 
 /// The log of one directory in PostgreSQL.
 #[derive(Clone, Debug)]
@@ -54,11 +54,14 @@ impl Postgres {
 
     /// Creates the schema and the log with `base` unless they already exist. Returns the stored base and its
     /// position.
-    pub(crate) async fn first_word(&self, base: Vec<u8>) -> Result<(Bytes, u64), OpenError> {
-        self.access.look_around().await;
+    pub(crate) async fn get_or_create_base(
+        &self,
+        base: Vec<u8>,
+    ) -> Result<(Bytes, u64), OpenError> {
+        self.access.probe_hosts().await;
         let mut client = Client::new(&self.access, "opening the log");
         client
-            .try_to(async |client: &mut Connected| {
+            .retry_briefly(async |client: &mut Connected| {
                 if !client.query_typed_one(IS_CURRENT, &[]).await?.try_get::<_, bool>(0)? {
                     client.batch_execute(include_str!("postgres/schema.sql")).await?;
                 }
@@ -80,7 +83,7 @@ impl Postgres {
         let read = async |client: &mut Connected| {
             Ok(client.query_typed_one(query, &[]).await?.try_get(0)?)
         };
-        Client::new(&self.access, "opening the log").try_to(read).await
+        Client::new(&self.access, "opening the log").retry_briefly(read).await
     }
 
     pub(crate) fn hosts(&self) -> Vec<String> {
@@ -97,21 +100,23 @@ impl Postgres {
             let row = client.query_typed_opt(BASE, &[(&name, Type::TEXT)]).await?;
             Ok(row.map(|row| row.try_get(0)).transpose()?)
         };
-        Client::new(&self.access, "opening the log").try_to(read).await
+        Client::new(&self.access, "opening the log").retry_briefly(read).await
     }
 
     pub(crate) async fn gateways(&self) -> Result<Vec<Gateway>, OpenError> {
         let mut client = Client::new(&self.access, "listing gateways");
-        client.try_to(async |client: &mut Connected| gateways(client, &self.name).await).await
+        client
+            .retry_briefly(async |client: &mut Connected| gateways(client, &self.name).await)
+            .await
     }
 }
 
-async fn gateways(client: &Connected, name: &str) -> Result<Vec<Gateway>, Trouble> {
+async fn gateways(client: &Connected, name: &str) -> Result<Vec<Gateway>, RequestError> {
     let read =
         "SELECT node, joined_at, about FROM rollcall.gateway WHERE directory = $1 ORDER BY node";
     let rows = client.query_typed(read, &[(&name, Type::TEXT)]).await?;
     let gateway = |row: &Row| {
-        let (node, joined_at) = (number(row.try_get(0)?), position(row.try_get(1)?));
+        let (node, joined_at) = (node_id(row.try_get(0)?), position(row.try_get(1)?));
         Ok(Gateway { node, joined_at, about: row.try_get::<_, Vec<u8>>(2)?.into() })
     };
     rows.iter().map(gateway).collect()
@@ -122,15 +127,15 @@ impl Engine for Postgres {
 
     fn client(&self, work: &'static str) -> Worker {
         let Self { access, name } = self.clone();
-        Worker { client: Client::new(&access, work), name, reached: Arc::clone(&access.reached) }
+        Worker { client: Client::new(&access, work), name, verifier: Arc::clone(&access.verifier) }
     }
 
-    fn troubles(&self) -> &Troubles {
-        &self.access.troubles
+    fn outages(&self) -> &Outages {
+        &self.access.outages
     }
 
-    fn reached(&self) -> &Reached {
-        &self.access.reached
+    fn verifier(&self) -> &HistoryVerifier {
+        &self.access.verifier
     }
 }
 
@@ -138,28 +143,28 @@ impl Engine for Postgres {
 pub(crate) struct Worker {
     client: Client,
     name: Arc<str>,
-    reached: Arc<Reached>,
+    verifier: Arc<HistoryVerifier>,
 }
 
 impl engine::Client for Worker {
     async fn append(&mut self, batch: Bytes) {
-        let (name, reached, batch) = (&*self.name, &*self.reached, &*batch);
-        let appended = self.client.insist(async |client: &mut Connected| {
-            identity::query(client, name, reached, APPEND, &[(&batch, Type::BYTEA)]).await
+        let (name, verifier, batch) = (&*self.name, &*self.verifier, &*batch);
+        let appended = self.client.retry_forever(async |client: &mut Connected| {
+            identity::query(client, name, verifier, APPEND, &[(&batch, Type::BYTEA)]).await
         });
         appended.await;
     }
 
     async fn newest(&mut self) -> u64 {
-        let (name, reached) = (&*self.name, &*self.reached);
-        let newest = self.client.insist(async |client: &mut Connected| {
-            identity::query(client, name, reached, identity::HEAD, &[]).await
+        let (name, verifier) = (&*self.name, &*self.verifier);
+        let newest = self.client.retry_forever(async |client: &mut Connected| {
+            identity::query(client, name, verifier, identity::HEAD, &[]).await
         });
         position(newest.await.0)
     }
 
-    async fn tell(&mut self, after: u64, events: &Sender<Event>) {
-        follow::tell(&mut self.client, &self.name, &self.reached, after, events).await;
+    async fn follow(&mut self, after: u64, events: &Sender<Event>) {
+        follow::deliver(&mut self.client, &self.name, &self.verifier, after, events).await;
     }
 
     async fn join(
@@ -169,22 +174,22 @@ impl engine::Client for Worker {
         _: Duration,
         lease: &mut Option<i64>,
     ) -> Option<(NodeId, u64)> {
-        let (name, reached) = (&*self.name, &*self.reached);
+        let (name, verifier) = (&*self.name, &*self.verifier);
         // The lease id is random, so that it stays unique even if the database is rolled back.
         let own = RandomState::new().hash_one(name).cast_signed();
         *lease = Some(own);
         let joined = self.client.attempt(async |client: &mut Connected| {
-            let there = gateways(client, name).await?;
-            let node = free_number(&there.iter().map(|gateway| gateway.node).collect(), last);
+            let current = gateways(client, name).await?;
+            let node = free_node_id(&current.iter().map(|gateway| gateway.node).collect(), last);
             let number = i32::try_from(node.0).unwrap_or(i32::MAX);
             let values: Values<'_, 3> =
                 [(&own, Type::INT8), (&number, Type::INT4), (&about, Type::BYTEA)];
             // If another gateway has taken the node id in the meantime, the statement fails without effect.
-            let (at, _) = identity::query(client, name, reached, JOIN, &values).await?;
+            let (at, _) = identity::query(client, name, verifier, JOIN, &values).await?;
             Ok((node, position(at)))
         });
         match joined.await {
-            Ok(place) => Some(place),
+            Ok(acquired) => Some(acquired),
             Err(why) => {
                 self.client.recover(why).await;
                 None
@@ -192,23 +197,23 @@ impl engine::Client for Worker {
         }
     }
 
-    async fn keep(&mut self, lease: i64, duration: Duration) -> bool {
+    async fn renew_lease(&mut self, lease: i64, duration: Duration) -> bool {
         let name = &*self.name;
-        let sign = "UPDATE rollcall.gateway SET seen = clock_timestamp() \
+        let renew = "UPDATE rollcall.gateway SET seen = clock_timestamp() \
                     WHERE directory = $1 AND lease = $2";
-        let is_there = self.client.insist(async |client: &mut Connected| {
-            Ok(client.execute_typed(sign, &[(&name, Type::TEXT), (&lease, Type::INT8)]).await?)
+        let renewed = self.client.retry_forever(async |client: &mut Connected| {
+            Ok(client.execute_typed(renew, &[(&name, Type::TEXT), (&lease, Type::INT8)]).await?)
         });
-        let is_there = is_there.await > 0;
+        let renewed = renewed.await > 0;
         // Expire other gateways only after a full lease duration without errors, because no gateway can renew
         // during an outage.
-        if self.client.works_since.elapsed() > duration {
+        if self.client.healthy_since.elapsed() > duration {
             let seconds = duration.as_secs_f64();
-            let silent = "SELECT lease FROM rollcall.gateway WHERE directory = $1 \
+            let expired = "SELECT lease FROM rollcall.gateway WHERE directory = $1 \
                           AND seen < clock_timestamp() - make_interval(secs => $2)";
             let removed = self.client.attempt(async |client: &mut Connected| {
                 let values: Values<'_, 2> = [(&name, Type::TEXT), (&seconds, Type::FLOAT8)];
-                for row in client.query_typed(silent, &values).await? {
+                for row in client.query_typed(expired, &values).await? {
                     remove(client, name, row.try_get(0)?, seconds).await?;
                 }
                 Ok(())
@@ -217,7 +222,7 @@ impl engine::Client for Worker {
                 self.client.recover(why).await;
             }
         }
-        is_there
+        renewed
     }
 
     async fn leave(&mut self, lease: i64) -> bool {
@@ -236,7 +241,12 @@ impl engine::Client for Worker {
 }
 
 /// Removes a gateway if it still exists and has not renewed its lease for `seconds`.
-async fn remove(client: &Connected, name: &str, lease: i64, seconds: f64) -> Result<(), Trouble> {
+async fn remove(
+    client: &Connected,
+    name: &str,
+    lease: i64,
+    seconds: f64,
+) -> Result<(), RequestError> {
     let values: Values<'_, 3> =
         [(&name, Type::TEXT), (&lease, Type::INT8), (&seconds, Type::FLOAT8)];
     client.execute_typed(REMOVE, &values).await?;
@@ -248,7 +258,7 @@ fn position(at: i64) -> u64 {
     at.try_into().unwrap_or_default()
 }
 
-fn number(node: i32) -> NodeId {
+fn node_id(node: i32) -> NodeId {
     NodeId(node.try_into().unwrap_or_default())
 }
 

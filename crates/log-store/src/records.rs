@@ -7,7 +7,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::{error::reason, etcd, evidence::Evidence, postgres, reached::Guard};
+use crate::{error::reason, etcd, evidence::Evidence, history_verifier::Guard, postgres};
 
 /// A connection for records. Names consist of printable ASCII without spaces or `~`, and sort bytewise.
 ///

@@ -25,14 +25,14 @@ pub struct Settings {
     /// How long a gateway's lease outlasts its last heartbeat. Default 5 s; etcd uses whole seconds, at least 2.
     pub lease: Duration,
     /// A file that records the lease, so that a gateway restarted after a crash gets its node id back at once.
-    pub place_file: Option<PathBuf>,
+    pub lease_file: Option<PathBuf>,
 }
 
 impl Settings {
     /// Settings that add nothing to the URL.
     pub const fn new(address: Address) -> Self {
         let lease = Duration::from_secs(5);
-        Self { address, user: None, ca: None, client_cert: None, lease, place_file: None }
+        Self { address, user: None, ca: None, client_cert: None, lease, lease_file: None }
     }
 
     pub(crate) fn requires_tls(&self) -> bool {

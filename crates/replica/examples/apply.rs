@@ -56,7 +56,7 @@ fn measure(what: &str, snapshots: bool, write: impl Fn(usize, usize) -> Write) {
         }
     };
     let mut effects = Vec::new();
-    let mut kept = None;
+    let mut retained = None;
     let mut spent = std::time::Duration::ZERO;
     // Commands are made in batches outside of the measurement.
     for batch in 0..(WARM_UP + WRITES) / SESSIONS {
@@ -67,13 +67,13 @@ fn measure(what: &str, snapshots: bool, write: impl Fn(usize, usize) -> Write) {
             effects.clear();
         }
         if snapshots && batch % (SNAPSHOT_EVERY / SESSIONS) == 0 {
-            kept = Some(directory.clone());
+            retained = Some(directory.clone());
         }
         if batch >= WARM_UP / SESSIONS {
             spent += begin.elapsed();
         }
     }
-    drop(kept);
+    drop(retained);
     println!("{:6.0} ns  {what}", spent.as_secs_f64() * 1e9 / WRITES as f64);
 }
 

@@ -36,7 +36,7 @@ fn run(at_a_time: u64) -> f64 {
     for link in 0..at_a_time {
         let client: ClientId = format!("client-{link}").parse().expect("a client id");
         let principal = Principal::Client(client.clone());
-        cluster.tell(
+        cluster.deliver(
             SERVERS,
             Input::Client(ClientInput::Linked { link: LinkId(link), client, principal }),
         );
@@ -48,7 +48,7 @@ fn run(at_a_time: u64) -> f64 {
         for link in 0..at_a_time {
             let (link, request) = (LinkId(link), RequestId(round));
             let write = Write::Sequence { count: 1 };
-            cluster.tell(
+            cluster.deliver(
                 SERVERS,
                 Input::Client(ClientInput::Write { link, request, write, issued_at_s: None }),
             );
@@ -56,7 +56,7 @@ fn run(at_a_time: u64) -> f64 {
         cluster.settle();
         assert_eq!(cluster.answered, at_a_time, "each write is answered in its round");
         // Advance time so that heartbeats are as frequent as at a million writes per second.
-        cluster.pass(Duration::from_micros(at_a_time));
+        cluster.advance(Duration::from_micros(at_a_time));
     }
     before.elapsed().as_secs_f64() * 1e9 / (rounds * at_a_time) as f64
 }
@@ -86,12 +86,12 @@ impl Cluster {
                 seed: id.into(),
                 piece_bytes: ConsensusConfig::PIECE_BYTES,
             };
-            let (patience, snapshot_every) = (Config::PATIENCE, Config::SNAPSHOT_EVERY);
+            let (timeout, snapshot_every) = (Config::TIMEOUT, Config::SNAPSHOT_EVERY);
             let apply_at_once = Config::APPLY_AT_ONCE;
             let messages = rollcall_replica::MessageBounds::default();
             let compaction = Default::default();
             let config =
-                Config { consensus, patience, snapshot_every, compaction, apply_at_once, messages };
+                Config { consensus, timeout, snapshot_every, compaction, apply_at_once, messages };
             Replica::new(now, config, Stored::empty(NodeId(id)))
         });
         let servers: Vec<_> = servers.collect();
@@ -104,7 +104,7 @@ impl Cluster {
             }
         }
         cluster.settle();
-        cluster.pass(Duration::from_millis(500));
+        cluster.advance(Duration::from_millis(500));
         cluster
     }
 
@@ -112,11 +112,11 @@ impl Cluster {
         self.links += 1;
         let link = PeerLink(self.links);
         for (one, other) in [(a, b), (b, a)] {
-            self.tell(one, Input::PeerUp { peer: NodeId(other), link, format: Format::NEWEST });
+            self.deliver(one, Input::PeerUp { peer: NodeId(other), link, format: Format::NEWEST });
         }
     }
 
-    fn tell(&mut self, id: u32, input: Input) {
+    fn deliver(&mut self, id: u32, input: Input) {
         self.servers[id as usize - 1].handle(self.now, input);
     }
 
@@ -129,7 +129,7 @@ impl Cluster {
                 return;
             }
             while let Some((from, to, link, frame)) = self.wires.pop_front() {
-                self.tell(to, Input::Received { peer: NodeId(from), link, frame });
+                self.deliver(to, Input::Received { peer: NodeId(from), link, frame });
             }
         }
     }
@@ -148,7 +148,7 @@ impl Cluster {
                 }
                 // After bootstrap, peers reconnect so that their HELLO names the cluster.
                 Output::ClosePeer { peer, link, .. } => {
-                    self.tell(peer.0, Input::PeerDown { peer: NodeId(id), link });
+                    self.deliver(peer.0, Input::PeerDown { peer: NodeId(id), link });
                     self.link(id, peer.0);
                 }
                 Output::Client(ClientOutput::Written { .. }) => self.answered += 1,
@@ -157,7 +157,7 @@ impl Cluster {
         }
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(at) = self.servers.iter().filter_map(Replica::poll_timeout).min()
             && at <= end

@@ -66,7 +66,7 @@ use peer::{CloseReason, Peer, Violation};
 use read::Reads;
 use silence::Silences;
 use timers::{Random, Timer, Timers};
-use transfer::Copies;
+use transfer::Transfers;
 
 /// The maximum number of uncommitted entries.
 pub const MAX_UNCOMMITTED: u64 = 65_536;
@@ -93,11 +93,10 @@ pub struct Consensus {
     contact: Option<Contact>,
     silences: Silences,
     election: Election,
-    /// The candidate process that received the highest promise, if that promise was made since this server started
-    /// (R7).
+    /// The candidate process that received the highest promise, if it was made since this server started (R7).
     promised_to: Option<ProcessId>,
     promise_due: Option<PromiseDue>,
-    copies: Copies,
+    transfers: Transfers,
     /// The highest epoch whose leader this server has heard from while it had no vote. A non-voter makes no
     /// promises, but still rejects older leaders.
     followed: Epoch,
@@ -108,7 +107,7 @@ pub struct Consensus {
     random: Random,
     outputs: VecDeque<Output>,
     /// Whether this server bootstrapped the cluster and has not started to lead yet.
-    begins: bool,
+    is_bootstrapping: bool,
     stopped: bool,
 }
 
@@ -201,7 +200,7 @@ impl Consensus {
             election: Election::default(),
             promised_to: None,
             promise_due: None,
-            copies: Copies::default(),
+            transfers: Transfers::default(),
             followed: Epoch(0),
             leases: Leases::new(now, config.timings.hold),
             peers: BTreeMap::new(),
@@ -209,7 +208,7 @@ impl Consensus {
             timers: Timers::default(),
             random: Random::new(config.seed),
             outputs: VecDeque::new(),
-            begins: false,
+            is_bootstrapping: false,
             stopped: false,
             stored,
             config,
@@ -225,7 +224,7 @@ impl Consensus {
             }
             Some(_) => {
                 consensus.timers.set(Timer::Suspect, now);
-                consensus.try_first_start();
+                consensus.try_bootstrap();
             }
         }
         let mine =
@@ -243,7 +242,7 @@ impl Consensus {
 
     /// Handles an input that occurred at `now`.
     pub fn handle(&mut self, now: Instant, input: Input) {
-        self.tell_time(now);
+        self.advance_clock(now);
         if self.stopped {
             return;
         }
@@ -260,7 +259,7 @@ impl Consensus {
 
     /// Fires the timers that are due. Call it at the time returned by [`Consensus::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) {
-        self.tell_time(now);
+        self.advance_clock(now);
         while !self.stopped
             && let Some(timer) = self.timers.poll(now)
         {
@@ -316,7 +315,7 @@ impl Consensus {
         let bytes = log.bytes_between(self.commit.min(self.marks.durable), log.last());
         if last - self.commit.0 >= MAX_UNCOMMITTED
             || unstored >= MAX_UNSTORED
-            || bytes >= entry::most_bytes_before(&command)
+            || bytes >= entry::max_backlog_bytes(&command)
         {
             return Err(Rejected::Overloaded);
         }
@@ -452,7 +451,7 @@ impl Consensus {
             Timer::Retry => self.handle_retry_timeout(),
             Timer::Commit => self.advance_commit(),
             Timer::Leave => self.stop(StopReason::Shutdown),
-            Timer::Stay => self.lead_on(),
+            Timer::CancelHandOver => self.cancel_hand_over(),
         }
     }
 
@@ -470,7 +469,7 @@ impl Consensus {
             Message::Prepare { epoch } => return self.handle_prepare(node, epoch),
             Message::Promise(promise) => self.handle_promise(node, promise),
             Message::Nack { epoch, promised } => {
-                self.handle_refused_copy(node, epoch);
+                self.handle_refused_transfer(node, epoch);
                 self.handle_nack(node, epoch, promised);
             }
             Message::Fetch { epoch, from } => {
@@ -524,7 +523,7 @@ impl Consensus {
             Record::Voter | Record::Compact { .. } | Record::Erase => {}
         }
         if matches!(record, Record::Adopt(_) | Record::Compact { .. }) {
-            self.copies.offers.forget_useless(&self.stored.log);
+            self.transfers.offers.drop_unusable(&self.stored.log);
         }
         if self.marks.promise == lsn {
             self.election.begin_sync(self.now);
@@ -557,11 +556,11 @@ impl Consensus {
             self.handle_promise_stored();
         }
         if boot {
-            self.say_hello_to_all();
-            self.try_first_start();
+            self.send_hello_to_all();
+            self.try_bootstrap();
         }
         if cluster {
-            self.begin_if_first();
+            self.lead_if_bootstrapping();
             self.close_all_links(CloseReason::Joined);
         }
         if voter && self.contact.is_none() && !matches!(self.role, Role::Leader(_)) {
@@ -578,7 +577,7 @@ impl Consensus {
 
     fn stop(&mut self, why: StopReason) {
         self.stopped = true;
-        self.copies.aside.clear();
+        self.transfers.interrupted.clear();
         self.outputs.push_back(Output::Stop(why));
     }
 
@@ -593,7 +592,7 @@ impl Consensus {
         }
         self.send_appends();
         self.send_ack();
-        self.ask_for_read_point();
+        self.request_read_point();
     }
 }
 

@@ -42,7 +42,7 @@ pub use change::{Change, Edges, Event};
 use command::{CallId, Called, Command, Generation, Opened, Principal, Write, Written};
 use keys::Keys;
 pub(crate) use messages::room_of;
-pub use messages::{MessageBounds, Messages, Said, Scope};
+pub use messages::{MessageBounds, Messages, Scope, StoredMessage};
 pub(crate) use pages::count_visit;
 pub use revocations::Revocations;
 use session::{Lookup, Session};
@@ -59,7 +59,7 @@ const ENDED_RESULTS: usize = 1_000_000;
 
 /// The grace period until a command changes it. It also applies to logs and snapshots from versions without that
 /// command.
-pub const FIRST_GRACE: Duration = Duration::from_secs(10);
+pub const INITIAL_GRACE: Duration = Duration::from_secs(10);
 
 /// Limits on what clients can add to the directory. They are replicated because they are enforced when a command is
 /// applied, and all servers must reach the same result. The existing state may exceed them.
@@ -97,7 +97,7 @@ pub struct Directory {
     /// The next sequence number.
     next_number: u64,
     /// The number of log entries in earlier cluster incarnations. Session generations continue after them.
-    earlier: u64,
+    earlier_entries: u64,
     /// The partly restored state, while `Command::Load` chunks are being applied to an empty directory.
     loading: Option<Box<Builder>>,
     bounds: Bounds,
@@ -163,10 +163,10 @@ impl Directory {
             applied: Index(0),
             first,
             next_number: 1,
-            earlier: 0,
+            earlier_entries: 0,
             loading: None,
             bounds,
-            grace: FIRST_GRACE,
+            grace: INITIAL_GRACE,
             call_results: CallResults::default(),
             keys: Keys::default(),
             members: None,
@@ -231,7 +231,7 @@ impl Directory {
     /// Whether the state was loaded from a backup.
     #[must_use]
     pub const fn is_restored(&self) -> bool {
-        self.earlier > 0
+        self.earlier_entries > 0
     }
 
     /// The index of the last command applied, 0 before the first.
@@ -275,7 +275,7 @@ impl Directory {
     /// incarnations.
     #[must_use]
     pub const fn generation_at(&self, index: Index) -> Generation {
-        Generation(self.earlier.saturating_add(index.0))
+        Generation(self.earlier_entries.saturating_add(index.0))
     }
 
     /// The session number shown to clients, which is also unique across cluster incarnations.
@@ -324,11 +324,11 @@ impl Directory {
         client: &ClientId,
         gateway: Position,
         is_attached: bool,
-        is_there: impl Fn(Position) -> bool,
+        is_current: impl Fn(Position) -> bool,
     ) {
         let applied = self.applied;
         let Some(session) = self.session_mut(client) else { return };
-        session.attached.retain(|it| *it != gateway && is_there(*it));
+        session.attached.retain(|it| *it != gateway && is_current(*it));
         if is_attached {
             session.attached.push(gateway);
             session.attached_at = applied;
@@ -374,12 +374,12 @@ impl Directory {
                 self.users.format = self.format().max(format);
                 Outcome::Set
             }
-            Command::KeepMessages(bounds) => {
+            Command::SetMessageRetention(bounds) => {
                 self.users.messages_mut().set_bounds(bounds);
                 Outcome::Set
             }
-            Command::ForgetMessages(before) => {
-                self.users.messages_mut().forget_before(before);
+            Command::EvictMessages(before) => {
+                self.users.messages_mut().evict_before(before);
                 Outcome::Set
             }
             Command::Members(members) => {
@@ -404,26 +404,26 @@ impl Directory {
         if builder.push(piece).is_err() {
             return false;
         }
-        if !builder.is_whole() {
+        if !builder.is_complete() {
             self.loading = Some(builder);
             return false;
         }
         let Ok(loaded) = builder.finish() else { return false };
-        let earlier = loaded.earlier.saturating_add(loaded.applied.0);
+        let earlier_entries = loaded.earlier_entries.saturating_add(loaded.applied.0);
         let mut users = loaded.users.clone();
-        users.go_on_from(self.first);
+        users.set_revision(self.first);
         users.format = self.format();
         let Self { first, bounds, grace, .. } = *self;
         let (applied, members) = (Index(0), None);
-        *self = Self { users, applied, first, earlier, bounds, grace, members, ..loaded };
+        *self = Self { users, applied, first, earlier_entries, bounds, grace, members, ..loaded };
         // The processes that made these calls belong to the previous cluster.
         self.call_results = CallResults::default();
-        self.forget_links();
+        self.clear_attachments();
         true
     }
 
     /// Clears gateway attachments after a restore, because their positions refer to another log.
-    fn forget_links(&mut self) {
+    fn clear_attachments(&mut self) {
         let linked = self.sessions.iter().filter(|(_, session)| session.attached_at > Index(0));
         let linked: Vec<ClientId> = linked.map(|(client, _)| client.clone()).collect();
         for client in &linked {
@@ -500,7 +500,7 @@ impl Directory {
             return Written::Revoked;
         }
         let holder = session.holder.clone();
-        let Some(result) = self.write_anew(holder, write, effects) else {
+        let Some(result) = self.apply_new_write(holder, write, effects) else {
             return Written::Full;
         };
         if let Some(session) = self.session_mut(client) {
@@ -510,7 +510,7 @@ impl Directory {
             let further = session.results.len() - before;
             if !session.is_live() {
                 self.ended_results += further;
-                self.forget_oldest();
+                self.evict_ended_sessions();
             }
         }
         Written::Applied(result)
@@ -547,12 +547,12 @@ impl Directory {
             }
         }
         self.ended.insert((ended_at, client.clone()));
-        self.forget_oldest();
+        self.evict_ended_sessions();
         true
     }
 
     /// Evicts the oldest ended sessions until they are within the retention limits.
-    fn forget_oldest(&mut self) {
+    fn evict_ended_sessions(&mut self) {
         while self.ended.len() > ENDED_SESSIONS || self.ended_results > self.max_ended_results {
             let Some(oldest) = self.ended.get_min().cloned() else { return };
             self.ended.remove(&oldest);

@@ -56,14 +56,14 @@ fn concerns_messages(directory: &Directory, command: &Command) -> bool {
     let users = directory.users();
     match command {
         Command::Write {
-            write: Write::Say { .. } | Write::Publish { .. } | Write::Delete { .. },
+            write: Write::SendMessage { .. } | Write::Publish { .. } | Write::Delete { .. },
             ..
         }
-        | Command::ForgetMessages(_) => true,
-        Command::KeepMessages(_) => !users.messages().is_empty(),
+        | Command::EvictMessages(_) => true,
+        Command::SetMessageRetention(_) => !users.messages().is_empty(),
         Command::Call(it) if matches!(it.call, Call::Publish { .. } | Call::Delete { .. }) => true,
         // An acknowledgement, an expiry or any event can remove a message from a webhook backlog.
-        _ => users.messages().said() > 0 && users.webhooks().iter().any(|it| !it.is_empty()),
+        _ => users.messages().total_bytes() > 0 && users.webhooks().iter().any(|it| !it.is_empty()),
     }
 }
 

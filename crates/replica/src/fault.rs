@@ -12,11 +12,11 @@ pub enum Fault {
     /// Any set of promises elects a leader, even without a quorum.
     ElectWithoutQuorum,
     /// A leader answers reads without a lease, for as long as it believes it is the leader.
-    ReadsByBelief,
+    ReadsWithoutLease,
     /// Servers accept messages from lower epochs.
-    OldEpochsObeyed,
+    OldEpochsAccepted,
     /// Half of the servers can elect a leader if they include the leader known to their least informed member.
-    TieByBelief,
+    TieByPresumedLeader,
     /// A restarted process loses its promises.
     PromisesForgotten,
     /// Half of the servers can elect a leader if they include the leader of the highest known epoch, even a merely
@@ -70,9 +70,9 @@ pub enum Fault {
     /// A server keeps its read lease after promising a higher epoch.
     LeaseOutlivesPromise,
     /// Reads use the published state although the log has later entries that may be committed.
-    ShownWithoutTail,
+    PublishedWithoutTail,
     /// A snapshot transfer resumes from the chunks of a different snapshot.
-    HalfOfAnother,
+    ResumesOtherSnapshot,
     /// A server sends chunks of its newest snapshot instead of the one being transferred.
     PieceOfNewest,
     /// Of the writes that waited for their connection's session, the last is submitted first.
@@ -82,19 +82,19 @@ pub enum Fault {
     /// The log advances to a format that not every server supports.
     FormatBeforeAll,
     /// A gateway applies its batch when it sends it, without waiting to read it from the log.
-    AppliedWhenGiven,
+    AppliedWhenSent,
     /// A gateway applies every duplicate of a batch in the log.
     BatchTwice,
     /// A gateway applies batches from a departed gateway.
-    GoneIsHeard,
+    DepartedBatchApplied,
     /// A gateway continues reading past unread entries that were trimmed from the log.
-    GapIsPassedOver,
+    GapSkipped,
     /// The coordinator trims the log beyond the snapshot in the store.
     TrimBeforeSnapshot,
     /// Servers use clocks that time synchronization slews by up to 1/12 (R20).
     SlewedClocks,
     /// Writes and reads continue under the old member list after the log has named a new one.
-    ClosedLogGoesOn,
+    ClosedLogContinues,
     /// A server votes under a new member list without the log that precedes it.
     VoteWithoutLog,
     /// A removed server still counts toward a quorum.
@@ -116,9 +116,9 @@ impl Fault {
     pub const ALL: [Self; 50] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,
-        Self::ReadsByBelief,
-        Self::OldEpochsObeyed,
-        Self::TieByBelief,
+        Self::ReadsWithoutLease,
+        Self::OldEpochsAccepted,
+        Self::TieByPresumedLeader,
         Self::PromisesForgotten,
         Self::TieByKnown,
         Self::TieByEstablished,
@@ -144,19 +144,19 @@ impl Fault {
         Self::AdmitCountsItself,
         Self::SupersededPromise,
         Self::LeaseOutlivesPromise,
-        Self::ShownWithoutTail,
-        Self::HalfOfAnother,
+        Self::PublishedWithoutTail,
+        Self::ResumesOtherSnapshot,
         Self::PieceOfNewest,
         Self::LastWriteFirst,
         Self::RestoredByLeaderOnly,
         Self::FormatBeforeAll,
-        Self::AppliedWhenGiven,
+        Self::AppliedWhenSent,
         Self::BatchTwice,
-        Self::GoneIsHeard,
-        Self::GapIsPassedOver,
+        Self::DepartedBatchApplied,
+        Self::GapSkipped,
         Self::TrimBeforeSnapshot,
         Self::SlewedClocks,
-        Self::ClosedLogGoesOn,
+        Self::ClosedLogContinues,
         Self::VoteWithoutLog,
         Self::RemovedCounts,
         Self::CallAppliedTwice,

@@ -123,7 +123,7 @@ impl<const N: u32> Since<N> {
         match CURRENT.get() {
             Format(current) if current >= N => value.serialize(to),
             _ if *value == T::default() => to.serialize_unit(),
-            older => Err(unsaid(older)),
+            older => Err(unencodable(older)),
         }
     }
 
@@ -157,7 +157,7 @@ impl<const N: u32> OptionalSince<N> {
         match (CURRENT.get(), value) {
             (Format(current), _) if current >= N => value.serialize(to),
             (_, Some(value)) => value.serialize(to),
-            (older, None) => Err(unsaid(older)),
+            (older, None) => Err(unencodable(older)),
         }
     }
 
@@ -188,7 +188,7 @@ impl<const N: u32> OnlySince<N> {
     ) -> Result<S::Ok, S::Error> {
         match CURRENT.get() {
             Format(current) if current >= N => value.serialize(to),
-            older => Err(unsaid(older)),
+            older => Err(unencodable(older)),
         }
     }
 
@@ -208,7 +208,7 @@ pub(crate) fn encoded_bytes(value: &impl Serialize) -> usize {
     Format::NEWEST.within(size).expect("the newest format encodes every value")
 }
 
-fn unsaid<E: ser::Error>(format: Format) -> E {
+fn unencodable<E: ser::Error>(format: Format) -> E {
     E::custom(format_args!("the value cannot be encoded in format {format}"))
 }
 
@@ -241,8 +241,8 @@ mod tests {
             (value.added, value.freed) = (added, freed);
             let bytes = write(Format(2), &value).unwrap();
             assert_eq!(Format(2).read(&bytes), Ok((New { ..value }, &[][..])));
-            let sayable = added.is_none() && freed.is_some();
-            assert_eq!(write(Format::FIRST, &value).is_ok(), sayable, "{value:?}");
+            let encodable = added.is_none() && freed.is_some();
+            assert_eq!(write(Format::FIRST, &value).is_ok(), encodable, "{value:?}");
         }
     }
 }

@@ -5,16 +5,16 @@
 //! effect only when the gateway reads it back from the log.
 
 mod calls;
+mod checksums;
 mod clients;
 mod config;
+mod coordinator;
 pub mod entry;
 mod erasure;
-mod hearing;
-mod keeper;
+mod log_contact;
 mod queue;
 mod reads;
 pub mod state;
-mod sums;
 #[cfg(test)]
 mod tests;
 pub mod trimmer;
@@ -35,9 +35,9 @@ use crate::sessions::links::{LinkSession, Links};
 use crate::sessions::message::Session;
 use crate::{ClientInput, ClientOutput, LinkId, NoSession, Refused};
 pub use config::Config;
+use coordinator::Coordinator;
 use entry::{Batch, Entry, Step, Unreadable};
-use hearing::Hearing;
-use keeper::Keeper;
+use log_contact::LogContact;
 use queue::{Queue, Waiter};
 use reads::Reads;
 use state::State;
@@ -63,7 +63,7 @@ pub enum Input {
     /// Entries that this gateway has not read were trimmed from the log.
     Trimmed,
     /// The state up to this position is saved and survives a restart of this gateway.
-    Kept(Position),
+    Saved(Position),
 }
 
 /// An action that the gateway's driver must perform, in order.
@@ -81,14 +81,14 @@ pub enum Output {
     /// Append the batch with this number, retrying until the log store confirms it. Duplicates are harmless.
     Append(u64, Vec<u8>),
     /// Request the log's latest position with this ticket, retrying until the log store responds.
-    AskReadPoint(u64),
+    RequestReadPoint(u64),
     /// No gateway needs the entries up to this position. Pass it to [`trimmer::Trimmer::request`].
     Trim(Position),
     /// Join again, because this gateway has departed or is giving up its lease.
     Join,
     /// This gateway's state has diverged from the coordinator's, which indicates a bug. It answers no requests
     /// until a snapshot is installed; [`Output::Load`] follows.
-    Differs,
+    Diverged,
     /// Fetch a newer snapshot for [`Gateway::install`], then follow the log from its position.
     Load,
     /// The log contains an entry that this version cannot decode, so the gateway must stop.
@@ -110,31 +110,31 @@ pub struct Gateway {
     entries: VecDeque<(Position, Entry)>,
     applying: Option<Applying>,
     /// How many more steps may be applied in this round.
-    room: u64,
+    apply_budget: u64,
     links: Links,
     queue: Queue,
     caller: Caller,
     reads: Reads,
-    keeper: Keeper,
+    coordinator: Coordinator,
     /// Recent checksums of the state, each with the applied index at which it was computed.
-    sums: VecDeque<(Index, u64)>,
+    checksums: VecDeque<(Index, u64)>,
     /// Whether one of this gateway's checksums differed from the coordinator's.
-    differs: bool,
+    has_diverged: bool,
     /// Requests that wait for their connection's session, each with its deadline.
     unanswered: VecDeque<(Instant, LinkId, RequestId)>,
     /// The position up to which the state is saved and survives a restart.
-    kept: Position,
+    saved_position: Position,
     /// The gateway must save the state up to this position and report that (G17).
     save_point: Position,
     /// When `handle_timeout` last ran.
     ticked: Instant,
-    hearing: Hearing,
+    log_contact: LogContact,
     /// The total batch bytes read from the log. The next field is that total when this gateway last reported its
     /// saved position.
-    told: u64,
-    told_then: u64,
+    bytes_read: u64,
+    bytes_read_at_last_batch: u64,
     /// The number and send time of the last batch sent to the log store.
-    given: (u64, Instant),
+    last_sent: (u64, Instant),
     has_stopped: bool,
     outputs: VecDeque<Output>,
     effects: Vec<Effect>,
@@ -158,26 +158,26 @@ impl Gateway {
             config,
             now,
             date_ms: None,
-            kept: state.position,
+            saved_position: state.position,
             save_point: state.save_point(),
             state,
             me: None,
             entries: VecDeque::new(),
             applying: None,
-            room: config.apply_at_once,
+            apply_budget: config.apply_at_once,
             links: Links::default(),
             queue: Queue::default(),
             caller: Caller::default(),
             reads: Reads::new(now),
-            keeper: Keeper::default(),
-            sums: VecDeque::new(),
-            differs: false,
+            coordinator: Coordinator::default(),
+            checksums: VecDeque::new(),
+            has_diverged: false,
             unanswered: VecDeque::new(),
             ticked: now,
-            hearing: Hearing::default(),
-            told: 0,
-            told_then: 0,
-            given: (0, now),
+            log_contact: LogContact::default(),
+            bytes_read: 0,
+            bytes_read_at_last_batch: 0,
+            last_sent: (0, now),
             has_stopped: false,
             outputs: VecDeque::new(),
             effects: Vec::new(),
@@ -210,14 +210,14 @@ impl Gateway {
 
     /// The position up to which the state is saved and survives a restart.
     #[must_use]
-    pub const fn kept(&self) -> Position {
-        self.kept
+    pub const fn saved_position(&self) -> Position {
+        self.saved_position
     }
 
     /// The total batch bytes read from the log. Bytes read since the last save must be replayed after a restart.
     #[must_use]
-    pub const fn told(&self) -> u64 {
-        self.told
+    pub const fn bytes_read(&self) -> u64 {
+        self.bytes_read
     }
 
     /// The log position at which this gateway joined, or `None` while it is not a member.
@@ -228,8 +228,8 @@ impl Gateway {
 
     /// The latest time at which this gateway's state is known to have been current.
     #[must_use]
-    pub const fn heard(&self) -> Instant {
-        self.reads.heard()
+    pub const fn current_as_of(&self) -> Instant {
+        self.reads.current_as_of()
     }
 
     /// Sets the wall-clock time in Unix milliseconds. It is used for timestamps in commands, never for timeouts.
@@ -248,13 +248,13 @@ impl Gateway {
                     self.attach(link.link);
                 }
                 // This gateway's departure may already have been read from the log.
-                self.look_whether_gone();
+                self.rejoin_if_departed();
             }
             Input::Entry(at, entry) => {
                 if let Entry::Batch(bytes) = &entry {
-                    self.told += bytes.len() as u64;
+                    self.bytes_read += bytes.len() as u64;
                 }
-                self.hearing.told();
+                self.log_contact.record_received();
                 self.entries.push_back((at, entry));
             }
             Input::Appended(number) => self.queue.appended(number),
@@ -262,9 +262,9 @@ impl Gateway {
                 self.reads.answered(ticket, point);
                 self.answer_reads();
             }
-            Input::Trimmed if planted(Fault::GapIsPassedOver) => {}
+            Input::Trimmed if planted(Fault::GapSkipped) => {}
             Input::Trimmed => self.load(),
-            Input::Kept(at) => self.kept = self.kept.max(at),
+            Input::Saved(at) => self.saved_position = self.saved_position.max(at),
         }
     }
 
@@ -272,15 +272,15 @@ impl Gateway {
     pub fn handle_timeout(&mut self, now: Instant) {
         let ran = now.since(self.ticked).min(2 * TICK);
         (self.now, self.ticked) = (now, now);
-        self.end_waiting();
+        self.expire_requests();
         self.expire_calls();
-        self.keep();
-        let lost = self.hearing.pass(ran, now, self.reads.heard(), &self.config);
+        self.coordinate();
+        let lost = self.log_contact.advance(ran, now, self.reads.current_as_of(), &self.config);
         if lost.is_cut_off {
             self.outputs.push_back(Output::Client(ClientOutput::CutOff));
         }
-        if self.queue.has_waited(ran) >= self.config.cutoff || lost.is_silent {
-            self.give_up();
+        if self.queue.advance_wait(ran) >= self.config.cutoff || lost.is_silent {
+            self.give_up_lease();
         }
     }
 
@@ -290,8 +290,9 @@ impl Gateway {
         let more = self.is_behind().then_some(self.now);
         // The periodic tick also detects request timeouts.
         let tick = Some(self.ticked + TICK);
-        let keeper = self.keeper.next_deadline().filter(|_| !self.queue.is_half_full());
-        let next = [more, keeper, tick, self.caller.poll_timeout()].into_iter().flatten().min();
+        let coordinator = self.coordinator.next_deadline().filter(|_| !self.queue.is_half_full());
+        let next =
+            [more, coordinator, tick, self.caller.poll_timeout()].into_iter().flatten().min();
         next.filter(|_| !self.has_stopped)
     }
 
@@ -304,12 +305,12 @@ impl Gateway {
             if self.has_stopped {
                 return None;
             }
-            if self.is_behind() && self.room > 0 {
+            if self.is_behind() && self.apply_budget > 0 {
                 self.apply_some();
             } else if let Some(ticket) = self.reads.poll(self.now) {
-                self.outputs.push_back(Output::AskReadPoint(ticket));
+                self.outputs.push_back(Output::RequestReadPoint(ticket));
             } else if !self.append() {
-                self.room = self.config.apply_at_once;
+                self.apply_budget = self.config.apply_at_once;
                 return None;
             }
         }
@@ -323,11 +324,11 @@ impl Gateway {
             self.load();
             return false;
         }
-        self.hearing.told();
+        self.log_contact.record_received();
         self.entries.retain(|(at, _)| *at > state.position);
         (self.save_point, self.state) = (state.save_point(), state);
-        self.sums.clear();
-        self.differs = false;
+        self.checksums.clear();
+        self.has_diverged = false;
         let revision = self.state.directory.revision();
         self.outputs.push_back(Output::Installed { revision });
         self.caller.retry_all(self.now);
@@ -336,13 +337,13 @@ impl Gateway {
         }
         // Requests may be waiting for the rest of a partly applied batch.
         let applying = self.applying.take();
-        self.leave_unknown(applying.into_iter().flat_map(|it| it.waiters).collect());
+        self.resolve_as_unknown(applying.into_iter().flat_map(|it| it.waiters).collect());
         let own = self.state.gateways.values().find(|member| Some(member.joined) == self.me);
         // If this gateway has departed in the snapshot, any of its batches may have been applied before that.
         let is_gone = own.is_none() && self.me.is_some_and(|me| me <= self.state.position);
         let last = if is_gone { u64::MAX } else { own.map_or(0, |member| member.batch) };
-        let passed_over = self.queue.passed_over(last);
-        self.leave_unknown(passed_over);
+        let skipped = self.queue.skip_through(last);
+        self.resolve_as_unknown(skipped);
         let directory = &self.state.directory;
         let last = directory.generation_at(directory.applied());
         let live = |(client, principal): &Identity| {
@@ -353,38 +354,38 @@ impl Gateway {
         opened.into_iter().for_each(|link| self.attach(link));
         let ended = ended.into_iter().map(|link| ClientOutput::SessionEnded { link });
         self.outputs.extend(ended.map(Output::Client));
-        self.keeper.turn(false, self.told);
+        self.coordinator.set_active(false, self.bytes_read);
         self.check_standby(None);
-        self.look_whether_gone();
+        self.rejoin_if_departed();
         self.answer_reads();
         true
     }
 
     fn load(&mut self) {
-        self.hearing.loads(self.now);
+        self.log_contact.start_loading(self.now);
         self.outputs.push_back(Output::Load);
     }
 
     /// Resolves the waiters of steps that may reach the log but whose results this gateway will not see.
-    fn leave_unknown(&mut self, waiters: Vec<Waiter>) {
+    fn resolve_as_unknown(&mut self, waiters: Vec<Waiter>) {
         for waiter in waiters {
             match waiter {
                 Waiter::Write(link, request, _) => {
                     self.refuse(link, request, Refused::OutcomeUnknown);
                 }
                 Waiter::Session(link) => self.attach(link),
-                Waiter::Nobody | Waiter::Call(_) => {}
+                Waiter::None | Waiter::Call(_) => {}
             }
         }
     }
 
     fn is_behind(&self) -> bool {
-        !self.differs && (self.applying.is_some() || !self.entries.is_empty())
+        !self.has_diverged && (self.applying.is_some() || !self.entries.is_empty())
     }
 
     /// Applies received entries until this round's step budget is used up.
     fn apply_some(&mut self) {
-        while self.room > 0 && !self.has_stopped && !self.differs {
+        while self.apply_budget > 0 && !self.has_stopped && !self.has_diverged {
             let Some(applying) = &mut self.applying else {
                 let Some((at, entry)) = self.entries.pop_front() else { break };
                 if !self.state.has(at, &entry) {
@@ -395,12 +396,12 @@ impl Gateway {
             let (gateway, at) = (applying.gateway, applying.at);
             if let Some(step) = applying.steps.next() {
                 let waiter = applying.waiters.next().unwrap_or_default();
-                self.room -= 1;
+                self.apply_budget -= 1;
                 if let Step::Command(command) = &step {
                     self.observe(at, command);
                 }
                 self.apply(gateway, step, waiter);
-                self.sum_up();
+                self.record_checksum();
             } else {
                 self.applying = None;
                 self.state.finish(at);
@@ -410,7 +411,7 @@ impl Gateway {
     }
 
     fn answer_reads(&mut self) {
-        if self.differs {
+        if self.has_diverged {
             return;
         }
         for read in self.reads.release(self.state.position) {
@@ -419,22 +420,22 @@ impl Gateway {
     }
 
     fn begin(&mut self, at: Position, entry: Entry) {
-        let is_gone = matches!(entry, Entry::Gone { .. } | Entry::There(_));
+        let is_gone = matches!(entry, Entry::Gone { .. } | Entry::Members(_));
         match self.state.begin(at, entry) {
             Ok(Some(Batch { head, steps })) => {
                 let is_own = self.me == Some(head.gateway);
-                let waiters = if is_own { self.queue.came_back(head.number) } else { Vec::new() };
-                if is_own && head.number == self.given.0 {
+                let waiters = if is_own { self.queue.read_back(head.number) } else { Vec::new() };
+                if is_own && head.number == self.last_sent.0 {
                     // Everything that the log contained when this batch was sent has been applied.
-                    self.reads.hear(self.given.1);
+                    self.reads.confirm_current(self.last_sent.1);
                 }
                 let (steps, waiters) = (steps.into_iter(), waiters.into_iter());
                 self.applying = Some(Applying { at, gateway: head.gateway, steps, waiters });
             }
             Ok(None) if is_gone => {
-                self.keeper.search();
+                self.coordinator.start_scan();
                 self.check_standby(None);
-                self.look_whether_gone();
+                self.rejoin_if_departed();
             }
             Ok(None) => {}
             Err(why) => {
@@ -446,29 +447,29 @@ impl Gateway {
 
     /// Rejoins if the log shows that this gateway has departed, since its batches are then ignored. Its connections
     /// stay open, and their sessions survive if it rejoins in time.
-    fn look_whether_gone(&mut self) {
-        if self.me.is_some_and(|me| me <= self.state.position && !self.state.is_there(me)) {
-            self.begin_anew();
+    fn rejoin_if_departed(&mut self) {
+        if self.me.is_some_and(|me| me <= self.state.position && !self.state.is_member(me)) {
+            self.reset();
         }
     }
 
     /// Gives up the lease because the log store accepts no batches or delivers nothing. This keeps the queue from
     /// growing and lets another gateway become the coordinator. The gateway rejoins when it can.
-    fn give_up(&mut self) {
+    fn give_up_lease(&mut self) {
         if self.me.take().is_some() {
-            let given = self.queue.passed_over(u64::MAX);
-            self.leave_unknown(given);
-            self.begin_anew();
+            let sent = self.queue.skip_through(u64::MAX);
+            self.resolve_as_unknown(sent);
+            self.reset();
         }
     }
 
-    fn begin_anew(&mut self) {
+    fn reset(&mut self) {
         self.me = None;
-        self.keeper.turn(false, self.told);
-        for (link, request) in self.queue.begin_anew() {
+        self.coordinator.set_active(false, self.bytes_read);
+        for (link, request) in self.queue.reset() {
             self.refuse(link, request, Refused::NoQuorum);
         }
-        self.links.ask_anew();
+        self.links.reset_sessions();
         self.caller.retry_all(self.now);
         self.outputs.push_back(Output::Join);
     }
@@ -476,24 +477,24 @@ impl Gateway {
     fn apply(&mut self, gateway: Position, step: Step, waiter: Waiter) {
         match step {
             Step::Attach { client, principal } => {
-                let who = (client, principal);
-                let opened = self.state.attach(gateway, who.clone());
-                self.attached(&who, opened, waiter);
+                let identity = (client, principal);
+                let opened = self.state.attach(gateway, identity.clone());
+                self.attached(&identity, opened, waiter);
             }
             Step::Detach { client, principal } => {
-                let who = (client, principal);
-                self.state.detach(gateway, &who);
-                self.watch_over(who);
+                let identity = (client, principal);
+                self.state.detach(gateway, &identity);
+                self.start_timer_if_unattached(identity);
             }
             Step::Expire { client, generation, attached_at } => {
                 self.state.expire(client, generation, attached_at, &mut self.effects);
-                self.tell_effects();
+                self.emit_effects();
             }
-            Step::Suspect(who) => self.check_standby(Some(&who)),
-            Step::Sum(after, sum) => self.compare(after, sum),
+            Step::Suspect(identity) => self.check_standby(Some(&identity)),
+            Step::Checksum(after, checksum) => self.compare_checksum(after, checksum),
             Step::Command(command) => {
                 let outcome = self.state.apply(command, &mut self.effects);
-                self.tell_effects();
+                self.emit_effects();
                 match (outcome, waiter) {
                     (Outcome::Written(written), Waiter::Write(link, request, _)) => {
                         let written = ClientOutput::Written { link, request, written };
@@ -510,9 +511,9 @@ impl Gateway {
         }
     }
 
-    fn tell_effects(&mut self) {
+    fn emit_effects(&mut self) {
         for effect in self.effects.drain(..) {
-            self.outputs.extend(self.links.hear(&effect).into_iter().map(Output::Client));
+            self.outputs.extend(self.links.notifications(&effect).into_iter().map(Output::Client));
             if let Effect::Changed(change) = effect {
                 self.outputs.push_back(Output::Changed(change));
             }
@@ -520,7 +521,7 @@ impl Gateway {
     }
 
     /// Handles an applied `Attach` step from any gateway, including this one.
-    fn attached(&mut self, who: &Identity, opened: Opened, waiter: Waiter) {
+    fn attached(&mut self, identity: &Identity, opened: Opened, waiter: Waiter) {
         let session = match opened {
             Opened::Live { generation, next_id } => {
                 let number = self.state.directory.session_number(generation);
@@ -530,9 +531,9 @@ impl Gateway {
             Opened::Full => Err(NoSession::Full),
         };
         if session.is_ok() {
-            self.keeper.forget(who);
+            self.coordinator.stop_timer(identity);
             // The client's other connections also keep its session alive (R29).
-            for link in self.links.with(who, LinkSession::Without) {
+            for link in self.links.with(identity, LinkSession::Without) {
                 self.attach(link);
             }
         }
@@ -540,7 +541,7 @@ impl Gateway {
             let (outputs, writes) = self.links.attached(link, session);
             self.outputs.extend(outputs.into_iter().map(Output::Client));
             for write in writes {
-                self.submit(&who.0, write);
+                self.submit(&identity.0, write);
             }
         }
     }
@@ -549,13 +550,14 @@ impl Gateway {
     fn append(&mut self) -> bool {
         let Some(me) = self.me else { return false };
         let format = self.state.directory.format();
-        let is_long = self.told - self.told_then >= KEPT_EVERY_BYTES;
+        let is_long = self.bytes_read - self.bytes_read_at_last_batch >= REPORT_SAVED_EVERY_BYTES;
         let is_urgent = is_long || !self.must_save() && self.queue.reported() < self.save_point;
-        let Some((number, batch)) = self.queue.poll(format, me, self.kept, is_urgent) else {
+        let Some((number, batch)) = self.queue.poll(format, me, self.saved_position, is_urgent)
+        else {
             return false;
         };
-        (self.told_then, self.given) = (self.told, (number, self.now));
-        if planted(Fault::AppliedWhenGiven) && self.applying.is_none() {
+        (self.bytes_read_at_last_batch, self.last_sent) = (self.bytes_read, (number, self.now));
+        if planted(Fault::AppliedWhenSent) && self.applying.is_none() {
             self.begin(self.state.position, Entry::Batch(batch.clone()));
         }
         self.outputs.push_back(Output::Append(number, batch));
@@ -566,6 +568,6 @@ impl Gateway {
 /// How often timeouts are checked.
 const TICK: Duration = Duration::from_millis(100);
 /// A gateway reports its saved position once it has advanced by this many entries, even with no steps to send.
-const KEPT_EVERY: u64 = 1_000;
+const REPORT_SAVED_EVERY: u64 = 1_000;
 /// After reading this many bytes, a gateway reports any advance of its saved position.
-const KEPT_EVERY_BYTES: u64 = 64 << 20;
+const REPORT_SAVED_EVERY_BYTES: u64 = 64 << 20;

@@ -57,7 +57,7 @@ pub struct Linked {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The dialing server reached a different server than it intended.
-    Elsewhere {
+    WrongServer {
         /// The id that was dialed.
         wanted: NodeId,
         /// The id of the server that was reached.
@@ -68,7 +68,7 @@ pub enum Refusal {
     /// The peer dialed although it has the lower id.
     Direction(NodeId),
     /// Another live process with the peer's id is already connected.
-    Twice(NodeId),
+    AlreadyConnected(NodeId),
 }
 
 impl Refusal {
@@ -76,8 +76,8 @@ impl Refusal {
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
-            Self::Elsewhere { .. } => "elsewhere",
-            Self::SameId(_) | Self::Twice(_) => "duplicate_id",
+            Self::WrongServer { .. } => "elsewhere",
+            Self::SameId(_) | Self::AlreadyConnected(_) => "duplicate_id",
             Self::Direction(_) => "direction",
         }
     }
@@ -86,7 +86,7 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Elsewhere { wanted, found } => write!(
+            Self::WrongServer { wanted, found } => write!(
                 f,
                 "expected server {wanted} but reached server {found}; check the --member \
                  addresses"
@@ -100,7 +100,7 @@ impl fmt::Display for Refusal {
                     "server {id} must not dial this server: the higher id opens the connection"
                 )
             }
-            Self::Twice(id) => write!(
+            Self::AlreadyConnected(id) => write!(
                 f,
                 "another running process is already server {id}; give each server a unique --id, \
                  or stop that process"
@@ -151,9 +151,9 @@ impl LinkPolicy {
         linked: Option<Linked>,
     ) -> Result<(), Refusal> {
         if wanted != self.me {
-            return Err(Refusal::Elsewhere { wanted, found: self.me });
+            return Err(Refusal::WrongServer { wanted, found: self.me });
         }
-        self.know(from)?;
+        self.check_distinct_id(from)?;
         // A non-member may dial regardless of its id, since no server dials it.
         if from.node < self.me && self.members.contains(from.node) {
             return Err(Refusal::Direction(from.node));
@@ -161,7 +161,7 @@ impl LinkPolicy {
         let rival =
             |linked: &Linked| linked.process != from.process && linked.silence < self.suspect;
         if linked.as_ref().is_some_and(rival) {
-            return Err(Refusal::Twice(from.node));
+            return Err(Refusal::AlreadyConnected(from.node));
         }
         Ok(())
     }
@@ -172,12 +172,12 @@ impl LinkPolicy {
     /// Returns a [`Refusal`] if it has another id, or this server's own.
     pub fn recognise(&self, found: &Introduction, wanted: NodeId) -> Result<(), Refusal> {
         if found.node != wanted {
-            return Err(Refusal::Elsewhere { wanted, found: found.node });
+            return Err(Refusal::WrongServer { wanted, found: found.node });
         }
-        self.know(found)
+        self.check_distinct_id(found)
     }
 
-    fn know(&self, other: &Introduction) -> Result<(), Refusal> {
+    fn check_distinct_id(&self, other: &Introduction) -> Result<(), Refusal> {
         if other.node == self.me {
             return Err(Refusal::SameId(other.node));
         }
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn wrong_target_or_own_id_is_refused() {
         let wrong = policy(2).admit(&from(3), NodeId(1), None);
-        assert_eq!(wrong, Err(Refusal::Elsewhere { wanted: NodeId(1), found: NodeId(2) }));
+        assert_eq!(wrong, Err(Refusal::WrongServer { wanted: NodeId(1), found: NodeId(2) }));
         assert_eq!(admitted(&from(2), None), Err(Refusal::SameId(NodeId(2))));
     }
 
@@ -239,7 +239,7 @@ mod tests {
     fn second_process_with_an_id_is_refused_until_the_first_is_dead() {
         let linked = |process, silence| Some(Linked { process: ProcessId(process), silence });
         let (alive, dead) = (Duration::from_millis(399), SUSPECT);
-        assert_eq!(admitted(&from(3), linked(8, alive)), Err(Refusal::Twice(NodeId(3))));
+        assert_eq!(admitted(&from(3), linked(8, alive)), Err(Refusal::AlreadyConnected(NodeId(3))));
         assert_eq!(admitted(&from(3), linked(8, dead)), Ok(()));
         // A new connection from the same process replaces its old one at once.
         assert_eq!(admitted(&from(3), linked(7, Duration::ZERO)), Ok(()));
@@ -249,7 +249,7 @@ mod tests {
     fn responder_must_have_the_dialed_id() {
         let recognise = |node| policy(3).recognise(&from(node), NodeId(1));
         assert_eq!(recognise(1), Ok(()));
-        let elsewhere = Refusal::Elsewhere { wanted: NodeId(1), found: NodeId(2) };
+        let elsewhere = Refusal::WrongServer { wanted: NodeId(1), found: NodeId(2) };
         assert_eq!(recognise(2), Err(elsewhere));
     }
 }

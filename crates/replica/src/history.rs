@@ -7,10 +7,10 @@ use std::sync::Arc;
 use imbl::Vector;
 use rollcall_shared::id::Revision;
 
-use crate::directory::{Change, Event, Messages, Said};
+use crate::directory::{Change, Event, Messages, StoredMessage};
 
 /// An element of a `History`: a change, possibly with data that the history's owner derived from it.
-pub trait Kept: Clone {
+pub trait HistoryItem: Clone {
     /// The underlying change.
     fn change(&self) -> &Change;
 
@@ -18,7 +18,7 @@ pub trait Kept: Clone {
     fn memory_bytes(&self) -> usize;
 }
 
-impl Kept for Arc<Change> {
+impl HistoryItem for Arc<Change> {
     fn change(&self) -> &Change {
         self
     }
@@ -39,16 +39,16 @@ pub struct History<C: Clone = Arc<Change>> {
     newest: Revision,
 }
 
-impl<C: Kept> History<C> {
+impl<C: HistoryItem> History<C> {
     /// An empty history that begins after `floor` and keeps at most `max_changes` changes and
-    /// `max_bytes` bytes, as [`Kept::memory_bytes`] counts them.
+    /// `max_bytes` bytes, as [`HistoryItem::memory_bytes`] counts them.
     #[must_use]
     pub fn new(floor: Revision, max_changes: usize, max_bytes: usize) -> Self {
         Self { changes: Vector::new(), bytes: 0, max_changes, max_bytes, floor, newest: floor }
     }
 
     /// Discards all changes and continues after revision `floor`.
-    pub fn begin_anew(&mut self, floor: Revision) {
+    pub fn reset(&mut self, floor: Revision) {
         *self = Self::new(floor, self.max_changes, self.max_bytes);
     }
 
@@ -73,7 +73,7 @@ impl<C: Kept> History<C> {
         let next = change.change().revision;
         assert_eq!(next, self.newest.next(), "changes come without a gap");
         self.newest = next;
-        if matches!(change.change().event, Event::Said(_)) {
+        if matches!(change.change().event, Event::Message(_)) {
             return;
         }
         self.bytes += change.memory_bytes();
@@ -91,7 +91,7 @@ impl<C: Kept> History<C> {
     #[must_use]
     pub fn get<'a>(&'a self, revision: Revision, messages: &'a Messages) -> Option<Past<'a, C>> {
         let change = || Some(Past::Changed(&self.changes[self.position(revision).ok()?]));
-        messages.get(revision).map(Past::Said).or_else(change)
+        messages.get(revision).map(Past::Message).or_else(change)
     }
 
     pub(crate) fn changes_after(&self, revision: Revision) -> impl ExactSizeIterator<Item = &C> {
@@ -110,14 +110,14 @@ impl<C: Kept> History<C> {
         messages: &'a Messages,
     ) -> impl Iterator<Item = Past<'a, C>> {
         let mut changes = self.changes_after(revision).peekable();
-        let mut said = messages.after(revision).peekable();
+        let mut stored = messages.after(revision).peekable();
         std::iter::from_fn(move || {
             let change = changes.peek().map(|change| change.change().revision);
-            let message = said.peek().map(|said| said.message.revision);
+            let message = stored.peek().map(|stored| stored.message.revision);
             if change.is_some_and(|change| message.is_none_or(|message| change < message)) {
                 changes.next().map(Past::Changed)
             } else {
-                said.next().map(Past::Said)
+                stored.next().map(Past::Message)
             }
         })
     }
@@ -129,16 +129,16 @@ pub enum Past<'a, C> {
     /// A presence event or message deletion from the history.
     Changed(&'a C),
     /// A retained message.
-    Said(&'a Arc<Said>),
+    Message(&'a Arc<StoredMessage>),
 }
 
-impl<C: Kept> Past<'_, C> {
+impl<C: HistoryItem> Past<'_, C> {
     /// The event's position in the cluster-wide order.
     #[must_use]
     pub fn revision(&self) -> Revision {
         match self {
             Self::Changed(change) => change.change().revision,
-            Self::Said(said) => said.message.revision,
+            Self::Message(stored) => stored.message.revision,
         }
     }
 }

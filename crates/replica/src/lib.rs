@@ -31,8 +31,8 @@ pub mod wire;
 
 pub use consensus::{MemberChange, Unchanged};
 pub use directory::{
-    Change, Directory, Edges, Event, MessageBounds, Messages, Registration, Revocations, Said,
-    Scope, User, Users, command, webhooks,
+    Change, Directory, Edges, Event, MessageBounds, Messages, Registration, Revocations, Scope,
+    StoredMessage, User, Users, command, webhooks,
 };
 pub use format::{Format, OptionalSince, Since};
 pub use history::{History, Past};

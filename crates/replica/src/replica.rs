@@ -40,7 +40,7 @@ pub struct Config {
     /// The consensus settings.
     pub consensus: consensus::config::Config,
     /// How long a request waits for a leader's result before it fails.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The number of entries between snapshots, each of which compacts the log.
     pub snapshot_every: u64,
     /// The other triggers of a snapshot.
@@ -56,7 +56,7 @@ impl Config {
     /// The default for `apply_at_once`: a few milliseconds of work.
     pub const APPLY_AT_ONCE: u64 = 2_048;
     /// The default request timeout.
-    pub const PATIENCE: Duration = Duration::from_secs(1);
+    pub const TIMEOUT: Duration = Duration::from_secs(1);
     /// The default for `snapshot_every`.
     pub const SNAPSHOT_EVERY: u64 = 32_768;
 }
@@ -152,7 +152,7 @@ pub enum Output {
 #[derive(Clone, Debug)]
 pub struct Replica {
     consensus: Consensus,
-    patience: Duration,
+    timeout: Duration,
     compactor: Compactor,
     apply_at_once: u64,
     messages: MessageBounds,
@@ -165,7 +165,7 @@ pub struct Replica {
     /// The last entry known to be committed.
     committed: Index,
     /// How many more entries may be applied in this round.
-    room: u64,
+    apply_budget: u64,
     links: Links,
     writes: Writes,
     caller: Caller,
@@ -175,13 +175,13 @@ pub struct Replica {
     settles: Option<(Epoch, Index)>,
     following: Option<Following>,
     /// The last known time of contact with a leader (R34).
-    heard: Instant,
+    last_contact: Instant,
     /// The last contact time for which clients were cut off, so that it happens once per outage.
     cut_off: Option<Instant>,
     /// The earliest time at which more sessions may be expired.
     expires_from: Instant,
     /// The earliest time of the next message retention check.
-    tends_from: Instant,
+    next_maintenance: Instant,
     /// The deadlines of requests and reads, in time order.
     deadlines: VecDeque<(Instant, Waiter)>,
     /// Pending reads, each with its read point once that is known.
@@ -237,7 +237,7 @@ impl Replica {
         }
         Self {
             consensus: Consensus::new(now, config.consensus, stored),
-            patience: config.patience,
+            timeout: config.timeout,
             compactor,
             apply_at_once: config.apply_at_once.max(1),
             messages: config.messages,
@@ -246,17 +246,17 @@ impl Replica {
             directory,
             applied,
             committed: applied,
-            room: config.apply_at_once.max(1),
+            apply_budget: config.apply_at_once.max(1),
             links: Links::default(),
             writes: Writes::default(),
             caller: Caller::default(),
             leading: None,
             settles: None,
             following: None,
-            heard: now,
+            last_contact: now,
             cut_off: None,
             expires_from: now,
-            tends_from: now,
+            next_maintenance: now,
             deadlines: VecDeque::new(),
             reads: BTreeMap::new(),
             readable: BTreeSet::new(),
@@ -312,7 +312,7 @@ impl Replica {
     /// Counts of the requests that this server has forwarded to leaders.
     #[must_use]
     pub const fn relayed(&self) -> Relayed {
-        Relayed { reads: self.consensus.questions(), ..self.relayed }
+        Relayed { reads: self.consensus.read_point_requests(), ..self.relayed }
     }
 
     /// The time until which the applied state may answer reads without consulting the replica: the end of this
@@ -324,7 +324,7 @@ impl Replica {
     #[must_use]
     pub fn readable_until(&self, now: Instant) -> Option<Instant> {
         let (point, end) = self.consensus.read_lease(now)?;
-        (point <= self.applied || planted(Fault::ShownWithoutTail)).then_some(end)
+        (point <= self.applied || planted(Fault::PublishedWithoutTail)).then_some(end)
     }
 
     /// Sets the wall-clock time in Unix milliseconds. A leader uses it for timestamps in commands, never for
@@ -368,7 +368,7 @@ impl Replica {
     fn handle_client(&mut self, input: ClientInput) {
         match input {
             ClientInput::Linked { link, client, principal } => {
-                self.handle_linked(link, (client, principal));
+                self.handle_connected(link, (client, principal));
             }
             ClientInput::Open { link, request } => self.handle_open(link, request),
             ClientInput::Write { link, request, write, issued_at_s } => {
@@ -376,7 +376,7 @@ impl Replica {
             }
             ClientInput::Read { read } => self.handle_read(read),
             ClientInput::Suspect { link } => self.handle_suspect(link),
-            ClientInput::Unlinked { link } => self.handle_unlinked(link),
+            ClientInput::Unlinked { link } => self.handle_disconnected(link),
         }
     }
 
@@ -384,13 +384,13 @@ impl Replica {
     pub fn handle_timeout(&mut self, now: Instant) {
         self.now = now;
         self.consensus.handle_timeout(now);
-        self.end_waiting();
+        self.expire_requests();
         self.flush_calls();
         if self.consensus.has_stopped() {
             return;
         }
-        self.go_over_to_newer_format();
-        self.tend_messages();
+        self.upgrade_format();
+        self.maintain_retention();
         self.expire_sessions();
         self.cut_off_clients();
     }
@@ -403,7 +403,7 @@ impl Replica {
         let session = session.map(|at| at.max(self.expires_from));
         let waiting = self.deadlines.front().map(|(at, _)| *at);
         let more = (self.is_behind() && !self.consensus.has_stopped()).then_some(self.now);
-        let aged = leading.and_then(|_| self.next_aged()).map(|at| at.max(self.tends_from));
+        let aged = leading.and_then(|_| self.next_expiry()).map(|at| at.max(self.next_maintenance));
         let calls = self.caller.poll_timeout();
         [self.consensus.poll_timeout(), calls, session, waiting, more, aged, self.next_erasure()]
             .into_iter()
@@ -419,15 +419,15 @@ impl Replica {
             }
             if let Some(output) = self.consensus.poll_output() {
                 self.handle_output(output);
-            } else if self.is_behind() && self.room > 0 {
+            } else if self.is_behind() && self.apply_budget > 0 {
                 // Apply only after all consensus outputs are handled, because a snapshot may have replaced the
                 // entries.
                 self.apply_some();
-            } else if !self.settle() && !self.answer_owed() && !self.erase() {
+            } else if !self.settle() && !self.answer_pending_attaches() && !self.erase() {
                 // Apply at least a fixed fraction of the backlog, so that it stays bounded however much arrives per
                 // round.
                 let behind = self.committed.0.saturating_sub(self.applied.0);
-                self.room = self.apply_at_once.max(behind / BACKLOG_PART);
+                self.apply_budget = self.apply_at_once.max(behind / BACKLOG_DIVISOR);
                 return None;
             }
         }
@@ -439,39 +439,41 @@ impl Replica {
     }
 
     fn handle_output(&mut self, output: consensus::Output) {
-        use consensus::Output as Agreed;
+        use consensus::Output as ConsensusOutput;
         match output {
-            Agreed::Send { peer, link, frame } => {
+            ConsensusOutput::Send { peer, link, frame } => {
                 self.outputs.push_back(Output::Send { peer, link, frame });
             }
-            Agreed::Close { peer, link, why } => {
+            ConsensusOutput::Close { peer, link, why } => {
                 self.outputs.push_back(Output::ClosePeer { peer, link, why });
             }
-            Agreed::Store(record) => {
+            ConsensusOutput::Store(record) => {
                 // The entries that a new log replaces are never applied here, but stay on disk.
                 if matches!(record, Record::Adopt(_)) {
                     self.compactor.erasure.arm(self.now);
                 }
                 self.outputs.push_back(Output::Store(record));
             }
-            Agreed::Unlinked { peer, link } => self.server_lost(peer, link),
-            Agreed::Leading { epoch } => self.begin_leading(epoch),
-            Agreed::Settled { epoch } => self.settles = Some((epoch, self.committed)),
-            Agreed::Resigned { replaced, .. } => self.resigned(replaced),
-            Agreed::Following { leader, link, epoch } => self.follow(leader, link, epoch),
-            Agreed::Committed(index) => self.committed = self.committed.max(index),
-            Agreed::Members(members) => {
+            ConsensusOutput::Unlinked { peer, link } => self.server_lost(peer, link),
+            ConsensusOutput::Leading { epoch } => self.begin_leading(epoch),
+            ConsensusOutput::Settled { epoch } => self.settles = Some((epoch, self.committed)),
+            ConsensusOutput::Resigned { replaced, .. } => self.resigned(replaced),
+            ConsensusOutput::Following { leader, link, epoch } => self.follow(leader, link, epoch),
+            ConsensusOutput::Committed(index) => self.committed = self.committed.max(index),
+            ConsensusOutput::Members(members) => {
                 if !members.contains(self.consensus.me()) {
                     self.outputs.push_back(Output::Client(ClientOutput::CutOff));
                 }
                 self.outputs.push_back(Output::Members(members));
             }
-            Agreed::Installed(snapshot) => self.install(&snapshot),
-            Agreed::ReadPoint { read, point } => self.handle_read_point(read, point),
-            Agreed::Session { peer, link, message } => self.handle_session(peer, link, message),
-            Agreed::Stop(why) => {
+            ConsensusOutput::Installed(snapshot) => self.install(&snapshot),
+            ConsensusOutput::ReadPoint { read, point } => self.handle_read_point(read, point),
+            ConsensusOutput::Session { peer, link, message } => {
+                self.handle_session(peer, link, message)
+            }
+            ConsensusOutput::Stop(why) => {
                 // Apply all committed entries before stopping, so that their clients get a response.
-                self.room = u64::MAX;
+                self.apply_budget = u64::MAX;
                 self.apply_some();
                 self.outputs.push_back(Output::Stop(why));
             }
@@ -506,7 +508,7 @@ impl Replica {
 }
 
 /// A large backlog of committed entries is divided by this to get one round's share.
-const BACKLOG_PART: u64 = 16;
+const BACKLOG_DIVISOR: u64 = 16;
 
 #[cfg(test)]
 mod tests;

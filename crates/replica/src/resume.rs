@@ -10,7 +10,7 @@ use imbl::OrdMap;
 use rollcall_shared::id::{Revision, Username};
 
 use crate::directory::{Messages, Scope, count_visit, room_of};
-use crate::history::{History, Kept};
+use crate::history::{History, HistoryItem};
 
 /// The rooms that a subscription reads.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +37,7 @@ impl ResumeIndex {
     ///
     /// The caller filters the events and calls again until it has reached [`History::newest`], which is always
     /// listed. The list is empty while the index is being extended.
-    pub fn next_revisions<C: Kept>(
+    pub fn next_revisions<C: HistoryItem>(
         &mut self,
         history: &History<C>,
         messages: &Messages,
@@ -76,11 +76,11 @@ impl ResumeIndex {
     }
 
     /// Indexes a portion of the new changes. Returns whether the index is complete.
-    fn extend<C: Kept>(&mut self, history: &History<C>) -> bool {
+    fn extend<C: HistoryItem>(&mut self, history: &History<C>) -> bool {
         if self.len > 2 * history.changes_after(history.floor()).len() {
             *self = Self::default();
         }
-        let mut changes = history.changes_after(self.newest).map(Kept::change);
+        let mut changes = history.changes_after(self.newest).map(HistoryItem::change);
         for change in changes.by_ref().take(INDEXED_AT_ONCE).inspect(count_visit) {
             let room = room_of(change.username.as_str());
             match self.rooms.get_mut(room) {

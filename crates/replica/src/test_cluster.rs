@@ -17,7 +17,7 @@ use crate::consensus::journal::{Record, Stored};
 use crate::consensus::message::{Frame, Message};
 use crate::consensus::timings::Timings;
 use crate::consensus::{Consensus, MemberChange, RoleKind, StopReason, Unchanged};
-use crate::directory::{Bounds, FIRST_GRACE};
+use crate::directory::{Bounds, INITIAL_GRACE};
 use crate::{ClientInput, ClientOutput, Compaction, Config, Input, LinkId, Output, Replica};
 
 /// The test cluster: its servers, their disks and the messages in flight.
@@ -28,7 +28,7 @@ pub(crate) struct World {
     /// Partitioned pairs of servers, which can neither exchange messages nor reconnect.
     pub(crate) cut: BTreeSet<(u32, u32)>,
     /// Pairs of servers whose connection just closed. They reconnect when the next timer fires.
-    pub(crate) resting: BTreeSet<(u32, u32)>,
+    pub(crate) reconnecting: BTreeSet<(u32, u32)>,
     pub(crate) wires: VecDeque<(u32, u32, PeerLink, Frame)>,
     pub(crate) next_link: u64,
     pub(crate) next_process: u64,
@@ -106,14 +106,14 @@ impl World {
             servers: members.iter().map(server).collect(),
             members,
             cut: BTreeSet::new(),
-            resting: BTreeSet::new(),
+            reconnecting: BTreeSet::new(),
             wires: VecDeque::new(),
             next_link: 0,
             next_process: 0,
             requests: 0,
             record: None,
             bounds: Bounds::default(),
-            grace: FIRST_GRACE,
+            grace: INITIAL_GRACE,
             snapshot_every: 20,
             compaction: Compaction::default(),
             apply_at_once: Config::APPLY_AT_ONCE,
@@ -127,30 +127,30 @@ impl World {
         for id in world.members.clone() {
             world.start(id);
         }
-        world.pass(100);
+        world.advance(100);
         world
     }
 
     /// Starts a new, empty server that is configured with all existing servers and itself.
-    pub(crate) fn come(&mut self, id: u32) {
+    pub(crate) fn add_server(&mut self, id: u32) {
         self.servers.insert(id, Server::new(id));
         self.members.push(id);
         self.start(id);
-        self.pass(300);
+        self.advance(300);
     }
 
     /// Requests a membership change from the current leader until it succeeds, for up to one second.
     pub(crate) fn change(&mut self, change: &MemberChange) -> Result<(), Unchanged> {
         let (mut last, mut taken) = (Unchanged::NotLeader(None), false);
         for _ in 0..100 {
-            self.pass(10);
+            self.advance(10);
             let Some(leader) = self.leader() else { continue };
             let now = self.now;
             let replica = self.server(leader).replica.as_mut().unwrap();
             match replica.change_members(now, change) {
                 Ok(true) => return Ok(()),
                 Ok(false) => taken = true,
-                Err(Unchanged::HandsOver) => self.tell(leader, Input::HandOver),
+                Err(Unchanged::HandsOver) => self.deliver(leader, Input::HandOver),
                 Err(why) => last = why,
             }
             self.settle();
@@ -192,11 +192,11 @@ impl World {
         };
         let snapshot_every = self.snapshot_every;
         let apply_at_once = self.apply_at_once;
-        let patience = Config::PATIENCE;
+        let timeout = Config::TIMEOUT;
         let messages = crate::directory::MessageBounds::default();
         let compaction = self.compaction;
         let config =
-            Config { consensus, patience, snapshot_every, compaction, apply_at_once, messages };
+            Config { consensus, timeout, snapshot_every, compaction, apply_at_once, messages };
         let (now, disk) = (self.now, self.server(id).disk.clone());
         let server = self.server(id);
         server.replica = Some(Replica::new(now, config, disk));
@@ -255,7 +255,7 @@ impl World {
     /// # Panics
     /// If the cluster never becomes idle. Such a loop would spin a real server.
     pub(crate) fn settle(&mut self) {
-        for _ in 0..SETTLES {
+        for _ in 0..MAX_SETTLE_STEPS {
             self.drain();
             if let Some((from, to, link, frame)) = self.wires.pop_front() {
                 let now = self.now;
@@ -284,7 +284,7 @@ impl World {
         for &a in &alive {
             for &b in alive.iter().filter(|&&b| b > a) {
                 if self.cut.contains(&(a, b))
-                    || self.resting.contains(&(a, b))
+                    || self.reconnecting.contains(&(a, b))
                     || self.servers[&a].links.contains_key(&b)
                 {
                     continue;
@@ -316,7 +316,7 @@ impl World {
                         self.wires.push_back((id, peer.0, link, frame));
                     }
                     Output::ClosePeer { peer, .. } => {
-                        self.resting.insert((id.min(peer.0), id.max(peer.0)));
+                        self.reconnecting.insert((id.min(peer.0), id.max(peer.0)));
                         self.unlink(id, peer.0);
                     }
                     Output::Store(record) => {
@@ -335,7 +335,7 @@ impl World {
     }
 
     /// Advances time by `millis` milliseconds, firing each timer in order.
-    pub(crate) fn pass(&mut self, millis: u64) {
+    pub(crate) fn advance(&mut self, millis: u64) {
         let end = Instant::from_micros(self.now.as_micros() + millis * 1000);
         loop {
             let next = |server: &Server| server.replica.as_ref().and_then(Replica::poll_timeout);
@@ -343,7 +343,7 @@ impl World {
             let next = self.servers.values().filter_map(next).chain(syncs).min();
             let Some(at) = next.filter(|at| *at <= end) else { break };
             self.now = self.now.max(at);
-            self.resting.clear();
+            self.reconnecting.clear();
             for id in self.members.clone() {
                 let now = self.now;
                 self.server(id).sync(now);
@@ -388,7 +388,7 @@ impl World {
     pub(crate) fn read(&mut self, id: u32) -> ReadId {
         self.requests += 1;
         let read = ReadId(self.requests);
-        self.tell(id, Input::Client(ClientInput::Read { read }));
+        self.deliver(id, Input::Client(ClientInput::Read { read }));
         read
     }
 
@@ -398,7 +398,7 @@ impl World {
     }
 
     /// Passes an input to server `id` and runs the cluster until it is idle.
-    pub(crate) fn tell(&mut self, id: u32, input: Input) {
+    pub(crate) fn deliver(&mut self, id: u32, input: Input) {
         let now = self.now;
         self.server(id).replica.as_mut().unwrap().handle(now, input);
         self.settle();
@@ -414,7 +414,7 @@ impl World {
         self.next_link += 1;
         let (link, client) = (LinkId(self.next_link), client.parse::<ClientId>().unwrap());
         let principal = Principal::Client(client.clone());
-        self.tell(id, Input::Client(ClientInput::Linked { link, client, principal }));
+        self.deliver(id, Input::Client(ClientInput::Linked { link, client, principal }));
         link
     }
 
@@ -437,4 +437,4 @@ impl World {
 }
 
 /// The step limit of `settle`, above what any scenario needs to become idle.
-const SETTLES: usize = 100_000;
+const MAX_SETTLE_STEPS: usize = 100_000;

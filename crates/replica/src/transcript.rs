@@ -67,14 +67,16 @@ pub(crate) fn parse_write(words: &[&str]) -> Write {
         }
         ["after", request, ref rest @ ..] => {
             let mut write = parse_write(rest);
-            let Write::Say { after, .. } = &mut write else { panic!("not a message: {rest:?}") };
+            let Write::SendMessage { after, .. } = &mut write else {
+                panic!("not a message: {rest:?}")
+            };
             *after = Some(rollcall_shared::id::RequestId(request.parse().unwrap()));
             write
         }
         ["say", name, data, ref to @ ..] => {
             let (username, device) = parse_name(name);
             let to = to.first().map(|to| Username::new(to).unwrap());
-            Write::Say {
+            Write::SendMessage {
                 username,
                 device,
                 to,
@@ -127,8 +129,8 @@ fn applied_text(applied: &Applied) -> String {
 pub(crate) fn change_text(change: &Change) -> String {
     let Change { revision, username, device, event, .. } = change;
     let event = match event {
-        Event::Connected(registration) => format!("appears, {}", place_text(registration)),
-        Event::Updated(registration) => format!("changes, {}", place_text(registration)),
+        Event::Connected(registration) => format!("appears, {}", presence_text(registration)),
+        Event::Updated(registration) => format!("changes, {}", presence_text(registration)),
         Event::Disconnected { reason, online } => {
             let reason = match reason {
                 Reason::Left => "left",
@@ -137,11 +139,11 @@ pub(crate) fn change_text(change: &Change) -> String {
             format!("{reason}, {}", if *online { "online" } else { "offline" })
         }
         Event::Deleted(deletion) => format!("deletes @{}", deletion.deleted),
-        Event::Said(said) => {
-            let to = said.message.to.as_ref();
+        Event::Message(stored) => {
+            let to = stored.message.to.as_ref();
             let to =
-                to.map_or_else(String::new, |to| format!(" {to} of {:?}", said.heard_by.len()));
-            format!("says {}{to}", said.message.data.as_str())
+                to.map_or_else(String::new, |to| format!(" {to} of {:?}", stored.recipients.len()));
+            format!("says {}{to}", stored.message.data.as_str())
         }
     };
     format!("@{revision} {username}/{device} {event}")
@@ -149,7 +151,7 @@ pub(crate) fn change_text(change: &Change) -> String {
 
 /// Formats a registration like the arguments of `connect`: `10.0.0.1:80 {"a":1}`, with any timestamp after the
 /// address.
-pub(crate) fn place_text(registration: &Registration) -> String {
+pub(crate) fn presence_text(registration: &Registration) -> String {
     let Presence { meta, connected_at_ms, .. } = &registration.presence;
     let address = registration.presence.address().expect("these tests name one");
     let at = connected_at_ms.map_or_else(String::new, |at| format!("@{at}"));

@@ -10,7 +10,7 @@ use rollcall_replica::directory::{Directory, Outcome};
 use rollcall_shared::id::Revision;
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Failed, OpenError, Refused};
+use crate::error::{Failed, OpenError, Refused};
 use crate::folder::{File, Folder};
 use crate::frame::{self, FileKind, Preamble};
 use crate::names;
@@ -71,24 +71,24 @@ pub fn read(name: &str, bytes: &[u8]) -> Result<(Backup, Directory), OpenError> 
 #[must_use]
 pub fn last_state(log: &Log) -> Option<Directory> {
     let mut directory = log.snapshot().map(|snapshot| snapshot.directory.clone());
-    let (mut effects, mut is_whole) = (Vec::new(), true);
+    let (mut effects, mut is_complete) = (Vec::new(), true);
     let first = log.snapshot_index().next();
     for (index, entry) in (first.0..).zip(log.entries(first, usize::MAX)) {
         match &entry.op {
             Op::Init(init) => {
                 directory = Some(init.directory());
-                is_whole = !init.restored;
+                is_complete = !init.restored;
             }
             Op::Admit { .. } => {}
             Op::Command(command) => {
                 let outcome =
                     directory.as_mut()?.apply(Index(index), command.clone(), &mut effects);
-                is_whole = outcome != Outcome::Loaded(false);
+                is_complete = outcome != Outcome::Loaded(false);
                 effects.clear();
             }
         }
     }
-    directory.filter(|_| is_whole)
+    directory.filter(|_| is_complete)
 }
 
 /// Whether a data directory with these files contains no server state, so that a backup can be restored into it.
@@ -149,7 +149,7 @@ pub fn restored<F: Folder>(folder: &F) -> Result<Option<Directory>, OpenError> {
 }
 
 /// The files to delete when discarding a data directory, with the newest segment last, so that the remaining files
-/// never look like a valid older state. Call [`give_up`] first.
+/// never look like a valid older state. Call [`mark_readmitted`] first.
 #[must_use]
 pub fn in_order_of_removal(names: &[String]) -> Vec<String> {
     let mut names: Vec<_> =
@@ -162,7 +162,7 @@ pub fn in_order_of_removal(names: &[String]) -> Vec<String> {
 ///
 /// # Errors
 /// The disk fails.
-pub fn give_up<F: Folder>(folder: &F) -> Result<(), Failed> {
+pub fn mark_readmitted<F: Folder>(folder: &F) -> Result<(), Failed> {
     let name = names::READMITTED;
     let mut file = folder.create(name).map_err(Failed::new("create", name))?;
     file.sync().map_err(Failed::new("sync", name))?;
@@ -268,15 +268,15 @@ mod tests {
                 journal.sync().unwrap();
             }
             // If the cluster did not start from the backup, the journal must not delete it.
-            let there = folder.names().unwrap().contains(&names::RESTORED.to_owned());
-            assert_eq!(there, !begins_with_it);
+            let exists = folder.names().unwrap().contains(&names::RESTORED.to_owned());
+            assert_eq!(exists, !begins_with_it);
         }
     }
 
     #[test]
     fn the_readmitted_marker_stays_until_a_log_is_stored() {
         let folder = Memory::default();
-        give_up(&folder).unwrap();
+        mark_readmitted(&folder).unwrap();
         assert!(is_empty(&folder.names().unwrap()), "it can be restored to");
         for start in 0..3 {
             let opened = Journal::open(folder.clone(), NODE, Settings::default(), start);
@@ -299,11 +299,11 @@ mod tests {
     #[test]
     fn a_failed_restore_can_be_repeated() {
         let folder = Memory::default();
-        give_up(&folder).unwrap();
+        mark_readmitted(&folder).unwrap();
         let (head, directory) = backup();
-        folder.set_room(Some(1000));
+        folder.set_capacity(Some(1000));
         restore(&folder, 1, &head, directory.clone()).unwrap_err();
-        folder.set_room(None);
+        folder.set_capacity(None);
         assert!(is_empty(&folder.names().unwrap()));
         restore(&folder, 1, &head, directory).unwrap();
         let names = folder.names().unwrap();

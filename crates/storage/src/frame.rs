@@ -19,7 +19,7 @@ use crc32fast::Hasher;
 
 use rollcall_replica::Format;
 
-use crate::fault::{Damage, OpenError, Refused};
+use crate::error::{Damage, OpenError, Refused};
 
 /// The magic number at the start of every file.
 pub(crate) const MAGIC: &[u8; 8] = b"rollcall";
@@ -83,8 +83,8 @@ pub(crate) fn preamble(kind: FileKind, Preamble { format, salt }: Preamble) -> [
     bytes[8..12].copy_from_slice(&format.0.to_le_bytes());
     bytes[12..16].copy_from_slice(&(kind as u32).to_le_bytes());
     bytes[16..24].copy_from_slice(&salt.to_le_bytes());
-    let sum = crc32fast::hash(&bytes[..24]);
-    bytes[24..28].copy_from_slice(&sum.to_le_bytes());
+    let crc = crc32fast::hash(&bytes[..24]);
+    bytes[24..28].copy_from_slice(&crc.to_le_bytes());
     bytes
 }
 
@@ -128,8 +128,8 @@ pub(crate) fn push(out: &mut Vec<u8>, salt: u64, number: u64, kind: FrameKind, c
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&number.to_le_bytes());
     out.extend_from_slice(&checksum(salt, content).to_le_bytes());
-    let sum = checksum(salt, &out[begin..]);
-    out.extend_from_slice(&sum.to_le_bytes());
+    let crc = checksum(salt, &out[begin..]);
+    out.extend_from_slice(&crc.to_le_bytes());
     out.extend_from_slice(content);
     out.resize(begin + size(content.len()), 0);
 }
@@ -262,9 +262,9 @@ mod tests {
                 }
             };
             // Padding is not covered by a checksum.
-            let filling =
+            let is_padding =
                 (FRAME + 9..FRAME + 16).contains(&(bit / 8)) || bit / 8 >= whole.len() - 5;
-            assert!(broken || filling, "bit {bit}");
+            assert!(broken || is_padding, "bit {bit}");
         }
     }
 
@@ -280,15 +280,15 @@ mod tests {
 
     #[test]
     fn read_preamble_checks_kind_format_and_checksum() {
-        let said = Preamble { format: Format::FIRST, salt: 99 };
-        let good = preamble(FileKind::Journal, said);
-        assert_eq!(read_preamble("f", FileKind::Journal, &good).unwrap(), said);
+        let expected = Preamble { format: Format::FIRST, salt: 99 };
+        let good = preamble(FileKind::Journal, expected);
+        assert_eq!(read_preamble("f", FileKind::Journal, &good).unwrap(), expected);
         let other = read_preamble("f", FileKind::Snapshot, &good).unwrap_err();
         assert_eq!(other.to_string(), "f is not a Rollcall snapshot");
         let mut newer = good;
         newer[8] = 9;
-        let sum = crc32fast::hash(&newer[..24]);
-        newer[24..28].copy_from_slice(&sum.to_le_bytes());
+        let crc = crc32fast::hash(&newer[..24]);
+        newer[24..28].copy_from_slice(&crc.to_le_bytes());
         let error = read_preamble("f", FileKind::Journal, &newer).unwrap_err();
         assert!(error.to_string().contains("has format 9"), "{error}");
         for bit in 0..PREAMBLE * 8 {

@@ -12,7 +12,7 @@ use rollcall_shared::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::backup;
-use crate::fault::{Failed, OpenError, Refused};
+use crate::error::{Failed, OpenError, Refused};
 use crate::folder::Folder;
 use crate::frame::{FileKind, Preamble};
 use crate::names;
@@ -108,7 +108,7 @@ pub fn load<F: Folder>(folder: &F, directory: ClusterId) -> Result<Option<State>
 #[cfg(test)]
 mod tests {
     use rollcall_replica::Format;
-    use rollcall_replica::gateway::entry::About;
+    use rollcall_replica::gateway::entry::GatewayInfo;
     use rollcall_shared::id::Revision;
 
     use super::*;
@@ -116,8 +116,8 @@ mod tests {
 
     fn state(position: u64) -> State {
         let mut state = State::new(Position(position), Revision(7), Format::NEWEST);
-        let about = About { urls: vec!["ws://a/ws".into()], ..About::default() };
-        let member = Member { joined: Position(3), about, batch: 9, kept: Position(4) };
+        let about = GatewayInfo { urls: vec!["ws://a/ws".into()], ..GatewayInfo::default() };
+        let member = Member { joined: Position(3), about, batch: 9, saved_position: Position(4) };
         state.gateways.insert(NodeId(2), member);
         state
     }
@@ -128,7 +128,7 @@ mod tests {
         assert_eq!(load(&folder, directory).unwrap(), None);
         store(&folder, 1, directory, &state(10)).unwrap();
         store(&folder, 2, directory, &state(20)).unwrap();
-        folder.set_room(Some(8));
+        folder.set_capacity(Some(8));
         store(&folder, 3, directory, &state(30)).unwrap_err();
         folder.crash(|| false);
         assert_eq!(load(&folder, directory).unwrap(), Some(state(20)));

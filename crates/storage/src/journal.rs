@@ -15,12 +15,12 @@ use rollcall_replica::consensus::ids::{Index, Lsn};
 use rollcall_replica::consensus::journal::{Adopt, Base, Record, Stored};
 use rollcall_replica::consensus::log::Snapshot;
 
-use crate::fault::Failed;
+use crate::error::Failed;
 use crate::folder::Folder;
 use crate::frame::{self, FrameKind};
 use crate::names;
 use crate::record::{self, Line, SnapshotRef, State};
-use crate::recovery::Kept;
+use crate::recovery::RetainedSegment;
 use crate::salts::Salts;
 use crate::segment::{self, Segment};
 use crate::snapshot::{SnapshotJob, SnapshotWriter, Written};
@@ -69,13 +69,13 @@ pub struct Journal<F: Folder> {
     before: State,
     segment: Segment<F::File>,
     /// All segments that are still needed, oldest first. The last one is being written.
-    segments: VecDeque<Kept>,
+    segments: VecDeque<RetainedSegment>,
     spare: Option<F::File>,
     /// The encoded records of the buffered group, and their format.
     group: Vec<u8>,
     format: Format,
     /// The positions of the last appended, the last written and the last durable record.
-    given: Lsn,
+    appended: Lsn,
     written: Lsn,
     durable: Lsn,
     /// Whether a group has been written but not synced.
@@ -98,7 +98,7 @@ struct Snapshots {
     /// A snapshot that becomes the base once the written group is synced.
     written: Option<SnapshotRef>,
     /// A snapshot that becomes the base once the buffered group is written and synced.
-    gathered: Option<SnapshotRef>,
+    buffered: Option<SnapshotRef>,
     /// The newest in-memory snapshot, which may be written once the record at this position is durable.
     newest: Option<(Lsn, Arc<Snapshot>)>,
     /// The number of the snapshot file that is being written.
@@ -129,7 +129,7 @@ impl<F: Folder> Journal<F> {
         record: Record,
         progress: impl FnMut(),
     ) -> Result<(), Failed> {
-        self.given = Lsn(self.given.0 + 1);
+        self.appended = Lsn(self.appended.0 + 1);
         if self.group.is_empty() {
             self.before = State::of(&self.stored);
         }
@@ -138,11 +138,11 @@ impl<F: Folder> Journal<F> {
         match &record {
             Record::Adopt(Adopt { base: Base::Snapshot(snapshot), .. }) => {
                 staged = Some(self.stage(snapshot, progress)?);
-                self.snapshots.gathered = staged;
+                self.snapshots.buffered = staged;
                 self.snapshots.newest = None;
             }
             Record::Compact { snapshot, .. } => {
-                self.snapshots.newest = Some((self.given, Arc::clone(snapshot)));
+                self.snapshots.newest = Some((self.appended, Arc::clone(snapshot)));
             }
             Record::Erase => self.must_erase = true,
             _ => {}
@@ -159,8 +159,8 @@ impl<F: Folder> Journal<F> {
     fn follow_format(&mut self) {
         let format = self.stored.log.format().for_files();
         if format > self.format {
-            let gathered = std::mem::take(&mut self.group);
-            for line in record::lines(self.format, &gathered).expect("it was written here") {
+            let buffered = std::mem::take(&mut self.group);
+            for line in record::lines(self.format, &buffered).expect("it was written here") {
                 line.push(format, &mut self.group);
             }
             self.format = format;
@@ -169,7 +169,7 @@ impl<F: Folder> Journal<F> {
 
     /// The size of the buffered group, in bytes.
     #[must_use]
-    pub const fn gathered(&self) -> usize {
+    pub const fn buffered(&self) -> usize {
         self.group.len()
     }
 
@@ -184,15 +184,15 @@ impl<F: Folder> Journal<F> {
         assert!(!self.unsynced, "one group after the other is made durable");
         if !self.group.is_empty() {
             let size = frame::size(self.group.len()) as u64;
-            if !self.segment.has_room(size) || self.segment.format() != self.format {
+            if !self.segment.has_space(size) || self.segment.format() != self.format {
                 self.roll(self.before.clone(), &[], size)?;
             }
             self.segment.push(FrameKind::Group, &self.group)?;
             self.group.clear();
             self.unsynced = true;
         }
-        self.written = self.given;
-        if let Some(snapshot) = self.snapshots.gathered.take() {
+        self.written = self.appended;
+        if let Some(snapshot) = self.snapshots.buffered.take() {
             self.snapshots.written = Some(snapshot);
         }
         Ok(())
@@ -213,9 +213,9 @@ impl<F: Folder> Journal<F> {
         self.durable = self.written;
         if let Some(snapshot) = self.snapshots.written.take() {
             self.snapshots.base = Some(snapshot);
-            self.forget(snapshot);
+            self.mark_obsolete(snapshot);
         }
-        if self.must_erase && self.durable == self.given && self.group.is_empty() {
+        if self.must_erase && self.durable == self.appended && self.group.is_empty() {
             self.erase()?;
         }
         Ok(self.durable)
@@ -353,7 +353,7 @@ impl<F: Folder> Journal<F> {
         self.snapshots.files.insert(snapshot.number);
         if self.snapshots.last().is_some_and(|last| last.index >= snapshot.index) {
             if let Some(base) = self.snapshots.base {
-                self.forget(base);
+                self.mark_obsolete(base);
             }
             return;
         }
@@ -361,18 +361,18 @@ impl<F: Folder> Journal<F> {
             self.before = State::of(&self.stored);
         }
         Line::Base(snapshot).push(self.format, &mut self.group);
-        self.snapshots.gathered = Some(snapshot);
+        self.snapshots.buffered = Some(snapshot);
     }
 
     /// Records that writing the snapshot failed for lack of disk space. The next one that is due will be attempted.
-    pub fn snapshot_given_up(&mut self) {
+    pub fn snapshot_abandoned(&mut self) {
         self.snapshots.writing = None;
     }
 
     /// Offers the newest snapshot to [`Journal::poll_snapshot`] again, after it was given up.
     pub fn retry_snapshot(&mut self) {
         let newest = self.stored.log.snapshot();
-        self.snapshots.newest = newest.map(|snapshot| (self.given, Arc::clone(snapshot)));
+        self.snapshots.newest = newest.map(|snapshot| (self.appended, Arc::clone(snapshot)));
     }
 
     /// Takes the names of obsolete files, which any thread may delete.
@@ -422,14 +422,14 @@ impl<F: Folder> Journal<F> {
     }
 
     /// Marks the segments and snapshots that the new base snapshot replaces as obsolete.
-    fn forget(&mut self, base: SnapshotRef) {
+    fn mark_obsolete(&mut self, base: SnapshotRef) {
         // Recovery starts at the same segment.
         let first = self.segments.iter().rposition(|segment| segment.last <= base.index);
         for segment in self.segments.drain(..first.unwrap_or(0)) {
             self.discarded_bytes += segment.bytes;
             self.obsolete.push(names::journal(segment.number));
         }
-        let keep = [Some(base), self.snapshots.written, self.snapshots.gathered];
+        let keep = [Some(base), self.snapshots.written, self.snapshots.buffered];
         let keep = keep.map(|snapshot| snapshot.map(|snapshot| snapshot.number));
         let needless: Vec<_> =
             self.snapshots.files.extract_if(.., |number| !keep.contains(&Some(*number))).collect();
@@ -440,7 +440,7 @@ impl<F: Folder> Journal<F> {
 impl Snapshots {
     /// The snapshot that will be the base once all records are durable.
     fn last(&self) -> Option<SnapshotRef> {
-        self.gathered.or(self.written).or(self.base)
+        self.buffered.or(self.written).or(self.base)
     }
 }
 

@@ -28,7 +28,7 @@
 #![warn(missing_docs)]
 
 pub mod backup;
-mod fault;
+mod error;
 pub mod folder;
 mod frame;
 pub mod gateway;
@@ -44,10 +44,10 @@ mod snapshot;
 #[cfg(test)]
 mod testing;
 
-pub use fault::{Damage, Failed, OpenError, Refused};
+pub use error::{Damage, Failed, OpenError, Refused};
 pub use folder::{File, Folder};
 pub use journal::{Journal, Settings};
 pub use names::is_ours;
-pub use recovery::{Cut, InTurn, Recovered, Together, recover, recover_with};
+pub use recovery::{Cut, Executor, Recovered, Sequential, recover, recover_with};
 pub use removal::Removal;
 pub use snapshot::{SnapshotJob, SnapshotWriter, Written};

@@ -30,7 +30,7 @@ struct State {
     next: u64,
     operations: u64,
     fails_at: Option<u64>,
-    room: Option<u64>,
+    capacity: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -72,10 +72,10 @@ impl Memory {
             // Renumber all inodes, so that handles from before the crash are invalid.
             let mut before = std::mem::take(&mut state.inodes);
             for inode in names.values_mut() {
-                let kept = before.remove(inode).unwrap_or_default();
+                let surviving = before.remove(inode).unwrap_or_default();
                 state.next += 1;
                 *inode = state.next;
-                state.inodes.insert(*inode, kept);
+                state.inodes.insert(*inode, surviving);
             }
             state.durable_names.clone_from(&names);
             state.names = names;
@@ -88,8 +88,8 @@ impl Memory {
     }
 
     /// Limits the total size of all files, in bytes.
-    pub fn set_room(&self, bytes: Option<u64>) {
-        self.with(|state| state.room = bytes);
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.with(|state| state.capacity = bytes);
     }
 
     /// The number of modifying operations so far.
@@ -316,7 +316,7 @@ impl Folder for Memory {
 impl MemoryFile {
     fn change(&self, mut change: Change) -> io::Result<()> {
         self.folder.with(|state| {
-            let (works, used, room) = (state.operate(), state.bytes(), state.room);
+            let (works, used, capacity) = (state.operate(), state.bytes(), state.capacity);
             let inode = state.inode(self.inode)?;
             if works.is_err() {
                 // A failed write may be partly applied.
@@ -330,7 +330,7 @@ impl MemoryFile {
                 Change::Write { offset, bytes } => offset + bytes.len() as u64,
             };
             let more = end.saturating_sub(inode.content.len() as u64);
-            if room.is_some_and(|room| used + more > room) {
+            if capacity.is_some_and(|capacity| used + more > capacity) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             match &change {
@@ -442,19 +442,19 @@ mod tests {
 
     #[test]
     fn names_are_kept_in_order() {
-        for kept in 0..4 {
+        for surviving in 0..4 {
             let (folder, _) = folder(b"old");
             let mut file = folder.create("b").unwrap();
             file.write_at(0, b"new").unwrap();
             file.sync().unwrap();
             folder.rename("b", "a").unwrap();
             folder.remove("a").unwrap();
-            let mut left = kept;
+            let mut left = surviving;
             folder.crash(|| {
                 left -= 1;
                 left >= 0
             });
-            let expected: &[(&str, &[u8])] = match kept {
+            let expected: &[(&str, &[u8])] = match surviving {
                 0 => &[("a", b"old")],
                 1 => &[("a", b"old"), ("b", b"new")],
                 2 => &[("a", b"new")],
@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn a_write_to_a_full_disk_fails() {
         let (folder, mut file) = folder(b"old");
-        folder.set_room(Some(5));
+        folder.set_capacity(Some(5));
         let full = file.write_at(3, b"new").unwrap_err();
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
         file.write_at(3, b"ok").unwrap();

@@ -167,8 +167,8 @@ mod tests {
         for line in all() {
             line.push(Format::FIRST, &mut group);
         }
-        let shown: String = group.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(shown, GOLDEN);
+        let hex: String = group.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, GOLDEN);
     }
 
     const GOLDEN: &str = "00e8070103020502010203020203030304010202030403040902ac02000506040902ac02";

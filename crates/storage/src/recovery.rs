@@ -14,7 +14,7 @@ use rollcall_replica::consensus::journal::{Adopt, Base, Record, Stored};
 use rollcall_shared::id::NodeId;
 
 use crate::backup;
-use crate::fault::{Damage, Failed, OpenError, Refused};
+use crate::error::{Damage, Failed, OpenError, Refused};
 use crate::folder::Folder;
 use crate::frame::{self, At, FileKind, FrameKind, Preamble};
 use crate::names;
@@ -50,7 +50,7 @@ pub(crate) struct Found {
 
 /// A segment that is still needed for recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct RetainedSegment {
     pub(crate) number: u64,
     /// The index of the log's last entry before this segment.
     pub(crate) last: Index,
@@ -74,11 +74,11 @@ pub struct Cut {
 /// # Errors
 /// [`OpenError`] says why the data directory is unusable.
 pub fn recover<F: Folder>(folder: &F, node: NodeId) -> Result<Recovered, OpenError> {
-    recover_with(folder, node, &InTurn)
+    recover_with(folder, node, &Sequential)
 }
 
 /// Runs two independent tasks, possibly in parallel.
-pub trait Together {
+pub trait Executor {
     /// Runs both tasks and returns their results.
     fn run<A: Send, B: Send>(
         &self,
@@ -89,9 +89,9 @@ pub trait Together {
 
 /// Runs two tasks one after the other.
 #[derive(Clone, Copy, Debug)]
-pub struct InTurn;
+pub struct Sequential;
 
-impl Together for InTurn {
+impl Executor for Sequential {
     fn run<A: Send, B: Send>(
         &self,
         one: impl FnOnce() -> A + Send,
@@ -101,14 +101,14 @@ impl Together for InTurn {
     }
 }
 
-/// Like [`recover`], but uses `together` to read the snapshot and the journal, possibly in parallel.
+/// Like [`recover`], but uses `executor` to read the snapshot and the journal, possibly in parallel.
 ///
 /// # Errors
 /// [`OpenError`] says why the data directory is unusable.
 pub fn recover_with<F: Folder>(
     folder: &F,
     node: NodeId,
-    together: &impl Together,
+    executor: &impl Executor,
 ) -> Result<Recovered, OpenError> {
     let names = folder.names().map_err(Failed::new("read", "the data directory"))?;
     if names.iter().any(|name| name == names::GATEWAY) {
@@ -137,7 +137,7 @@ pub fn recover_with<F: Folder>(
     let base = newest.snapshot();
     let owner = (node, newest.boot());
     let (of_segments, of_snapshot) = (folder.clone(), folder.clone());
-    let (segments, snapshot) = together.run(
+    let (segments, snapshot) = executor.run(
         move || read_segments(&of_segments, node, newest),
         move || base.map(|base| snapshot::read(&of_snapshot, base, owner)).transpose(),
     );
@@ -178,8 +178,12 @@ impl Found {
         newest.or(self.head.snapshot)
     }
 
-    pub(crate) const fn kept(&self) -> Kept {
-        Kept { number: self.head.number, last: self.head.state.last, bytes: self.end.offset }
+    pub(crate) const fn to_retained(&self) -> RetainedSegment {
+        RetainedSegment {
+            number: self.head.number,
+            last: self.head.state.last,
+            bytes: self.end.offset,
+        }
     }
 
     fn name(&self) -> String {

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 
-use crate::fault::Failed;
+use crate::error::Failed;
 use crate::folder::{File, Folder};
 
 /// A queue of files to delete.

@@ -4,7 +4,7 @@
 
 use rollcall_replica::Format;
 
-use crate::fault::Failed;
+use crate::error::Failed;
 use crate::folder::{File, Folder};
 use crate::frame::{self, FileKind, FrameKind, Preamble};
 use crate::names;
@@ -48,7 +48,7 @@ impl Size {
 }
 
 /// The bytes reserved at the end of a segment for a durability marker and the seal.
-const TAIL_ROOM: u64 = 2 * frame::size(0) as u64;
+const TAIL_RESERVE: u64 = 2 * frame::size(0) as u64;
 
 /// Preallocates the file for a future segment and fills it with zeros. Syncing blocks that were written before
 /// takes two thirds of the time needed for blocks that were only reserved.
@@ -100,8 +100,9 @@ pub(crate) fn make<F: Folder>(
         |head: &SegmentHead| format.write(head, Vec::new()).expect("it says nothing newer");
     // Measure the header with the largest length value, so that the actual value is sure to fit.
     head.bytes = u64::MAX;
-    let beginning = frame::PREAMBLE + frame::size(encode(&head).len()) + frame::size(group.len());
-    let bytes = size.bytes.max(beginning as u64 + next + TAIL_ROOM);
+    let initial_bytes =
+        frame::PREAMBLE + frame::size(encode(&head).len()) + frame::size(group.len());
+    let bytes = size.bytes.max(initial_bytes as u64 + next + TAIL_RESERVE);
     head.bytes = bytes;
     let (mut file, made_as) = match spare {
         Some(file) if bytes == size.bytes => (file, names::SPARE),
@@ -151,8 +152,8 @@ impl<F: File> Segment<F> {
     }
 
     /// Whether a frame of `size` bytes fits into the segment.
-    pub(crate) const fn has_room(&self, size: u64) -> bool {
-        self.offset + size + TAIL_ROOM <= self.bytes
+    pub(crate) const fn has_space(&self, size: u64) -> bool {
+        self.offset + size + TAIL_RESERVE <= self.bytes
     }
 
     /// Appends a frame, without syncing it.
@@ -161,7 +162,7 @@ impl<F: File> Segment<F> {
         self.offset += self.buffer.len() as u64;
         self.frames += 1;
         self.marked = false;
-        if self.buffer.capacity() > KEPT_BUFFER {
+        if self.buffer.capacity() > MAX_RETAINED_BUFFER {
             self.buffer = Vec::new();
         }
         Ok(())
@@ -201,4 +202,4 @@ const PAGE: &[u8] = &[0; 4096];
 /// Bytes of zeros between two syncs.
 const ZEROS: u64 = 1 << 20;
 /// The largest write buffer that is reused for the next frame, in bytes.
-const KEPT_BUFFER: usize = 8 << 20;
+const MAX_RETAINED_BUFFER: usize = 8 << 20;

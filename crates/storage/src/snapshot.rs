@@ -13,7 +13,7 @@ use rollcall_replica::directory::snapshot::{Builder, Cursor, Piece};
 use rollcall_shared::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Damage, Failed, OpenError, Refused};
+use crate::error::{Damage, Failed, OpenError, Refused};
 use crate::folder::{File, Folder};
 use crate::frame::{self, At, FileKind, FrameKind, Preamble};
 use crate::names;
@@ -84,7 +84,7 @@ impl<F: Folder> SnapshotWriter<F> {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn give_up(self) -> Result<(), Failed> {
+    pub fn abandon(self) -> Result<(), Failed> {
         let name = names::snapshot(self.job.number);
         self.folder.remove(&name).map_err(Failed::new("remove", name))
     }
@@ -106,23 +106,23 @@ pub(crate) struct Encoder {
     preamble: Preamble,
     frames: u64,
     /// The encoded preamble and header, which are emitted with the first chunk.
-    begun: Vec<u8>,
+    prefix: Vec<u8>,
     /// Where the next chunk starts, or `None` after the last one.
     next: Option<Cursor>,
 }
 
 impl Encoder {
     pub(crate) fn new(kind: FileKind, preamble: Preamble, head: &impl Serialize) -> Self {
-        let mut begun = frame::preamble(kind, preamble).to_vec();
+        let mut prefix = frame::preamble(kind, preamble).to_vec();
         let head = preamble.format.write(head, Vec::new()).expect("it says nothing newer");
-        frame::push(&mut begun, preamble.salt, 0, FrameKind::Head, &head);
-        Self { preamble, frames: 1, begun, next: Some(Cursor::start()) }
+        frame::push(&mut prefix, preamble.salt, 0, FrameKind::Head, &head);
+        Self { preamble, frames: 1, prefix, next: Some(Cursor::start()) }
     }
 
     /// The bytes of the next chunk, about 128 KiB.
     pub(crate) fn poll(&mut self, directory: &Directory) -> Option<Vec<u8>> {
         let piece = directory.piece(&self.next.take()?, PIECE_BYTES);
-        let mut bytes = std::mem::take(&mut self.begun);
+        let mut bytes = std::mem::take(&mut self.prefix);
         let Preamble { format, salt } = self.preamble;
         let content = format.write(&piece, Vec::new()).expect("a state has the format it names");
         frame::push(&mut bytes, salt, self.frames, FrameKind::Piece, &content);
@@ -134,7 +134,7 @@ impl Encoder {
         Some(bytes)
     }
 
-    const fn is_whole(&self) -> bool {
+    const fn is_complete(&self) -> bool {
         self.next.is_none()
     }
 }
@@ -163,7 +163,7 @@ impl<F: File> Pieces<F> {
             self.offset += bytes.len() as u64;
             self.unsynced += bytes.len();
         }
-        let whole = self.encoder.is_whole();
+        let whole = self.encoder.is_complete();
         // Sync in steps, because one large sync at the end would stall the journal's syncs on the same disk.
         if self.unsynced > 0 && (whole || self.unsynced >= SYNC_BYTES) {
             self.file.sync().map_err(Failed::new("sync", name))?;

@@ -309,21 +309,21 @@ fn apply(directory: &mut Directory, admissions: &mut Admissions, index: Index, e
     }
 }
 
-/// Describes how the recovered state `found` differs from the expected state `meant`, if it does. The recovered
+/// Describes how the recovered state `found` differs from the expected state `expected`, if it does. The recovered
 /// state may be less compacted.
 pub(crate) fn difference(
     found: &Stored,
-    meant: &Stored,
+    expected: &Stored,
     snapshots: &[Arc<Snapshot>],
 ) -> Option<String> {
     fn facts(stored: &Stored) -> (NodeId, Option<Boot>, [Epoch; 2], &BTreeSet<Epoch>, bool, Index) {
         let Stored { node, boot, promised, established, ref pending, voter, ref log, .. } = *stored;
         (node, boot, [promised, established], pending, voter, log.last())
     }
-    if facts(found) != facts(meant) {
-        return Some(format!("{:?} instead of {:?}", facts(found), facts(meant)));
+    if facts(found) != facts(expected) {
+        return Some(format!("{:?} instead of {:?}", facts(found), facts(expected)));
     }
-    let (log, other) = (&found.log, &meant.log);
+    let (log, other) = (&found.log, &expected.log);
     if log.first().previous() != log.snapshot_index() {
         return Some(format!("it begins at {} behind {}", log.first(), log.snapshot_index()));
     }
@@ -370,14 +370,14 @@ pub(crate) fn prefix(
     durable: usize,
     snapshots: &[Arc<Snapshot>],
 ) -> Result<usize, String> {
-    let mut meant = start.clone();
+    let mut expected = start.clone();
     let mut why = Vec::new();
     for (count, record) in std::iter::once(None).chain(records.iter().map(Some)).enumerate() {
         if let Some(record) = record {
-            meant.apply(record);
+            expected.apply(record);
         }
         if count >= durable {
-            match difference(found, &meant, snapshots) {
+            match difference(found, &expected, snapshots) {
                 None => return Ok(count),
                 Some(difference) => why.push(format!("{count}: {difference}")),
             }

@@ -228,7 +228,7 @@ export type ClientMessage = {
   };
 };
 
-/** One of a user's devices: as a username, with at most 64 bytes. */
+/** The name of one of a user's devices. It follows the rules for usernames, with at most 64 bytes. */
 export type Device = string;
 
 /** A network address. */
@@ -318,7 +318,7 @@ export type Message = {
   username: Username;
 };
 
-/** A server of the cluster, 1 or more. */
+/** The id of a server in the cluster, 1 or greater. */
 export type NodeId = number;
 
 /** A username prefix, with the same rules as a username. */
@@ -327,10 +327,10 @@ export type Prefix = string;
 /** Why a registration was removed. */
 export type Reason = "left" | "expired";
 
-/** The number of a request within its session, 1 … 2^53−1. */
+/** The id of a request within its session, from 1 to 2^53−1. */
 export type RequestId = number;
 
-/** The cluster's logical timestamp: each single change of the directory takes the next one. */
+/** A position in the cluster-wide order of events. Each presence event and message takes the next revision. */
 export type Revision = number;
 
 /** A client's permissions, as username patterns: `*` matches any characters and `{sub}` matches the token's subject. */

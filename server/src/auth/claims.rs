@@ -20,7 +20,7 @@ pub(super) struct Claims {
     pub(super) subject: Subject,
     pub(super) rights: Claimed,
     pub(super) issued_at_s: Option<u64>,
-    pub(super) ends_at_ms: u64,
+    pub(super) expires_at_ms: u64,
 }
 
 impl Rules {
@@ -47,13 +47,13 @@ impl Rules {
         let issued_at_s = claim("iat").past_time(now_ms)?;
         // Checked last, so that a token reported as expired has no other defect.
         let exp = claim("exp");
-        let ends_at_ms = exp.time_ms()?.ok_or_else(|| exp.expected(UNIX_TIME))?;
-        if ends_at_ms <= now_ms {
+        let expires_at_ms = exp.time_ms()?.ok_or_else(|| exp.expected(UNIX_TIME))?;
+        if expires_at_ms <= now_ms {
             let detail = exp.expected(&format!("a time after {}", now_ms / 1000));
             let detail = format!("token has expired: {detail}");
             return Err(Rejection { cause: Cause::Expired, detail });
         }
-        Ok(Claims { subject, rights: rights.unwrap_or_default(), issued_at_s, ends_at_ms })
+        Ok(Claims { subject, rights: rights.unwrap_or_default(), issued_at_s, expires_at_ms })
     }
 }
 
@@ -109,9 +109,9 @@ impl Claim<'_> {
 }
 
 /// A warning if `exp` seems to be in milliseconds. Such a token is valid, but practically never expires.
-pub(super) fn expiry_warning(ends_at_ms: u64) -> Option<String> {
-    (ends_at_ms >= IMPLAUSIBLE_MS).then(|| {
-        let exp = ends_at_ms / 1000;
+pub(super) fn expiry_warning(expires_at_ms: u64) -> Option<String> {
+    (expires_at_ms >= IMPLAUSIBLE_MS).then(|| {
+        let exp = expires_at_ms / 1000;
         format!("claim `exp` is {exp}, so the token practically never expires; {MILLISECONDS}")
     })
 }

@@ -51,8 +51,8 @@ impl Wish<'_> {
     fn claims(&self) -> Value {
         let now = clock::unix_millis() / 1000;
         let mut claims = json!({ "sub": self.subject, "iat": now, "exp": now + self.seconds });
-        let further = [("iss", self.issuer), ("aud", self.audience)];
-        for (name, value) in further {
+        let optional = [("iss", self.issuer), ("aud", self.audience)];
+        for (name, value) in optional {
             if let Some(value) = value {
                 claims[name] = value.into();
             }
@@ -70,22 +70,23 @@ impl SigningKey {
     /// # Errors
     /// The file does not contain such a key, or cannot be written.
     pub fn open(file: &Path) -> io::Result<(Self, bool)> {
-        let made = !file.exists();
-        if made {
+        let is_created = !file.exists();
+        if is_created {
             let key = rcgen::KeyPair::generate().map_err(io::Error::other)?;
             write_new(file, 0o600, &key.serialize_pem())?;
         }
-        let unfit = |_| io::Error::other("expected an ES256 private key in PEM format (PKCS #8)");
+        let invalid_key =
+            |_| io::Error::other("expected an ES256 private key in PEM format (PKCS #8)");
         let PrivateKeyDer::Pkcs8(der) = rollcall_config_files::pem::private_key(file)? else {
             return Err(io::Error::other(
                 "the signing key must be a P-256 key in PKCS #8 format; convert it with `openssl pkey -in FILE -out NEW_FILE`",
             ));
         };
         let key = EncodingKey::from_ec_der(der.secret_pkcs8_der());
-        let mut public = Jwk::from_encoding_key(&key, Algorithm::ES256).map_err(unfit)?;
-        let id = public.thumbprint(ThumbprintHash::SHA256).map_err(unfit)?;
+        let mut public = Jwk::from_encoding_key(&key, Algorithm::ES256).map_err(invalid_key)?;
+        let id = public.thumbprint(ThumbprintHash::SHA256).map_err(invalid_key)?;
         public.common.key_id = Some(id.clone());
-        Ok((Self { key, id, public }, made))
+        Ok((Self { key, id, public }, is_created))
     }
 
     /// Adds the public key to the JWKS in `file`, for `keys` in `[auth]`. Returns false if it was already there.
@@ -98,12 +99,12 @@ impl SigningKey {
             Err(error) if error.kind() == io::ErrorKind::NotFound => JwkSet { keys: Vec::new() },
             Err(error) => return Err(error),
         };
-        let is_there = set.keys.iter().any(|key| key.algorithm == self.public.algorithm);
-        if !is_there {
+        let is_listed = set.keys.iter().any(|key| key.algorithm == self.public.algorithm);
+        if !is_listed {
             set.keys.push(self.public.clone());
             fs::write(file, serde_json::to_string_pretty(&set)? + "\n")?;
         }
-        Ok(!is_there)
+        Ok(!is_listed)
     }
 
     /// Signs a token with the given claims.

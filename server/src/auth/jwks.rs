@@ -80,13 +80,13 @@ impl RemoteKeys {
         let keeps_all = |old: &KeySet, new: &KeySet| {
             old.keys.iter().all(|old| new.keys.iter().any(|it| it.fingerprint == old.fingerprint))
         };
-        let is_kept =
+        let retains_old_keys =
             self.keys().is_some_and(|old| keys.as_ref().is_none_or(|new| keeps_all(&old, new)));
         self.state.send_modify(|state| {
             state.keys = keys.map(Arc::new).or_else(|| state.keys.take());
             state.is_fetching = false;
         });
-        !is_kept
+        !retains_old_keys
     }
 
     /// Fetches the keys periodically and on demand. Calls `on_removal` when a key in use may have been removed.

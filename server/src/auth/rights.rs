@@ -167,18 +167,18 @@ impl Permissions {
 }
 
 /// Whether any pattern matches `name`, with `{sub}` standing for `subject`.
-pub(crate) fn names(patterns: &[String], subject: &str, name: &str) -> bool {
-    patterns.iter().any(|pattern| is_named_by(pattern, subject, name))
+pub(crate) fn matches_any(patterns: &[String], subject: &str, name: &str) -> bool {
+    patterns.iter().any(|pattern| matches_pattern(pattern, subject, name))
 }
 
 /// Whether the patterns match every name that starts with `prefix`. An empty prefix means all names.
 pub(crate) fn may_watch(patterns: &[String], subject: &str, prefix: &str) -> bool {
-    patterns.iter().any(|it| it.ends_with('*') && is_named_by(it, subject, prefix))
+    patterns.iter().any(|it| it.ends_with('*') && matches_pattern(it, subject, prefix))
 }
 
 /// Matches `name` against a pattern in which `*` is a wildcard and `{sub}` is the literal subject. A subject that
 /// contains `/` never matches `{sub}`, because it could impersonate a room member.
-fn is_named_by(pattern: &str, subject: &str, name: &str) -> bool {
+fn matches_pattern(pattern: &str, subject: &str, name: &str) -> bool {
     if pattern.contains(SUBJECT) && subject.contains('/') {
         return false;
     }
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn patterns_match_wildcards_and_the_literal_subject() {
-        let check = |pattern: &str, name: &str| is_named_by(pattern, "a*n", name);
+        let check = |pattern: &str, name: &str| matches_pattern(pattern, "a*n", name);
         for (pattern, yes, no) in [
             ("ann", "ann", "anna"),
             ("*", "", "\u{0}never"),
@@ -250,8 +250,8 @@ mod tests {
 
     #[test]
     fn a_subject_with_a_slash_never_matches_the_placeholder() {
-        assert!(!is_named_by("{sub}", "room/ann", "room/ann"));
-        assert!(is_named_by("*", "room/ann", "room/ann"));
+        assert!(!matches_pattern("{sub}", "room/ann", "room/ann"));
+        assert!(matches_pattern("*", "room/ann", "room/ann"));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use toml::de::{DeTable, DeValue, ValueDeserializer};
 use super::jwks::RemoteKeys;
 use super::keys::{Key, KeySet};
 use super::rights::{Claimed, Defaults, Permissions};
-use super::{Auth, Digest, mark};
+use super::{Auth, Digest, file_stamp};
 use crate::net::http_client::Url;
 
 /// A line of `[auth.tokens]`.
@@ -119,7 +119,7 @@ impl Auth {
         if file.contains("-----BEGIN") || file.contains("\"kty\"") {
             return Err(format!("`{setting}` must name a file, not contain the key itself"));
         }
-        self.files.push((file.into(), mark(Path::new(file))));
+        self.files.push((file.into(), file_stamp(Path::new(file))));
         read(Path::new(file)).map_err(|cause| format!("{setting} {file}: {cause}"))
     }
 
@@ -212,7 +212,7 @@ mod tests {
     fn a_static_token_is_matched_by_its_digest() {
         let auth = table("{ sub = \"ann\", rights = { watch = [\"*\"], admin = true } }").unwrap();
         let grant = auth.check("open-sesame", 0).unwrap();
-        assert_eq!((grant.name(), grant.ends_at_ms), ("ann", None));
+        assert_eq!((grant.name(), grant.expires_at_ms), ("ann", None));
         assert!(grant.rights.admin && grant.rights.numbers);
         for wrong in ["", "open-sesam", SESAME] {
             assert!(auth.check(wrong, 0).is_err(), "{wrong}");
@@ -242,8 +242,8 @@ mod tests {
             "[auth.tokens]\nhush = { sub = \"ann\" }",
             "[auth]\nhush hush",
         ] {
-            let faults = Auth::parse(text).err().expect(text);
-            assert!(faults.len() == 1 && !faults[0].contains("hush"), "{faults:?}");
+            let errors = Auth::parse(text).err().expect(text);
+            assert!(errors.len() == 1 && !errors[0].contains("hush"), "{errors:?}");
         }
     }
 
@@ -251,12 +251,12 @@ mod tests {
     fn all_errors_are_reported_with_their_lines() {
         let text = "[auth]\nkey = 1\nissuer = 2\nkeys = \"nowhere.json\"\n\
                     [auth.tokens]\na = {}\nb = { sub = \"ann\" }\n";
-        let faults = Auth::parse(text).err().unwrap();
+        let errors = Auth::parse(text).err().unwrap();
         for part in ["line 2: ", "line 3: ", "line 6: missing field `sub`", "of \"ann\"", "nowhere"]
         {
-            let found = faults.iter().filter(|fault| fault.contains(part)).count();
-            assert_eq!(found, 1, "{part}: {faults:?}");
+            let found = errors.iter().filter(|error| error.contains(part)).count();
+            assert_eq!(found, 1, "{part}: {errors:?}");
         }
-        assert_eq!(faults.len(), 5, "{faults:?}");
+        assert_eq!(errors.len(), 5, "{errors:?}");
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use rollcall_replica::Change;
-use rollcall_replica::history::Kept;
+use rollcall_replica::history::HistoryItem;
 
 /// A change and its encoding, which is computed when the first subscriber needs it. Clones share both.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ impl Announcement {
     }
 }
 
-impl Kept for Announcement {
+impl HistoryItem for Announcement {
     fn change(&self) -> &Change {
         &self.0.change
     }

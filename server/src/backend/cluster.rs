@@ -27,8 +27,8 @@ use rollcall_replica::{Compaction, MemberChange, Replica, Unchanged};
 use rollcall_shared::id::{NodeId, Revision};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::backend::folder::{DiskFolder, lock_folder, look_at_folder};
-use crate::backend::{Backend, Backup, CallPort, Calls, Cluster, Ends, Run, Source, State};
+use crate::backend::folder::{DiskFolder, inspect_folder, lock_folder};
+use crate::backend::{Backend, Backup, CallPort, Calls, Channels, Cluster, Run, Source, State};
 use crate::config::Config;
 use crate::context::Context;
 use crate::error::StartError;
@@ -36,8 +36,8 @@ use crate::net::PeerEndpoint;
 use crate::net::remote::Remote;
 use crate::net::reply::Reply;
 use crate::runtime::clock;
-use backup::Copied;
-use node::{AskedChange, Node};
+use backup::StateSnapshot;
+use node::{MemberChangeRequest, Node};
 use peers::Arrival;
 use published::Published;
 pub use rescue::Remains;
@@ -46,15 +46,15 @@ use storage::{Disk, Memory, Opened, Storage};
 /// A cluster server that has been opened but not started.
 pub(crate) struct Member {
     published: Arc<Published>,
-    backend: Arc<OfMember>,
+    backend: Arc<MemberHandle>,
     port: CallPort,
     replica: Replica,
     /// The open data directory, or `None` if the state is kept in memory.
     opened: Option<Opened>,
     arrivals: mpsc::Receiver<Arrival>,
-    copies: mpsc::Receiver<oneshot::Sender<Copied>>,
-    successions: mpsc::Receiver<oneshot::Sender<()>>,
-    changes: mpsc::Receiver<AskedChange>,
+    snapshot_requests: mpsc::Receiver<oneshot::Sender<StateSnapshot>>,
+    handovers: mpsc::Receiver<oneshot::Sender<()>>,
+    changes: mpsc::Receiver<MemberChangeRequest>,
 }
 
 impl Member {
@@ -63,7 +63,7 @@ impl Member {
         let (settings, seed) = replica_config(&context.config)?;
         let opened = match &context.config.data_dir {
             Some(path) => {
-                Some(open_folder(path, &settings, context.config.tuning.journal_bytes, seed)?)
+                Some(open_data_dir(path, &settings, context.config.tuning.journal_bytes, seed)?)
             }
             None => None,
         };
@@ -71,14 +71,20 @@ impl Member {
         let stored = stored.unwrap_or_else(|| Stored::empty(context.config.id));
         let replica = Replica::new(clock::now(), settings, stored);
         let (to_links, arrivals) = mpsc::channel(peers::ARRIVALS);
-        let (to_copy, copies) = mpsc::channel(node::COPIES);
-        let (to_succeed, successions) = mpsc::channel(node::COPIES);
-        let (to_change, changes) = mpsc::channel(node::COPIES);
+        let (to_snapshot, snapshot_requests) = mpsc::channel(node::OPERATOR_REQUESTS);
+        let (to_hand_over, handovers) = mpsc::channel(node::OPERATOR_REQUESTS);
+        let (to_change, changes) = mpsc::channel(node::OPERATOR_REQUESTS);
         let published = Arc::new(Published::new(context, &replica));
-        let shown = Arc::clone(&published);
+        let published_state = Arc::clone(&published);
         let (calls, port) = Calls::channel();
-        let backend =
-            OfMember { calls, published: shown, to_links, to_copy, to_succeed, to_change };
+        let backend = MemberHandle {
+            calls,
+            published: published_state,
+            to_links,
+            to_snapshot,
+            to_hand_over,
+            to_change,
+        };
         let backend = Arc::new(backend);
         Ok(Self {
             published,
@@ -87,8 +93,8 @@ impl Member {
             replica,
             opened,
             arrivals,
-            copies,
-            successions,
+            snapshot_requests,
+            handovers,
             changes,
         })
     }
@@ -96,17 +102,25 @@ impl Member {
 
 impl Source for Member {
     fn peer_endpoint(&self) -> Arc<dyn PeerEndpoint> {
-        Arc::<OfMember>::clone(&self.backend)
+        Arc::<MemberHandle>::clone(&self.backend)
     }
 
     fn backend(&self) -> Arc<dyn Backend> {
-        Arc::<OfMember>::clone(&self.backend)
+        Arc::<MemberHandle>::clone(&self.backend)
     }
 
     /// Also starts the storage threads.
-    fn start(self: Box<Self>, ends: Ends) -> io::Result<Run> {
+    fn start(self: Box<Self>, channels: Channels) -> io::Result<Run> {
         let Self {
-            published, replica, opened, arrivals, copies, successions, changes, port, ..
+            published,
+            replica,
+            opened,
+            arrivals,
+            snapshot_requests,
+            handovers,
+            changes,
+            port,
+            ..
         } = *self;
         let storage: Box<dyn Storage> = match opened {
             Some(opened) => Box::new(Disk::start(opened, published.context.metrics.storage())?),
@@ -116,12 +130,18 @@ impl Source for Member {
         let consensus = replica.consensus().config();
         let (process, suspect) = (consensus.process, consensus.timings.suspect);
         Ok(Box::new(move || {
-            let Ends { requests, shards, clients, over } = ends;
+            let Channels { requests, shards, clients, stopped } = channels;
             let links = peers::run(Arc::clone(&published), suspect, process, to_node, arrivals);
-            let (of_shards, peers) = (requests, from_peers);
-            let inbox =
-                node::Inbox { shards: of_shards, peers, clients, copies, successions, changes };
-            let node = Node::new(published, replica, storage, shards, port, over).run(inbox);
+            let (from_shards, peers) = (requests, from_peers);
+            let inbox = node::Inbox {
+                shards: from_shards,
+                peers,
+                clients,
+                snapshot_requests,
+                handovers,
+                changes,
+            };
+            let node = Node::new(published, replica, storage, shards, port, stopped).run(inbox);
             // Sharing a thread lets the node read peer input before it checks a deadline that the input would have
             // met.
             async move { _ = tokio::join!(links, node) }.boxed_local()
@@ -130,20 +150,20 @@ impl Source for Member {
 }
 
 /// The handle through which the service and the HTTP server reach a cluster server's node.
-struct OfMember {
+struct MemberHandle {
     calls: Calls,
     published: Arc<Published>,
     /// Passes incoming peer connections to the task that manages them.
     to_links: mpsc::Sender<Arrival>,
     /// Requests a copy of the whole state for a backup.
-    to_copy: mpsc::Sender<oneshot::Sender<Copied>>,
+    to_snapshot: mpsc::Sender<oneshot::Sender<StateSnapshot>>,
     /// Requests a leadership transfer.
-    to_succeed: mpsc::Sender<oneshot::Sender<()>>,
+    to_hand_over: mpsc::Sender<oneshot::Sender<()>>,
     /// Requests a membership change.
-    to_change: mpsc::Sender<AskedChange>,
+    to_change: mpsc::Sender<MemberChangeRequest>,
 }
 
-impl Backend for OfMember {
+impl Backend for MemberHandle {
     fn calls(&self) -> &Calls {
         &self.calls
     }
@@ -163,12 +183,12 @@ impl Backend for OfMember {
     fn hand_over(&self) -> BoxFuture<'_, ()> {
         let (to, done) = oneshot::channel();
         // If the node has stopped, there is no leadership to transfer.
-        let asked = async {
-            if self.to_succeed.send(to).await.is_ok() {
+        let request = async {
+            if self.to_hand_over.send(to).await.is_ok() {
                 done.await.unwrap_or_default()
             }
         };
-        asked.boxed()
+        request.boxed()
     }
 
     fn change_members(
@@ -176,26 +196,26 @@ impl Backend for OfMember {
         change: MemberChange,
     ) -> BoxFuture<'_, Option<Result<bool, Unchanged>>> {
         let (to, done) = oneshot::channel();
-        let asked = async {
+        let request = async {
             if let MemberChange::Add(id, url) = &change {
                 self.published.invite(*id, url.clone());
             }
             self.to_change.send((change, to)).await.ok()?;
             done.await.ok()
         };
-        asked.boxed()
+        request.boxed()
     }
 
     fn member_changes(&self) -> Option<watch::Receiver<()>> {
-        Some(self.published.news.subscribe())
+        Some(self.published.server_list_changes.subscribe())
     }
 
     fn backup(&self) -> BoxFuture<'_, Option<Backup>> {
-        backup::take(&self.to_copy).boxed()
+        backup::take(&self.to_snapshot).boxed()
     }
 }
 
-impl PeerEndpoint for OfMember {
+impl PeerEndpoint for MemberHandle {
     fn link_server(&self, request: Request<Body>, remote: Remote) -> LocalBoxFuture<'_, Reply> {
         peers::upgrade::server(request, remote, &self.published.context, &self.to_links)
             .boxed_local()
@@ -203,38 +223,38 @@ impl PeerEndpoint for OfMember {
 }
 
 /// Checks that a server with this configuration can use its data directory, without modifying it.
-pub(crate) fn check_folder(config: &Config) -> Result<(), StartError> {
+pub(crate) fn check_data_dir(config: &Config) -> Result<(), StartError> {
     let Some(path) = &config.data_dir else { return Ok(()) };
-    let folder = look_at_folder(path).map_err(StartError::Folder)?;
+    let folder = inspect_folder(path).map_err(StartError::Folder)?;
     if config.log.is_some() {
         return Ok(());
     }
     let (settings, _) = replica_config(config)?;
-    folder.map_or(Ok(()), |folder| read_folder(path, folder, &settings.consensus).map(drop))
+    folder.map_or(Ok(()), |folder| read_data_dir(path, folder, &settings.consensus).map(drop))
 }
 
 /// Locks, recovers and opens a server's data directory.
-fn open_folder(
+fn open_data_dir(
     path: &Path,
     settings: &rollcall_replica::Config,
     journal_bytes: u64,
     seed: u64,
 ) -> Result<Opened, StartError> {
     let folder = lock_folder(path).map_err(StartError::Folder)?;
-    let read = read_folder(path, folder, &settings.consensus)?;
-    if let Some(hint) = other_members(read.stored(), &settings.consensus.members) {
+    let read = read_data_dir(path, folder, &settings.consensus)?;
+    if let Some(hint) = describe_member_mismatch(read.stored(), &settings.consensus.members) {
         tracing::info!("{hint}");
     }
-    read.open(journal_bytes, seed).map_err(|fault| StartError::Storage(path.to_owned(), fault))
+    read.open(journal_bytes, seed).map_err(|error| StartError::Storage(path.to_owned(), error))
 }
 
 /// Reads a data directory and checks that it belongs to this server and cluster.
-fn read_folder(
+fn read_data_dir(
     path: &Path,
     folder: DiskFolder,
     consensus: &ConsensusConfig,
 ) -> Result<storage::Read, StartError> {
-    let failed = |fault| StartError::Storage(path.to_owned(), fault);
+    let failed = |error| StartError::Storage(path.to_owned(), error);
     let read = storage::read(folder, consensus.me).map_err(failed)?;
     let stored = read.stored();
     let first = consensus.members.ids().next().filter(|first| *first != consensus.me);
@@ -261,21 +281,21 @@ fn read_folder(
 }
 
 /// A hint for the operator if the member list in the data directory differs from the configured one.
-pub(crate) fn hint_of_folder(config: &Config) -> Option<String> {
-    let folder = look_at_folder(config.data_dir.as_ref()?).ok()??;
+pub(crate) fn membership_hint(config: &Config) -> Option<String> {
+    let folder = inspect_folder(config.data_dir.as_ref()?).ok()??;
     let (settings, _) = replica_config(config).ok()?;
     let read = storage::read(folder, config.id).ok()?;
-    other_members(read.stored(), &settings.consensus.members)
+    describe_member_mismatch(read.stored(), &settings.consensus.members)
 }
 
 /// Describes the stored member list if the configured one has different servers or addresses.
-fn other_members(stored: &Stored, told: &Members) -> Option<String> {
+fn describe_member_mismatch(stored: &Stored, configured: &Members) -> Option<String> {
     let found = stored.members()?;
     let same = |(id, url): &(NodeId, String)| {
         let is_at = |at: &String| at == url || at.is_empty() || url.is_empty();
-        told.servers().iter().any(|(it, at)| it == id && is_at(at))
+        configured.servers().iter().any(|(it, at)| it == id && is_at(at))
     };
-    if found.count() == told.count() && found.servers().iter().all(same) {
+    if found.count() == configured.count() && found.servers().iter().all(same) {
         return None;
     }
     let servers = found.servers().iter().rev().map(|(id, url)| match url.as_str() {
@@ -313,7 +333,7 @@ fn replica_config(config: &Config) -> Result<(rollcall_replica::Config, u64), St
     };
     let config = rollcall_replica::Config {
         consensus,
-        patience: rollcall_replica::Config::PATIENCE,
+        timeout: rollcall_replica::Config::TIMEOUT,
         snapshot_every: rollcall_replica::Config::SNAPSHOT_EVERY,
         compaction: Compaction {
             // The snapshot that the storage writes is then at most one segment old.

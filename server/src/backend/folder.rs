@@ -69,10 +69,10 @@ pub(crate) fn lock_folder(path: &Path) -> Result<DiskFolder, FolderError> {
     make_folder(path).map_err(unusable)?;
     let mut options = OpenOptions::new();
     let options = options.create(true).truncate(false).read(true).write(true).mode(0o600);
-    let folder = take(path, options.open(path.join(LOCK)).map_err(unusable)?)?;
+    let folder = try_lock_folder(path, options.open(path.join(LOCK)).map_err(unusable)?)?;
     let mut lock = &folder.0.lock;
-    let says = lock.set_len(0).and_then(|()| writeln!(lock, "{}", std::process::id()));
-    says.map_err(unusable)?;
+    let written = lock.set_len(0).and_then(|()| writeln!(lock, "{}", std::process::id()));
+    written.map_err(unusable)?;
     Ok(folder)
 }
 
@@ -81,17 +81,18 @@ pub(crate) fn lock_folder(path: &Path) -> Result<DiskFolder, FolderError> {
 ///
 /// # Errors
 /// [`FolderError`] says why the directory cannot be used.
-pub(crate) fn look_at_folder(path: &Path) -> Result<Option<DiskFolder>, FolderError> {
+pub(crate) fn inspect_folder(path: &Path) -> Result<Option<DiskFolder>, FolderError> {
     let unusable = |why| FolderError::Unusable(path.to_owned(), why);
     // A missing directory would be created in its nearest existing ancestor, so check that one.
-    let there = path.ancestors().find(|folder| folder.exists()).unwrap_or_else(|| Path::new("."));
-    if !there.is_dir() {
+    let existing =
+        path.ancestors().find(|folder| folder.exists()).unwrap_or_else(|| Path::new("."));
+    if !existing.is_dir() {
         return Err(unusable(io::ErrorKind::NotADirectory.into()));
     }
     let wanted = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
-    access(there, wanted).map_err(|why| unusable(why.into()))?;
+    access(existing, wanted).map_err(|why| unusable(why.into()))?;
     match OpenOptions::new().read(true).write(true).open(path.join(LOCK)) {
-        Ok(lock) => match take(path, lock) {
+        Ok(lock) => match try_lock_folder(path, lock) {
             Ok(folder) => Ok(Some(folder)),
             // The lock is most likely held by the server whose settings are being checked.
             Err(FolderError::InUse(..)) => Ok(None),
@@ -103,16 +104,16 @@ pub(crate) fn look_at_folder(path: &Path) -> Result<Option<DiskFolder>, FolderEr
 }
 
 /// Locks a data directory through its lock file.
-fn take(path: &Path, mut lock: fs::File) -> Result<DiskFolder, FolderError> {
+fn try_lock_folder(path: &Path, mut lock: fs::File) -> Result<DiskFolder, FolderError> {
     let unusable = |why| FolderError::Unusable(path.to_owned(), why);
     let names = fs::File::open(path).map_err(unusable)?;
     match lock.try_lock() {
         Ok(()) => Ok(DiskFolder(Arc::new(Locked { path: path.to_owned(), names, lock }))),
         Err(TryLockError::WouldBlock) => {
-            let mut said = String::new();
+            let mut pid = String::new();
             // The process id only improves the error message, so a failed read is ignored.
-            let _ = lock.read_to_string(&mut said);
-            Err(FolderError::InUse(path.to_owned(), said.trim().parse().ok()))
+            let _ = lock.read_to_string(&mut pid);
+            Err(FolderError::InUse(path.to_owned(), pid.trim().parse().ok()))
         }
         Err(TryLockError::Error(why)) => Err(unusable(why)),
     }
@@ -215,14 +216,14 @@ mod tests {
 
     #[test]
     fn a_data_directory_can_be_locked_only_once() {
-        let place = std::env::temp_dir().join(format!("rollcall-lock-{}", std::process::id()));
-        let first = lock_folder(&place).unwrap();
-        let second = lock_folder(&place).unwrap_err().to_string();
+        let path = std::env::temp_dir().join(format!("rollcall-lock-{}", std::process::id()));
+        let first = lock_folder(&path).unwrap();
+        let second = lock_folder(&path).unwrap_err().to_string();
         let process = std::process::id();
         assert!(second.contains(&format!("in use by another process (pid {process})")), "{second}");
         drop(first);
-        lock_folder(&place).unwrap();
-        fs::remove_dir_all(&place).unwrap();
+        lock_folder(&path).unwrap();
+        fs::remove_dir_all(&path).unwrap();
     }
 
     #[test]
@@ -247,20 +248,20 @@ mod tests {
 
     #[test]
     fn inspecting_a_data_directory_does_not_modify_it() {
-        let place = std::env::temp_dir().join(format!("rollcall-look-{}", std::process::id()));
-        let below = place.join("a/b");
-        assert!(look_at_folder(&below).unwrap().is_none() && !place.exists(), "it may be made");
-        fs::create_dir(&place).unwrap();
-        assert!(look_at_folder(&place).unwrap().is_none());
-        assert_eq!(fs::read_dir(&place).unwrap().count(), 0);
-        let used = lock_folder(&place).unwrap();
-        assert!(look_at_folder(&place).unwrap().is_none(), "a server uses it");
+        let path = std::env::temp_dir().join(format!("rollcall-look-{}", std::process::id()));
+        let below = path.join("a/b");
+        assert!(inspect_folder(&below).unwrap().is_none() && !path.exists(), "it may be made");
+        fs::create_dir(&path).unwrap();
+        assert!(inspect_folder(&path).unwrap().is_none());
+        assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
+        let used = lock_folder(&path).unwrap();
+        assert!(inspect_folder(&path).unwrap().is_none(), "a server uses it");
         drop(used);
-        assert!(look_at_folder(&place).unwrap().is_some());
-        let file = place.join(LOCK);
+        assert!(inspect_folder(&path).unwrap().is_some());
+        let file = path.join(LOCK);
         for no_folder in [file.join("a"), file] {
-            assert!(look_at_folder(&no_folder).is_err(), "{}", no_folder.display());
+            assert!(inspect_folder(&no_folder).is_err(), "{}", no_folder.display());
         }
-        fs::remove_dir_all(&place).unwrap();
+        fs::remove_dir_all(&path).unwrap();
     }
 }

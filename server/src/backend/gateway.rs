@@ -2,16 +2,16 @@
 //! or PostgreSQL.
 //!
 //! The state machine in `rollcall_replica::gateway` makes the decisions. This module has its driver ([`node`]), its
-//! published state ([`shown`]) and snapshot transfers between gateways ([`copies`]).
+//! published state ([`published`]) and snapshot transfers between gateways ([`snapshot_requests`]).
 
-mod beginning;
 mod checkpoint;
-mod copies;
 mod node;
+mod published;
 mod resume;
 mod rollback;
-mod shown;
 mod snapshots;
+mod startup;
+mod transfers;
 
 use std::io;
 use std::sync::Arc;
@@ -21,18 +21,18 @@ use axum::body::Body;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use hyper::Request;
-use rollcall_log_store::{Entry as Said, Event, Log, Request as ToLog};
+use rollcall_log_store::{Entry as StoreEntry, Event, Log, Request as StoreRequest};
 use rollcall_replica::Directory;
 use rollcall_replica::Format;
 use rollcall_replica::consensus::ids::Position;
-use rollcall_replica::gateway::entry::{About, Entry};
-use rollcall_replica::gateway::state::State as Agreed;
+use rollcall_replica::gateway::entry::{Entry, GatewayInfo};
+use rollcall_replica::gateway::state::State as ReplicatedState;
 use rollcall_shared::id::NodeId;
 use rollcall_storage::{Failed, gateway as stored};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::backend::folder::{DiskFolder, FolderError, lock_folder};
-use crate::backend::{Backend, Backup, CallPort, Calls, Cluster, Ends, Run, Source, State};
+use crate::backend::{Backend, Backup, CallPort, Calls, Channels, Cluster, Run, Source, State};
 use crate::config::Config;
 use crate::context::{Context, VERSION};
 use crate::error::{LogError, StartError};
@@ -40,55 +40,55 @@ use crate::net::PeerEndpoint;
 use crate::net::cluster_secret::ClusterSecret;
 use crate::net::remote::Remote;
 use crate::net::reply::Reply;
-use beginning::{Base, Beginning, CatchUp};
 use checkpoint::{Checkpoint, CheckpointFile};
-use copies::Copies;
 use node::Node;
+use published::Published;
 pub use resume::resume_store;
 pub use rollback::STORE_RESUMED;
-use shown::Shown;
+use startup::{Base, CatchUp, InitialState};
+use transfers::Transfers;
 
 /// Checks that the credential files for the log store are usable, if a store is configured.
 pub(crate) fn check(config: &Config) -> Result<(), LogError> {
     let Some(log) = &config.log else { return Ok(()) };
-    beginning::settings(log, None)?.check().map_err(LogError::Open)
+    startup::settings(log, None)?.check().map_err(LogError::Open)
 }
 
 /// A gateway that has joined the log and holds a node id, with the state that it starts from.
-pub(crate) struct Place {
+pub(crate) struct JoinedLog {
     log: Log,
     base: Base,
-    begins_with: Beginning,
+    initial: InitialState,
     folder: Option<DiskFolder>,
     checkpoint: Checkpoint,
     checkpoint_file: Option<CheckpointFile>,
     joined: Position,
-    to_log: mpsc::Sender<ToLog>,
+    to_log: mpsc::Sender<StoreRequest>,
     events: mpsc::Receiver<Event>,
     /// Completes when the log store thread exits.
     ended: oneshot::Receiver<()>,
 }
 
-impl Place {
+impl JoinedLog {
     /// Joins the configured log and sets `config.id` to the assigned node id. Returns `None` if no log store is
     /// configured.
-    pub(crate) async fn take(
+    pub(crate) async fn acquire(
         config: &mut Config,
         urls: &[String],
     ) -> Result<Option<Self>, StartError> {
         let Some(log) = &config.log else { return Ok(None) };
         let folder = config.data_dir.as_deref().map(lock_folder).transpose();
         let folder = folder.map_err(StartError::Folder)?;
-        let restored = folder.as_ref().map(beginning::restored).transpose()?.flatten();
+        let restored = folder.as_ref().map(startup::restored).transpose()?.flatten();
         let proposed = Base::new(config, restored.as_ref())?.encode();
-        let settings = beginning::settings(log, folder.as_ref())?;
+        let settings = startup::settings(log, folder.as_ref())?;
         loop {
             let log = rollcall_log_store::open(settings.clone(), proposed.clone())
                 .await
                 .map_err(LogError::Open)?;
             let joining = Self::join(log, config, urls, folder.clone(), restored.as_ref());
-            if let Some(place) = Box::pin(joining).await? {
-                return Ok(Some(place));
+            if let Some(joined_log) = Box::pin(joining).await? {
+                return Ok(Some(joined_log));
             }
         }
     }
@@ -102,11 +102,11 @@ impl Place {
         restored: Option<&Directory>,
     ) -> Result<Option<Self>, StartError> {
         let base = Base::of(&log)?;
-        let mut begins_with = Beginning::find(&base, log.begins_at, folder.as_ref(), restored)?;
-        let mut checkpoint = Checkpoint::of_state(&log, &base, &begins_with.state);
+        let mut initial = InitialState::find(&base, log.begins_at, folder.as_ref(), restored)?;
+        let mut checkpoint = Checkpoint::of_state(&log, &base, &initial.state);
         let secret =
             ClusterSecret::load(config.cluster_secret.as_deref()).map_err(StartError::Secret)?;
-        let mut known = copies::checkpoints(&log, &base, urls, secret.as_ref()).await;
+        let mut known = transfers::checkpoints(&log, &base, urls, secret.as_ref()).await;
         known.extend(folder.as_ref().and_then(Checkpoint::load));
         known.push(checkpoint.clone());
         if !rollback::verify(&log, &base, &known).await.unwrap_or(false) {
@@ -123,11 +123,13 @@ impl Place {
         checkpoint.evidence = log.evidence();
         let mut checkpoint_file = None;
         if let Some(folder) = &folder {
-            let fault = |fault: Failed| StartError::Storage(folder.path().to_owned(), fault.into());
+            let storage_error = |storage_error: Failed| {
+                StartError::Storage(folder.path().to_owned(), storage_error.into())
+            };
             if restored.is_some() {
                 // The restored state becomes this gateway's local snapshot.
-                stored::store(folder, salt()?, base.directory(), &begins_with.state)
-                    .map_err(fault)?;
+                stored::store(folder, salt()?, base.directory(), &initial.state)
+                    .map_err(storage_error)?;
             }
             let file = CheckpointFile::open(folder)
                 .and_then(|file| checkpoint_file.insert(file).write(&checkpoint));
@@ -137,24 +139,27 @@ impl Place {
         let (to_log, requests) = mpsc::channel(REQUESTS);
         let (to_node, mut events) = mpsc::channel(EVENTS);
         let ended = run_log(log.clone(), requests, to_node).map_err(StartError::Thread)?;
-        to_log.send(ToLog::Join { about: about(urls) }).await.map_err(|_| LogError::Ended)?;
+        to_log
+            .send(StoreRequest::Join { about: about(urls) })
+            .await
+            .map_err(|_| LogError::Ended)?;
         let (node, at) = tokio::select! {
             joined = wait_until_joined(&mut events) => joined?,
             () = log.halted() => return Ok(None),
         };
-        let lacks = at.saturating_sub(begins_with.state.position.0);
-        if begins_with.source == CatchUp::Log
-            && lacks > FAR
+        let missing = at.saturating_sub(initial.state.position.0);
+        if initial.source == CatchUp::Log
+            && missing > MAX_REPLAYED_ENTRIES
             && log.gateways().await.is_ok_and(|it| it.len() > 1)
         {
-            begins_with.source = CatchUp::CopyOrLog;
+            initial.source = CatchUp::SnapshotOrLog;
         }
         config.id = node;
         let joined = Position(at);
         Ok(Some(Self {
             log,
             base,
-            begins_with,
+            initial,
             folder,
             checkpoint,
             checkpoint_file,
@@ -177,20 +182,20 @@ async fn wait_until_joined(events: &mut mpsc::Receiver<Event>) -> Result<(NodeId
 }
 
 /// Converts a log store entry for the state machine. Returns `None` if a newer version wrote it.
-fn entry_of(said: Said) -> Option<Entry> {
-    Some(match said {
-        Said::Joined { node, about } => {
+fn entry_of(entry: StoreEntry) -> Option<Entry> {
+    Some(match entry {
+        StoreEntry::Joined { node, about } => {
             Entry::Joined { node, about: serde_json::from_slice(&about).ok()? }
         }
-        Said::Gone { node } => Entry::Gone { node },
-        Said::There { gateways } => {
+        StoreEntry::Gone { node } => Entry::Gone { node },
+        StoreEntry::Members { gateways } => {
             let about = |it: &[u8]| serde_json::from_slice(it).ok();
-            let there = gateways
+            let members = gateways
                 .into_iter()
                 .map(|it| Some((it.node, Position(it.joined_at), about(&it.about)?)));
-            Entry::There(there.collect::<Option<_>>()?)
+            Entry::Members(members.collect::<Option<_>>()?)
         }
-        Said::Batch { bytes } => Entry::Batch(bytes.into()),
+        StoreEntry::Batch { bytes } => Entry::Batch(bytes.into()),
     })
 }
 
@@ -202,14 +207,14 @@ fn salt() -> Result<u64, StartError> {
 /// The encoded description that a gateway publishes on joining: its format, client URLs and version.
 fn about(urls: &[String]) -> Vec<u8> {
     let version = VERSION.to_owned();
-    let about = About { format: Format::NEWEST, urls: urls.to_vec(), version };
+    let about = GatewayInfo { format: Format::NEWEST, urls: urls.to_vec(), version };
     serde_json::to_vec(&about).expect("texts become JSON")
 }
 
 /// Runs the log store client on its own thread, so that nothing delays its lease renewals.
 fn run_log(
     log: Log,
-    requests: mpsc::Receiver<ToLog>,
+    requests: mpsc::Receiver<StoreRequest>,
     events: mpsc::Sender<Event>,
 ) -> io::Result<oneshot::Receiver<()>> {
     let (ended, has_ended) = oneshot::channel::<()>();
@@ -224,58 +229,63 @@ fn run_log(
 
 /// A gateway that has joined the log but not started.
 pub(crate) struct Gateway {
-    place: Place,
-    shown: Arc<Shown>,
-    backend: Arc<OfGateway>,
+    joined_log: JoinedLog,
+    published: Arc<Published>,
+    backend: Arc<GatewayHandle>,
     port: CallPort,
-    copies: mpsc::Receiver<oneshot::Sender<Agreed>>,
+    snapshot_requests: mpsc::Receiver<oneshot::Sender<ReplicatedState>>,
 }
 
 impl Gateway {
-    pub(crate) fn new(context: Arc<Context>, place: Place) -> Self {
-        let shown = Shown::new(context, place.checkpoint.clone(), &place.begins_with.state);
-        let shown = Arc::new(shown);
-        let (to_copy, copies) = mpsc::channel(COPIES);
-        let copies_to = Copies { to_node: to_copy, key: place.base.key.clone() };
+    pub(crate) fn new(context: Arc<Context>, joined_log: JoinedLog) -> Self {
+        let published =
+            Published::new(context, joined_log.checkpoint.clone(), &joined_log.initial.state);
+        let published = Arc::new(published);
+        let (to_snapshot, snapshot_requests) = mpsc::channel(SNAPSHOT_REQUESTS);
+        let transfers = Transfers { to_node: to_snapshot, key: joined_log.base.key.clone() };
         let (calls, port) = Calls::channel();
-        let backend = OfGateway { calls, shown: Arc::clone(&shown), copies: copies_to };
-        Self { place, shown, backend: Arc::new(backend), port, copies }
+        let backend = GatewayHandle {
+            calls,
+            published: Arc::clone(&published),
+            snapshot_requests: transfers,
+        };
+        Self { joined_log, published, backend: Arc::new(backend), port, snapshot_requests }
     }
 }
 
 impl Source for Gateway {
     fn peer_endpoint(&self) -> Arc<dyn PeerEndpoint> {
-        Arc::<OfGateway>::clone(&self.backend)
+        Arc::<GatewayHandle>::clone(&self.backend)
     }
 
     fn backend(&self) -> Arc<dyn Backend> {
-        Arc::<OfGateway>::clone(&self.backend)
+        Arc::<GatewayHandle>::clone(&self.backend)
     }
 
-    fn start(self: Box<Self>, ends: Ends) -> io::Result<Run> {
+    fn start(self: Box<Self>, channels: Channels) -> io::Result<Run> {
         Ok(Box::new(move || {
-            let Self { place, shown, copies, port, .. } = *self;
-            Node::new(place, shown, ends.shards, port, ends.over)
-                .run(ends.requests, ends.clients, copies)
+            let Self { joined_log, published, snapshot_requests, port, .. } = *self;
+            Node::new(joined_log, published, channels.shards, port, channels.stopped)
+                .run(channels.requests, channels.clients, snapshot_requests)
                 .boxed_local()
         }))
     }
 }
 
 /// The handle through which the service and the HTTP server reach a gateway's node.
-struct OfGateway {
+struct GatewayHandle {
     calls: Calls,
-    shown: Arc<Shown>,
-    copies: Copies,
+    published: Arc<Published>,
+    snapshot_requests: Transfers,
 }
 
-impl Backend for OfGateway {
+impl Backend for GatewayHandle {
     fn calls(&self) -> &Calls {
         &self.calls
     }
 
     fn state(&self) -> Arc<State> {
-        self.shown.state()
+        self.published.state()
     }
 
     /// Always false: other gateways may have newer entries, so every lookup needs a read point from the store.
@@ -284,7 +294,7 @@ impl Backend for OfGateway {
     }
 
     fn cluster(&self) -> Cluster {
-        self.shown.cluster()
+        self.published.cluster()
     }
 
     /// Does nothing, because gateways have no leadership to transfer.
@@ -293,13 +303,13 @@ impl Backend for OfGateway {
     }
 
     fn backup(&self) -> BoxFuture<'_, Option<Backup>> {
-        self.copies.backup(self.shown.directory()).boxed()
+        self.snapshot_requests.backup(self.published.directory()).boxed()
     }
 }
 
-impl PeerEndpoint for OfGateway {
+impl PeerEndpoint for GatewayHandle {
     fn link_server(&self, request: Request<Body>, remote: Remote) -> LocalBoxFuture<'_, Reply> {
-        self.copies.serve(request, remote, &self.shown).boxed_local()
+        self.snapshot_requests.serve(request, remote, &self.published).boxed_local()
     }
 }
 
@@ -307,8 +317,8 @@ impl PeerEndpoint for OfGateway {
 const REQUESTS: usize = 64;
 /// A starting gateway further behind than this many entries prefers a snapshot. That is a few seconds of a busy
 /// directory.
-const FAR: u64 = 1_000;
+const MAX_REPLAYED_ENTRIES: u64 = 1_000;
 /// Capacity of the event channel from the log store to the node.
 const EVENTS: usize = 64;
 /// Capacity of the channel for snapshot requests to the node.
-const COPIES: usize = 4;
+const SNAPSHOT_REQUESTS: usize = 4;

@@ -15,9 +15,9 @@ use crate::net::remote::Remote;
 use crate::net::reply::Reply;
 
 /// The client URL that the other server advertises.
-pub(crate) const SAID: &str = "ws://said.example/ws";
+pub(crate) const ADVERTISED_URL: &str = "ws://said.example/ws";
 /// The peer URL that operators configured for the other server.
-const TOLD: &str = "ws://told.example:7101/peer";
+const PEER_URL: &str = "ws://told.example:7101/peer";
 
 /// A stand-in for a cluster, with only what the service needs.
 pub(crate) struct InMemory {
@@ -56,7 +56,12 @@ impl InMemory {
         let steps: Arc<[Step]> = steps.collect();
         let (directory, state) = &mut *self.directory.lock().unwrap();
         Arc::make_mut(state).advance(&steps, directory.users().clone());
-        Delivery { state: Arc::clone(state), steps: vec![steps], outputs: Vec::new(), over: false }
+        Delivery {
+            state: Arc::clone(state),
+            steps: vec![steps],
+            outputs: Vec::new(),
+            stopped: false,
+        }
     }
 
     pub(crate) fn reserve(&self, prefix: &str) {
@@ -82,7 +87,7 @@ impl InMemory {
 
     /// A delivery with no changes.
     pub(crate) fn delivery(&self) -> Delivery {
-        Delivery { state: self.state(), steps: Vec::new(), outputs: Vec::new(), over: false }
+        Delivery { state: self.state(), steps: Vec::new(), outputs: Vec::new(), stopped: false }
     }
 
     fn apply(&self, command: Command) -> (Outcome, Vec<Effect>) {
@@ -117,9 +122,9 @@ impl Backend for InMemory {
             bounds: Bounds::default(),
             readable: self.is_readable(),
             behind: Duration::ZERO,
-            linked: 1,
-            members: vec![Member { urls: vec![SAID.to_owned()], status }],
-            peer_urls: vec![TOLD.to_owned()],
+            client_links: 1,
+            members: vec![Member { urls: vec![ADVERTISED_URL.to_owned()], status }],
+            peer_urls: vec![PEER_URL.to_owned()],
         }
     }
 

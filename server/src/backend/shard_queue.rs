@@ -8,12 +8,12 @@ use futures::future::select_all;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use super::{Delivery, Follows, Step, ToShard};
+use super::{ChangeInterest, Delivery, Step, ToShard};
 
 /// The channel to a shard, and the deliveries that did not fit into it.
 pub(in crate::backend) struct ShardQueue {
     to: mpsc::Sender<Delivery>,
-    follows: Follows,
+    interest: ChangeInterest,
     /// The deliveries that did not fit into the channel, merged into one.
     backlog: Option<Delivery>,
     /// The total weight of the steps in `backlog`.
@@ -21,13 +21,13 @@ pub(in crate::backend) struct ShardQueue {
 }
 
 impl ShardQueue {
-    pub(in crate::backend) fn new(ToShard { deliveries, follows }: ToShard) -> Self {
-        Self { to: deliveries, follows, backlog: None, weight: 0 }
+    pub(in crate::backend) fn new(ToShard { deliveries, interest }: ToShard) -> Self {
+        Self { to: deliveries, interest, backlog: None, weight: 0 }
     }
 
     /// Whether the shard must be sent the changes that were just published.
-    pub(in crate::backend) fn follows(&self) -> bool {
-        self.follows.is_on()
+    pub(in crate::backend) fn interest(&self) -> bool {
+        self.interest.is_on()
     }
 
     /// Whether a delivery is waiting for space in the channel.
@@ -48,13 +48,13 @@ impl ShardQueue {
                 backlog.state = delivery.state;
                 backlog.steps.extend(delivery.steps);
                 backlog.outputs.extend(delivery.outputs);
-                backlog.over |= delivery.over;
+                backlog.stopped |= delivery.stopped;
                 backlog
             }
         };
         self.try_send(merged);
         if let Some(backlog) = &mut self.backlog
-            && self.weight > BACKLOG
+            && self.weight > MAX_BACKLOG_WEIGHT
         {
             self.weight = 1;
             backlog.steps = vec![Arc::new([Step::Installed(backlog.state.users.revision())])];
@@ -77,7 +77,7 @@ impl ShardQueue {
 }
 
 /// Waits until one of the shards with a backlog has space in its channel or has exited.
-pub(in crate::backend) async fn room(shards: &[ShardQueue]) {
+pub(in crate::backend) async fn wait_for_space(shards: &[ShardQueue]) {
     let behind = shards.iter().filter(|shard_queue| shard_queue.is_behind());
     let waits: Vec<_> =
         behind.map(|shard_queue| shard_queue.to.reserve().map(drop).boxed_local()).collect();
@@ -87,7 +87,7 @@ pub(in crate::backend) async fn room(shards: &[ShardQueue]) {
 }
 
 /// Maximum weight of the steps waiting for one shard. Beyond it they are replaced by a single `Installed` step.
-const BACKLOG: usize = 65_536;
+const MAX_BACKLOG_WEIGHT: usize = 65_536;
 
 #[cfg(test)]
 mod tests {
@@ -105,12 +105,12 @@ mod tests {
         let state = Arc::new(State::new(users, &Config::default()));
         let steps = vec![Step::Installed(Revision(0)); steps].into();
         let outputs = vec![ClientOutput::SessionEnded { link: LinkId(revision) }];
-        Delivery { state, steps: vec![steps], outputs, over: false }
+        Delivery { state, steps: vec![steps], outputs, stopped: false }
     }
 
-    fn queue(room: usize) -> (ShardQueue, mpsc::Receiver<Delivery>) {
-        let (deliveries, from) = mpsc::channel(room);
-        (ShardQueue::new(ToShard { deliveries, follows: Follows::default() }), from)
+    fn queue(capacity: usize) -> (ShardQueue, mpsc::Receiver<Delivery>) {
+        let (deliveries, from) = mpsc::channel(capacity);
+        (ShardQueue::new(ToShard { deliveries, interest: ChangeInterest::default() }), from)
     }
 
     #[tokio::test]
@@ -121,7 +121,7 @@ mod tests {
         }
         assert!(shard_queue.is_behind());
         assert_eq!(from.recv().await.unwrap().outputs.len(), 1);
-        room(std::slice::from_ref(&shard_queue)).await;
+        wait_for_space(std::slice::from_ref(&shard_queue)).await;
         shard_queue.catch_up();
         assert!(!shard_queue.is_behind());
         let rest = from.recv().await.unwrap();
@@ -133,7 +133,7 @@ mod tests {
     async fn a_shard_far_behind_gets_the_state_and_every_response() {
         let (mut shard_queue, mut from) = queue(1);
         for revision in 1..=5 {
-            shard_queue.deliver(delivery(revision, BACKLOG / 3));
+            shard_queue.deliver(delivery(revision, MAX_BACKLOG_WEIGHT / 3));
         }
         from.recv().await.unwrap();
         shard_queue.catch_up();

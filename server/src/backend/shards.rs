@@ -13,7 +13,7 @@ use super::{Announcement, Delivery, State, Step, ToShard, shard_of, shard_of_rea
 pub(crate) struct Shards(Vec<ShardQueue>);
 
 /// The output of one round for the shards.
-pub(crate) struct Due {
+pub(crate) struct RoundOutput {
     /// The state changes of the round.
     pub(crate) steps: Vec<Step>,
     /// Whether the state changed in this round.
@@ -30,9 +30,9 @@ impl Shards {
     }
 
     /// An empty output for a new round.
-    pub(crate) fn due(&self) -> Due {
+    pub(crate) fn new_round(&self) -> RoundOutput {
         let to_shards = self.0.iter().map(|_| Vec::new()).collect();
-        Due { steps: Vec::new(), has_changed: false, cut_off: false, to_shards }
+        RoundOutput { steps: Vec::new(), has_changed: false, cut_off: false, to_shards }
     }
 
     /// Whether any shard's channel is full.
@@ -41,27 +41,27 @@ impl Shards {
     }
 
     /// Waits until one of the shards with a backlog has space in its channel or has exited.
-    pub(crate) async fn room(&self) {
-        shard_queue::room(&self.0).await;
+    pub(crate) async fn wait_for_space(&self) {
+        shard_queue::wait_for_space(&self.0).await;
     }
 
     /// Sends each shard its output together with the new state. The last argument tells the shards that the backend
     /// has stopped.
-    pub(crate) fn deliver(&mut self, state: &Arc<State>, due: Due, over: bool) {
-        let steps: Arc<[Step]> = due.steps.into();
-        for (shard, outputs) in self.0.iter_mut().zip(due.to_shards) {
-            let is_told = due.has_changed && shard.follows();
-            if !is_told && outputs.is_empty() && !over {
+    pub(crate) fn deliver(&mut self, state: &Arc<State>, round: RoundOutput, stopped: bool) {
+        let steps: Arc<[Step]> = round.steps.into();
+        for (shard, outputs) in self.0.iter_mut().zip(round.to_shards) {
+            let needs_steps = round.has_changed && shard.interest();
+            if !needs_steps && outputs.is_empty() && !stopped {
                 shard.catch_up();
                 continue;
             }
-            let steps = if is_told { vec![Arc::clone(&steps)] } else { Vec::new() };
-            shard.deliver(Delivery { state: Arc::clone(state), steps, outputs, over });
+            let steps = if needs_steps { vec![Arc::clone(&steps)] } else { Vec::new() };
+            shard.deliver(Delivery { state: Arc::clone(state), steps, outputs, stopped });
         }
     }
 }
 
-impl Due {
+impl RoundOutput {
     pub(crate) fn changed(&mut self, change: Change) {
         self.steps.push(Step::Changed(Announcement::new(change)));
     }
@@ -71,7 +71,7 @@ impl Due {
     }
 
     /// Queues an output for the shard that owns its connection or read, or for all shards.
-    pub(crate) fn tell(&mut self, output: ClientOutput) {
+    pub(crate) fn push_output(&mut self, output: ClientOutput) {
         let shard = match &output {
             ClientOutput::Opened { link, .. }
             | ClientOutput::Written { link, .. }
@@ -97,7 +97,7 @@ impl Due {
     }
 
     /// Applies the round's steps to `before`. Returns `None` if the state did not change.
-    pub(crate) fn lead_from(&mut self, before: &State, users: &Users) -> Option<Arc<State>> {
+    pub(crate) fn next_state(&mut self, before: &State, users: &Users) -> Option<Arc<State>> {
         self.has_changed = !self.steps.is_empty() || users.changed_silently(&before.users);
         self.has_changed.then(|| {
             let mut state = before.clone();

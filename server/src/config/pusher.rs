@@ -111,9 +111,9 @@ fn secret(text: &str, key: Option<&str>) -> Result<String, String> {
 fn secret_file(value: &DeValue<'_>) -> Result<String, String> {
     let path = string(value)?;
     // Do not quote a bare word in errors, because it may be the secret itself instead of a path.
-    let shown = if path.contains(['/', '.']) { quote(path) + " " } else { String::new() };
+    let quoted_path = if path.contains(['/', '.']) { quote(path) + " " } else { String::new() };
     let text = rollcall_config_files::read_text(Path::new(path))
-        .map_err(|error| format!("{shown}cannot be read: {error}"))?;
+        .map_err(|error| format!("{quoted_path}cannot be read: {error}"))?;
     match &rollcall_config_files::secret_lines(&text)[..] {
         [(_, secret)] => Ok((*secret).to_owned()),
         lines => Err(format!("{path:?} has {} secrets but needs exactly one", lines.len())),

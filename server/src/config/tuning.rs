@@ -235,9 +235,9 @@ mod tests {
     #[test]
     fn an_invalid_integer_error_states_the_range() {
         assert_eq!(whole(1..=9)("9"), Ok(9));
-        let fault = "must be a whole number from 1 to 9".to_owned();
+        let error = "must be a whole number from 1 to 9".to_owned();
         for bad in ["0", "10", "x", "", "-1", "1.0", "99999999999999999999"] {
-            assert_eq!(whole(1..=9)(bad), Err(fault.clone()), "{bad}");
+            assert_eq!(whole(1..=9)(bad), Err(error.clone()), "{bad}");
         }
     }
 }

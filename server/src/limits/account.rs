@@ -11,7 +11,7 @@ use super::table::Entry;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rate {
     per_second: u64,
-    at_once: Duration,
+    burst: Duration,
 }
 
 /// Usage of a [`Rate`], stored as the time at which everything charged so far is paid off.
@@ -19,8 +19,8 @@ pub(crate) struct Rate {
 pub(crate) struct Account(Instant);
 
 impl Rate {
-    pub(crate) const fn new(per_second: u64, at_once: Duration) -> Self {
-        Self { per_second, at_once }
+    pub(crate) const fn new(per_second: u64, burst: Duration) -> Self {
+        Self { per_second, burst }
     }
 }
 
@@ -28,7 +28,7 @@ impl Account {
     /// Charges `cost`, or returns how long to wait until it is allowed.
     pub(crate) fn take(&mut self, rate: Rate, cost: u64, now: Instant) -> Result<(), Duration> {
         let mut after = *self;
-        let wait = after.owe(rate, cost, now);
+        let wait = after.charge(rate, cost, now);
         if !wait.is_zero() {
             return Err(wait);
         }
@@ -37,11 +37,11 @@ impl Account {
     }
 
     /// Charges `cost` even if that exceeds the limit. Returns how long to wait before the next charge.
-    pub(crate) fn owe(&mut self, rate: Rate, cost: u64, now: Instant) -> Duration {
+    pub(crate) fn charge(&mut self, rate: Rate, cost: u64, now: Instant) -> Duration {
         let price = Duration::from_micros(cost * 1_000_000 / rate.per_second.max(1));
         self.0 = self.0.max(now) + price;
         // A cost larger than the whole burst is allowed if nothing else is outstanding.
-        self.0.since(now).saturating_sub(rate.at_once.max(price))
+        self.0.since(now).saturating_sub(rate.burst.max(price))
     }
 }
 
@@ -52,7 +52,7 @@ impl Entry for Account {
 }
 
 /// The address that limits are charged to: the /64 for IPv6, and `None` for loopback, which is exempt.
-pub(super) fn counted(ip: IpAddr) -> Option<IpAddr> {
+pub(super) fn charged_address(ip: IpAddr) -> Option<IpAddr> {
     match ip.to_canonical() {
         ip if ip.is_loopback() => None,
         IpAddr::V6(ip) => Some(Ipv6Addr::from(u128::from(ip) >> 64 << 64).into()),

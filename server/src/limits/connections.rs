@@ -26,7 +26,7 @@ pub(crate) struct ConnectionLimits {
     /// Maximum number of client WebSockets and event streams.
     pub(crate) links: usize,
     /// Maximum number of HTTP connections that have not been upgraded.
-    pub(crate) others: usize,
+    pub(crate) http: usize,
 }
 
 impl ConnectionLimits {
@@ -34,7 +34,7 @@ impl ConnectionLimits {
     pub(crate) fn allowed(threads: usize, links: usize) -> Result<Self, u64> {
         match getrlimit(Resource::Nofile).current {
             Some(files) => Self::within(files, threads, links).ok_or(files),
-            None => Ok(Self { links, others: OTHERS }),
+            None => Ok(Self { links, http: MAX_HTTP_CONNECTIONS }),
         }
     }
 
@@ -42,15 +42,15 @@ impl ConnectionLimits {
     fn within(files: u64, threads: usize, links: usize) -> Option<Self> {
         let files = usize::try_from(files).unwrap_or(usize::MAX);
         let left = files.checked_sub(OWN_FILES + threads * THREAD_FILES)?;
-        let others = (left / 8).min(OTHERS);
-        (others > 0).then(|| Self { links: links.min(left - others), others })
+        let http = (left / 8).min(MAX_HTTP_CONNECTIONS);
+        (http > 0).then(|| Self { links: links.min(left - http), http })
     }
 }
 
 /// Slots for HTTP connections that have not been upgraded.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
-    room: Arc<Semaphore>,
+    free: Arc<Semaphore>,
     /// Notified when a new connection waits for a slot. Wakes the longest waiter among the connections that have
     /// had time to send a request.
     crowded: Notify,
@@ -64,18 +64,18 @@ pub(crate) struct Slot {
 }
 
 impl ConnectionSlots {
-    pub(crate) fn new(most: usize) -> Arc<Self> {
-        Arc::new(Self { room: Arc::new(Semaphore::new(most)), crowded: Notify::new() })
+    pub(crate) fn new(max: usize) -> Arc<Self> {
+        Arc::new(Self { free: Arc::new(Semaphore::new(max)), crowded: Notify::new() })
     }
 
     /// Waits for a free slot, evicting an idle connection if necessary.
-    pub(crate) async fn enter(self: &Arc<Self>) -> Slot {
-        let mut permit = Arc::clone(&self.room).try_acquire_owned().ok();
+    pub(crate) async fn acquire(self: &Arc<Self>) -> Slot {
+        let mut permit = Arc::clone(&self.free).try_acquire_owned().ok();
         while permit.is_none() {
             self.crowded.notify_one();
-            let room = Arc::clone(&self.room).acquire_owned();
+            let free = Arc::clone(&self.free).acquire_owned();
             // The notified connection may be busy with a request. After the timeout, notify the next one.
-            permit = timeout(ANSWER, room).await.ok().and_then(Result::ok);
+            permit = timeout(EVICTION_TIMEOUT, free).await.ok().and_then(Result::ok);
         }
         // Clear a notification that no connection has consumed, because a slot was found.
         let _ = self.crowded.notified().now_or_never();
@@ -85,8 +85,8 @@ impl ConnectionSlots {
 
 impl Slot {
     /// Completes when another connection needs this slot and this one has had time to send a request.
-    pub(crate) async fn is_wanted(&self) {
-        sleep(TIME_TO_ASK).await;
+    pub(crate) async fn evicted(&self) {
+        sleep(EVICTION_GRACE).await;
         self.slots.crowded.notified().await;
     }
 }
@@ -97,11 +97,11 @@ const OWN_FILES: usize = 96;
 /// File descriptors used by one thread's runtime.
 const THREAD_FILES: usize = 4;
 /// Maximum number of HTTP connections that have not been upgraded. Each can take several kilobytes.
-pub(crate) const OTHERS: usize = 4096;
+pub(crate) const MAX_HTTP_CONNECTIONS: usize = 4096;
 /// How long a new connection is protected from eviction, so that it can send a request.
-const TIME_TO_ASK: Duration = Duration::from_secs(1);
+const EVICTION_GRACE: Duration = Duration::from_secs(1);
 /// How long to wait for an evicted connection to close before evicting another. A typical response time.
-const ANSWER: Duration = Duration::from_millis(100);
+const EVICTION_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
@@ -109,9 +109,8 @@ mod tests {
 
     #[test]
     fn the_client_limit_leaves_files_for_other_uses() {
-        let within = |files| {
-            ConnectionLimits::within(files, 2, 100_000).map(|most| (most.links, most.others))
-        };
+        let within =
+            |files| ConnectionLimits::within(files, 2, 100_000).map(|max| (max.links, max.http));
         assert_eq!(within(1 << 20), Some((100_000, 4096)));
         assert_eq!(within(20_000), Some((17_409, 2_487)));
         assert_eq!(within(1024), Some((805, 115)));
@@ -121,15 +120,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_oldest_idle_connection_is_evicted_for_a_new_one() {
         let slots = ConnectionSlots::new(2);
-        let stay = |slot: Slot| tokio::spawn(async move { slot.is_wanted().await });
-        let (first, second) = (stay(slots.enter().await), stay(slots.enter().await));
-        sleep(TIME_TO_ASK * 2).await;
+        let stay = |slot: Slot| tokio::spawn(async move { slot.evicted().await });
+        let (first, second) = (stay(slots.acquire().await), stay(slots.acquire().await));
+        sleep(EVICTION_GRACE * 2).await;
         assert!(!first.is_finished(), "nobody needs room yet");
-        let third = slots.enter().await;
+        let third = slots.acquire().await;
         assert!(first.is_finished() && !second.is_finished());
         drop(third);
-        let _fourth = slots.enter().await;
-        sleep(TIME_TO_ASK).await;
+        let _fourth = slots.acquire().await;
+        sleep(EVICTION_GRACE).await;
         assert!(!second.is_finished(), "there was room");
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use rollcall_shared::id::{ClientId, Subject};
 use rollcall_shared::time::Instant;
 
-use super::account::{Account, Rate, counted};
+use super::account::{Account, Rate, charged_address};
 use super::table::{CAPACITY, Entry as _, Table};
 use super::writes::{Cost, Exceeded, Payer, WriteLimits};
 use crate::config::Tuning;
@@ -79,7 +79,7 @@ struct Used {
 
 /// Counts one connection against its address's limit until dropped.
 #[derive(Debug)]
-pub(crate) struct Visit {
+pub(crate) struct ConnectionPermit {
     quotas: Arc<Quotas>,
     from: IpAddr,
 }
@@ -98,19 +98,19 @@ impl Quotas {
         Arc::new(Self {
             // One address may use at most half of all connections.
             connections: tuning.address_connections.min(tuning.max_connections.div_ceil(2)),
-            new: Rate::new(tuning.address_connects_s, CONNECTS_AT_ONCE),
-            refused_tokens: Rate::new(tuning.refused_tokens_s, REFUSED_TOKENS_AT_ONCE),
-            requests: Rate::new(tuning.address_requests_s, REQUESTS_AT_ONCE),
+            new: Rate::new(tuning.address_connects_s, CONNECT_BURST),
+            refused_tokens: Rate::new(tuning.refused_tokens_s, REFUSED_TOKEN_BURST),
+            requests: Rate::new(tuning.address_requests_s, REQUEST_BURST),
             registrations: Rate::new(
                 (tuning.max_registrations as u64 / SCARCE_FOR_S).max(1),
-                REGISTRATIONS_AT_ONCE,
+                REGISTRATION_BURST,
             ),
-            messages: Accounts::new(tuning.session_messages_s, MESSAGES_AT_ONCE),
-            transient: Accounts::new(tuning.session_transient_s, MESSAGES_AT_ONCE),
+            messages: Accounts::new(tuning.session_messages_s, MESSAGE_BURST),
+            transient: Accounts::new(tuning.session_transient_s, MESSAGE_BURST),
             writes: Mutex::new(WriteLimits::new(tuning)),
-            published_by_subject: Accounts::new(tuning.publish_messages_s, MESSAGES_AT_ONCE),
-            published_by_address: Accounts::new(tuning.publish_messages_s, MESSAGES_AT_ONCE),
-            failed_publishes: Accounts::new(tuning.address_requests_s, REQUESTS_AT_ONCE),
+            published_by_subject: Accounts::new(tuning.publish_messages_s, MESSAGE_BURST),
+            published_by_address: Accounts::new(tuning.publish_messages_s, MESSAGE_BURST),
+            failed_publishes: Accounts::new(tuning.address_requests_s, REQUEST_BURST),
             buffer_bytes: tuning.buffer_bytes,
             bytes: AtomicUsize::new(0),
             used: Mutex::default(),
@@ -122,17 +122,20 @@ impl Quotas {
     ///
     /// # Errors
     /// The address has too many connections or connects too often.
-    pub(crate) fn visit(self: &Arc<Self>, from: IpAddr) -> Result<Option<Visit>, ()> {
-        let Some(from) = counted(from) else { return Ok(None) };
+    pub(crate) fn admit_connection(
+        self: &Arc<Self>,
+        from: IpAddr,
+    ) -> Result<Option<ConnectionPermit>, ()> {
+        let Some(from) = charged_address(from) else { return Ok(None) };
         let now = clock::now();
         let mut all = self.used();
         let used = used_by(&mut all, from, now);
-        let has_room = used.connections < self.connections;
-        if !has_room || used.new.take(self.new, 1, now).is_err() {
+        let has_capacity = used.connections < self.connections;
+        if !has_capacity || used.new.take(self.new, 1, now).is_err() {
             return Err(());
         }
         used.connections += 1;
-        Ok(Some(Visit { quotas: Arc::clone(self), from }))
+        Ok(Some(ConnectionPermit { quotas: Arc::clone(self), from }))
     }
 
     /// The bytes buffered by all connections, and the limit.
@@ -142,7 +145,7 @@ impl Quotas {
 
     /// Whether a connection whose subscriptions take `held` bytes may add `bytes`, in total and for this
     /// address and subject. An eighth of each budget is reserved for requests and responses.
-    pub(crate) fn has_room(
+    pub(crate) fn has_capacity(
         &self,
         from: IpAddr,
         subject: Option<&Subject>,
@@ -152,20 +155,21 @@ impl Quotas {
         if held + bytes < STEP {
             return true;
         }
-        let most = self.buffer_bytes / 8 * 7;
-        let of_address = counted(from).map(|ip| self.used().get(&ip).map_or(0, |used| used.bytes));
+        let max = self.buffer_bytes / 8 * 7;
+        let of_address =
+            charged_address(from).map(|ip| self.used().get(&ip).map_or(0, |used| used.bytes));
         let of_subject = subject.map(|it| self.bytes_of_subjects().get(it).copied().unwrap_or(0));
-        (held + bytes < SMALL_BYTES || self.bytes.load(Ordering::Relaxed) + bytes <= most)
-            && of_address.max(of_subject).is_none_or(|used| used + bytes <= most / 4)
+        (held + bytes < SMALL_BYTES || self.bytes.load(Ordering::Relaxed) + bytes <= max)
+            && of_address.max(of_subject).is_none_or(|used| used + bytes <= max / 4)
     }
 
     /// Creates an empty memory share for a connection from this address.
     pub(crate) fn share(self: &Arc<Self>, from: IpAddr) -> Share {
-        Share { quotas: Arc::clone(self), from: counted(from), subject: None, bytes: 0 }
+        Share { quotas: Arc::clone(self), from: charged_address(from), subject: None, bytes: 0 }
     }
 
     /// Charges a session for a message, or returns how long to wait.
-    pub(crate) fn say(
+    pub(crate) fn charge_message(
         &self,
         subject: Option<&Subject>,
         client: ClientId,
@@ -187,7 +191,7 @@ impl Quotas {
         from: IpAddr,
         count: u64,
     ) -> Result<(), Duration> {
-        match (subject, counted(from)) {
+        match (subject, charged_address(from)) {
             (Some(subject), _) => self.published_by_subject.take(subject.clone(), count),
             (None, Some(from)) => self.published_by_address.take(from, count),
             (None, None) => Ok(()),
@@ -196,42 +200,42 @@ impl Quotas {
 
     /// Refuses an address that has sent too many invalid HTTP publish requests.
     pub(crate) fn may_try_publish(&self, from: IpAddr) -> Result<(), Duration> {
-        let Some(from) = counted(from) else { return Ok(()) };
+        let Some(from) = charged_address(from) else { return Ok(()) };
         let mut account = self.failed_publishes.lock().get(&from);
         account.take(self.requests, 1, clock::now())
     }
 
     pub(crate) fn publish_failed(&self, from: IpAddr) {
-        if let Some(from) = counted(from) {
+        if let Some(from) = charged_address(from) {
             let _ = self.failed_publishes.take(from, 1);
         }
     }
 
     /// Charges an HTTP request to its address, or returns how long to wait.
-    pub(crate) fn ask(&self, from: IpAddr) -> Result<(), Duration> {
-        let Some(from) = counted(from) else { return Ok(()) };
+    pub(crate) fn charge_request(&self, from: IpAddr) -> Result<(), Duration> {
+        let Some(from) = charged_address(from) else { return Ok(()) };
         let now = clock::now();
         used_by(&mut self.used(), from, now).requests.take(self.requests, 1, now)
     }
 
     /// Charges a health check to its address, or returns how long to wait. Health checks have their own account, so
     /// that other requests from the same address cannot make a liveness probe fail and get the server killed.
-    pub(crate) fn ask_health(&self, from: IpAddr) -> Result<(), Duration> {
-        let Some(from) = counted(from) else { return Ok(()) };
+    pub(crate) fn charge_health_check(&self, from: IpAddr) -> Result<(), Duration> {
+        let Some(from) = charged_address(from) else { return Ok(()) };
         let now = clock::now();
         used_by(&mut self.used(), from, now).health.take(self.requests, 1, now)
     }
 
     /// Charges a registration to its address while the directory is nearly full, or returns how long to wait.
     pub(crate) fn register(&self, from: IpAddr) -> Result<(), Duration> {
-        let Some(from) = counted(from) else { return Ok(()) };
+        let Some(from) = charged_address(from) else { return Ok(()) };
         let now = clock::now();
         used_by(&mut self.used(), from, now).registrations.take(self.registrations, 1, now)
     }
 
     /// Checks that the address has not failed authentication too often, or returns how long to wait.
-    pub(crate) fn may_show_token(&self, from: IpAddr) -> Result<(), Duration> {
-        let Some(from) = counted(from) else { return Ok(()) };
+    pub(crate) fn may_authenticate(&self, from: IpAddr) -> Result<(), Duration> {
+        let Some(from) = charged_address(from) else { return Ok(()) };
         let used = self.used().get(&from).copied().unwrap_or_default();
         let mut account = used.refused_tokens;
         account.take(self.refused_tokens, 1, clock::now())
@@ -239,7 +243,7 @@ impl Quotas {
 
     /// Charges a failed authentication to its address.
     pub(crate) fn refused_token(&self, from: IpAddr) {
-        if let Some(from) = counted(from) {
+        if let Some(from) = charged_address(from) {
             let now = clock::now();
             // The limit is enforced before the next token is checked, so the result is not needed here.
             let _ = used_by(&mut self.used(), from, now).refused_tokens.take(
@@ -261,7 +265,7 @@ impl Quotas {
 
 impl Used {
     /// Whether the address has no connections, memory or rate limit debt, so that its entry can be removed.
-    fn is_over(&self, now: Instant) -> bool {
+    fn is_idle(&self, now: Instant) -> bool {
         let is_gone = self.connections == 0 && self.bytes == 0;
         let accounts =
             [self.new, self.refused_tokens, self.requests, self.health, self.registrations];
@@ -271,7 +275,7 @@ impl Used {
 
 impl Share {
     /// Also charges this connection's memory to `subject` from here on.
-    pub(crate) fn belongs_to(&mut self, subject: &Subject) {
+    pub(crate) fn set_subject(&mut self, subject: &Subject) {
         if self.subject.as_ref() != Some(subject) {
             let bytes = self.bytes;
             self.set(0);
@@ -307,9 +311,9 @@ impl Share {
             };
             bytes
         });
-        let most = self.quotas.buffer_bytes;
-        let fits_total = bytes < SMALL_BYTES || change(all) <= most;
-        now < before || fits_total && of_address.max(of_subject) <= most / 4
+        let max = self.quotas.buffer_bytes;
+        let fits_total = bytes < SMALL_BYTES || change(all) <= max;
+        now < before || fits_total && of_address.max(of_subject) <= max / 4
     }
 }
 
@@ -319,13 +323,13 @@ impl Drop for Share {
     }
 }
 
-impl Drop for Visit {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let now = clock::now();
         let mut all = self.quotas.used();
         if let Some(used) = all.get_mut(&self.from) {
             used.connections -= 1;
-            if used.is_over(now) {
+            if used.is_idle(now) {
                 all.remove(&self.from);
             }
         }
@@ -335,14 +339,14 @@ impl Drop for Visit {
 /// The usage entry of an address. Adding one may evict idle entries, because a proxy can name any number of
 /// addresses.
 fn used_by(all: &mut HashMap<IpAddr, Used>, from: IpAddr, now: Instant) -> &mut Used {
-    if all.len() > MOST_ADDRESSES && !all.contains_key(&from) {
-        all.retain(|_, used| !used.is_over(now));
+    if all.len() > MAX_ADDRESSES && !all.contains_key(&from) {
+        all.retain(|_, used| !used.is_idle(now));
     }
     all.entry(from).or_default()
 }
 
 /// The burst of the message rate limits, in seconds of their rate.
-const MESSAGES_AT_ONCE: Duration = Duration::from_secs(4);
+const MESSAGE_BURST: Duration = Duration::from_secs(4);
 /// Memory is counted in multiples of this many bytes. Smaller amounts are not counted.
 const STEP: usize = 4 * 1024;
 /// Below this size, only the budgets of a connection's own address and subject apply. Other clients that
@@ -350,18 +354,18 @@ const STEP: usize = 4 * 1024;
 const SMALL_BYTES: usize = 32 * 1024;
 /// The burst of new connections per address, in seconds of the rate. All clients behind one address reconnect at
 /// once when a server fails.
-const CONNECTS_AT_ONCE: Duration = Duration::from_secs(10);
+const CONNECT_BURST: Duration = Duration::from_secs(10);
 /// The burst of requests per connection or per HTTP client address, in seconds of the rate.
-pub(crate) const REQUESTS_AT_ONCE: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_BURST: Duration = Duration::from_secs(5);
 /// Sets the per-address registration rate for a nearly full directory: filling the whole directory at that rate
 /// takes this many seconds, about three days.
 const SCARCE_FOR_S: u64 = 250_000;
 /// The burst of registrations per address in a nearly full directory, in seconds of the rate.
-const REGISTRATIONS_AT_ONCE: Duration = Duration::from_secs(30);
+const REGISTRATION_BURST: Duration = Duration::from_secs(30);
 /// The burst of failed authentications per address, in seconds of the rate. Each costs a signature check.
-const REFUSED_TOKENS_AT_ONCE: Duration = Duration::from_secs(30);
+const REFUSED_TOKEN_BURST: Duration = Duration::from_secs(30);
 /// Above this many addresses, idle ones are evicted.
-const MOST_ADDRESSES: usize = 100_000;
+const MAX_ADDRESSES: usize = 100_000;
 
 #[cfg(test)]
 mod tests {
@@ -376,40 +380,43 @@ mod tests {
     #[test]
     fn one_address_gets_at_most_half_of_the_connections() {
         let quotas = quotas(|tuning| tuning.max_connections = 4);
-        let [one, other, here] =
+        let [one, other, loopback] =
             ["192.0.2.1", "192.0.2.2", "127.0.0.1"].map(|ip| ip.parse().unwrap());
-        let visits: Vec<_> = (0..2).map(|_| quotas.visit(one).unwrap()).collect();
-        assert!(quotas.visit(one).is_err());
-        assert!(quotas.visit(other).is_ok() && quotas.visit(here).unwrap().is_none());
-        drop(visits);
-        assert!(quotas.visit(one).is_ok());
+        let permits: Vec<_> = (0..2).map(|_| quotas.admit_connection(one).unwrap()).collect();
+        assert!(quotas.admit_connection(one).is_err());
+        assert!(
+            quotas.admit_connection(other).is_ok()
+                && quotas.admit_connection(loopback).unwrap().is_none()
+        );
+        drop(permits);
+        assert!(quotas.admit_connection(one).is_ok());
     }
 
     #[test]
     fn new_connections_are_rate_limited_per_address() {
         let quotas = quotas(|tuning| tuning.address_connects_s = 1);
-        let visit = |ip: &str| quotas.visit(ip.parse().unwrap());
-        assert!((0..10).all(|_| visit("192.0.2.1").is_ok()));
-        assert!(visit("192.0.2.1").is_err() && visit("192.0.2.2").is_ok());
+        let connect = |ip: &str| quotas.admit_connection(ip.parse().unwrap());
+        assert!((0..10).all(|_| connect("192.0.2.1").is_ok()));
+        assert!(connect("192.0.2.1").is_err() && connect("192.0.2.2").is_ok());
     }
 
     #[test]
     fn an_ipv6_network_shares_one_quota() {
         let quotas = quotas(|tuning| tuning.address_connections = 1);
-        let visit = |ip: &str| quotas.visit(ip.parse().unwrap());
-        let first = visit("2001:db8:1:1::1").unwrap();
-        assert!(first.is_some() && visit("2001:db8:1:1:ffff::2").is_err());
-        assert!(visit("2001:db8:1:2::1").is_ok() && visit("::ffff:192.0.2.1").is_ok());
+        let connect = |ip: &str| quotas.admit_connection(ip.parse().unwrap());
+        let first = connect("2001:db8:1:1::1").unwrap();
+        assert!(first.is_some() && connect("2001:db8:1:1:ffff::2").is_err());
+        assert!(connect("2001:db8:1:2::1").is_ok() && connect("::ffff:192.0.2.1").is_ok());
     }
 
     #[test]
     fn closed_connections_do_not_grow_the_address_table() {
         let quotas = quotas(|tuning| tuning.address_connects_s = 1_000_000);
         for n in 0..100 {
-            drop(quotas.visit(IpAddr::from([192, 0, 2, n])).unwrap());
+            drop(quotas.admit_connection(IpAddr::from([192, 0, 2, n])).unwrap());
         }
         std::thread::sleep(Duration::from_millis(1));
-        drop(quotas.visit(IpAddr::from([192, 0, 2, 0])).unwrap());
+        drop(quotas.admit_connection(IpAddr::from([192, 0, 2, 0])).unwrap());
         assert!(quotas.used().len() <= 100);
     }
 
@@ -417,32 +424,32 @@ mod tests {
     fn failed_authentications_are_limited_per_address() {
         let quotas = quotas(|tuning| tuning.refused_tokens_s = 2);
         let [one, other] = ["192.0.2.1", "192.0.2.2"].map(|ip| ip.parse().unwrap());
-        for _ in 0..2 * REFUSED_TOKENS_AT_ONCE.as_secs() {
-            assert_eq!(quotas.may_show_token(one), Ok(()));
+        for _ in 0..2 * REFUSED_TOKEN_BURST.as_secs() {
+            assert_eq!(quotas.may_authenticate(one), Ok(()));
             quotas.refused_token(one);
         }
-        assert!(quotas.may_show_token(one).is_err());
-        assert_eq!(quotas.may_show_token(other), Ok(()));
+        assert!(quotas.may_authenticate(one).is_err());
+        assert_eq!(quotas.may_authenticate(other), Ok(()));
     }
 
     #[test]
     fn buffer_memory_is_limited_in_total_per_address_and_per_subject() {
         let quotas = quotas(|tuning| tuning.buffer_bytes = 8 * SMALL_BYTES);
         let share = |ip: &str| quotas.share(ip.parse().unwrap());
-        let [mut one, mut same, mut here] = ["192.0.2.1", "192.0.2.1", "::1"].map(share);
+        let [mut one, mut same, mut loopback] = ["192.0.2.1", "192.0.2.1", "::1"].map(share);
         assert!(one.set(SMALL_BYTES) && same.set(SMALL_BYTES) && !same.set(2 * SMALL_BYTES));
         assert!(
-            here.set(5 * SMALL_BYTES) && !here.set(6 * SMALL_BYTES),
+            loopback.set(5 * SMALL_BYTES) && !loopback.set(6 * SMALL_BYTES),
             "this machine has no share of its own"
         );
-        assert!(here.set(5 * SMALL_BYTES), "less is never too much");
+        assert!(loopback.set(5 * SMALL_BYTES), "less is never too much");
         drop(same);
         assert!(one.set(2 * SMALL_BYTES) && share("192.0.2.1").set(STEP - 1));
-        drop((one, here));
+        drop((one, loopback));
         let [mut one, mut other] = ["192.0.2.1", "192.0.2.2"].map(share);
         for link in [&mut one, &mut other] {
             link.set(SMALL_BYTES);
-            link.belongs_to(&"ann".parse().unwrap());
+            link.set_subject(&"ann".parse().unwrap());
         }
         assert!(!other.set(2 * SMALL_BYTES), "a subject has one share, wherever he is");
         assert!(share("192.0.2.3").set(2 * SMALL_BYTES));
@@ -454,12 +461,14 @@ mod tests {
     #[test]
     fn small_buffers_count_for_their_address_but_survive_a_full_server() {
         let quotas = quotas(|tuning| tuning.buffer_bytes = 16 * STEP);
-        let [here, one] = ["::1", "192.0.2.1"].map(|ip| ip.parse().unwrap());
-        let mut shares = [here, one, one, one].map(|ip| quotas.share(ip));
+        let [loopback, one] = ["::1", "192.0.2.1"].map(|ip| ip.parse().unwrap());
+        let mut shares = [loopback, one, one, one].map(|ip| quotas.share(ip));
         assert!(shares[0].set(16 * STEP));
-        assert!(quotas.has_room(one, None, 0, 2 * STEP));
+        assert!(quotas.has_capacity(one, None, 0, 2 * STEP));
         assert!(shares[1].set(STEP + 1) && shares[2].set(STEP + 1));
-        assert!(!quotas.has_room(one, None, 0, STEP) && quotas.has_room(one, None, 0, STEP - 1));
+        assert!(
+            !quotas.has_capacity(one, None, 0, STEP) && quotas.has_capacity(one, None, 0, STEP - 1)
+        );
         assert!(!shares[3].set(STEP));
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rollcall_shared::id::{Subject, Username};
 use rollcall_shared::time::Instant;
 
-use super::account::{Account, Rate, counted};
+use super::account::{Account, Rate, charged_address};
 use super::table::{CAPACITY, Entry, Table};
 use crate::config::Tuning;
 
@@ -135,7 +135,7 @@ impl Payer {
         from: IpAddr,
         name: Option<&Username>,
     ) -> Option<Self> {
-        let address = counted(from);
+        let address = charged_address(from);
         let group = subject.cloned().map(Group::Subject).or_else(|| address.map(Group::Address))?;
         let user = name.map(|name| Key::Member(group.clone(), name.clone()));
         Some(Self { user, shared: address.map(|_| Key::Group(group)) })

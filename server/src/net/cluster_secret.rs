@@ -44,7 +44,7 @@ impl fmt::Display for SecretError {
         let file = file.as_ref().map_or_else(String::new, |file| format!("{}: ", file.display()));
         write!(
             f,
-            "cluster_secret {file}{why}. The file must contain a secret of at least {LEAST} characters (create one with \
+            "cluster_secret {file}{why}. The file must contain a secret of at least {MIN_SECRET_LEN} characters (create one with \
              `openssl rand -hex 32`), and may contain a second one during rotation"
         )
     }
@@ -56,7 +56,7 @@ impl ClusterSecret {
     /// Reads the cluster secret file, if one is configured.
     pub(crate) fn load(file: Option<&Path>) -> Result<Option<Self>, SecretError> {
         let Some(file) = file else { return Ok(None) };
-        let fault = |why: String| SecretError(Some(file.to_owned()), why);
+        let invalid = |why: String| SecretError(Some(file.to_owned()), why);
         let bytes =
             rollcall_config_files::read_bytes(file).map_err(|error| match error.kind() {
                 // Omit the path from the error, because the operator may have passed the secret itself.
@@ -64,11 +64,11 @@ impl ClusterSecret {
                     None,
                     "file not found; give the path of a file, not the secret itself".into(),
                 ),
-                _ => fault(error.to_string()),
+                _ => invalid(error.to_string()),
             })?;
         let text =
-            rollcall_config_files::decode(&bytes).map_err(|error| fault(error.to_string()))?;
-        let mut lines = secrets(&text).map_err(fault)?;
+            rollcall_config_files::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+        let mut lines = secrets(&text).map_err(invalid)?;
         if lines[0].starts_with('#') && text.trim().starts_with(lines[0]) {
             tracing::warn!(
                 file = %file.display(),
@@ -77,7 +77,7 @@ impl ClusterSecret {
         }
         lines.extend(verbatim(&bytes, &lines));
         let keys = lines.iter().map(|line| hmac::Key::new(hmac::HMAC_SHA256, line.as_bytes()));
-        let (server, client) = tls().map_err(|error| fault(error.to_string()))?;
+        let (server, client) = tls().map_err(|error| invalid(error.to_string()))?;
         Ok(Some(Self {
             keys: keys.collect(),
             server: Arc::new(server),
@@ -86,23 +86,25 @@ impl ClusterSecret {
     }
 
     /// Accepts a peer's TLS connection. The peer must prove the secret first.
-    pub(crate) async fn accept(&self, begun: StartHandshake<Socket>) -> io::Result<Stream> {
-        let mut stream = begun.into_stream(Arc::clone(&self.server)).await?;
-        let mut own = [0; BYTES];
+    pub(crate) async fn accept(&self, handshake: StartHandshake<Socket>) -> io::Result<Stream> {
+        let mut stream = handshake.into_stream(Arc::clone(&self.server)).await?;
+        let mut exported = [0; BYTES];
         stream
             .get_ref()
             .1
-            .export_keying_material(&mut own, LABEL, None)
+            .export_keying_material(&mut exported, LABEL, None)
             .map_err(io::Error::other)?;
-        let mut shown = [[0; BYTES]; MOST];
-        for code in &mut shown {
-            stream.read_exact(code).await?;
+        let mut received = [[0; BYTES]; MAX_SECRETS];
+        for proof in &mut received {
+            stream.read_exact(proof).await?;
         }
         let proves = |key: &&hmac::Key| {
-            shown.iter().any(|code| hmac::verify(key, &told(&own, DIALS), code).is_ok())
+            received
+                .iter()
+                .any(|proof| hmac::verify(key, &proof_input(&exported, DIALER), proof).is_ok())
         };
-        let key = self.keys.iter().find(proves).ok_or_else(unproved)?;
-        stream.write_all(hmac::sign(key, &told(&own, ANSWERS)).as_ref()).await?;
+        let key = self.keys.iter().find(proves).ok_or_else(secret_mismatch)?;
+        stream.write_all(hmac::sign(key, &proof_input(&exported, ACCEPTOR)).as_ref()).await?;
         stream.flush().await?;
         stream.get_mut().0.trust();
         Ok(Stream::Tls(Box::new(stream.into())))
@@ -112,23 +114,23 @@ impl ClusterSecret {
     pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<Stream> {
         let name = ServerName::try_from("rollcall").map_err(io::Error::other)?;
         let mut stream = self.connector.connect(name, Socket::new(stream)).await?;
-        let mut own = [0; BYTES];
+        let mut exported = [0; BYTES];
         stream
             .get_ref()
             .1
-            .export_keying_material(&mut own, LABEL, None)
+            .export_keying_material(&mut exported, LABEL, None)
             .map_err(io::Error::other)?;
-        for key in self.keys.iter().cycle().take(MOST) {
-            stream.write_all(hmac::sign(key, &told(&own, DIALS)).as_ref()).await?;
+        for key in self.keys.iter().cycle().take(MAX_SECRETS) {
+            stream.write_all(hmac::sign(key, &proof_input(&exported, DIALER)).as_ref()).await?;
         }
         stream.flush().await?;
-        let mut shown = [0; BYTES];
-        stream.read_exact(&mut shown).await.map_err(|_| unproved())?;
-        let proves = |key| hmac::verify(key, &told(&own, ANSWERS), &shown).is_ok();
+        let mut received = [0; BYTES];
+        stream.read_exact(&mut received).await.map_err(|_| secret_mismatch())?;
+        let proves = |key| hmac::verify(key, &proof_input(&exported, ACCEPTOR), &received).is_ok();
         if self.keys.iter().any(proves) {
             Ok(Stream::Tls(Box::new(stream.into())))
         } else {
-            Err(unproved())
+            Err(secret_mismatch())
         }
     }
 }
@@ -139,11 +141,13 @@ fn secrets(text: &str) -> Result<Vec<&str>, String> {
     if lines.is_empty() {
         return Err("no secret found (lines that start with # are comments)".to_owned());
     }
-    if lines.len() > MOST {
+    if lines.len() > MAX_SECRETS {
         return Err(format!("found {} secrets (comments must start with #)", lines.len()));
     }
     let secrets = lines.into_iter().map(|(number, line)| match secret_in(line) {
-        secret if secret.len() < LEAST => Err(format!("the secret on line {number} is too short")),
+        secret if secret.len() < MIN_SECRET_LEN => {
+            Err(format!("the secret on line {number} is too short"))
+        }
         secret => Ok(secret),
     });
     secrets.collect()
@@ -154,7 +158,11 @@ fn secret_in(line: &str) -> &str {
     let line = line.trim();
     let line = line.strip_prefix('\\').filter(|rest| rest.starts_with('#')).unwrap_or(line);
     match line.split_once(char::is_whitespace) {
-        Some((word, rest)) if word.len() >= LEAST && rest.trim_start().starts_with('#') => word,
+        Some((word, rest))
+            if word.len() >= MIN_SECRET_LEN && rest.trim_start().starts_with('#') =>
+        {
+            word
+        }
         _ => line,
     }
 }
@@ -170,31 +178,31 @@ fn verbatim<'a>(bytes: &'a [u8], secrets: &[&str]) -> Vec<&'a str> {
 
 /// The HMAC input: the exported keying material and the sender's role, so that a proof cannot be reflected to its
 /// sender.
-fn told(own: &[u8; BYTES], end: u8) -> [u8; BYTES + 1] {
-    let mut told = [end; BYTES + 1];
-    told[..BYTES].copy_from_slice(own);
-    told
+fn proof_input(exported: &[u8; BYTES], end: u8) -> [u8; BYTES + 1] {
+    let mut input = [end; BYTES + 1];
+    input[..BYTES].copy_from_slice(exported);
+    input
 }
 
-fn unproved() -> io::Error {
+fn secret_mismatch() -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, "the peer does not share the cluster secret")
 }
 
 /// TLS configurations that encrypt a peer connection without authenticating either side.
 fn tls() -> Result<(ServerConfig, ClientConfig), Box<dyn std::error::Error>> {
     let provider = Arc::new(provider::default_provider());
-    let made = rcgen::generate_simple_self_signed(["rollcall".to_owned()])?;
-    let key = PrivatePkcs8KeyDer::from(made.key_pair.serialize_der());
+    let generated = rcgen::generate_simple_self_signed(["rollcall".to_owned()])?;
+    let key = PrivatePkcs8KeyDer::from(generated.key_pair.serialize_der());
     let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key.into())?;
+        .with_single_cert(vec![generated.cert.der().clone()], key.into())?;
     server.send_tls13_tickets = 0;
     server.alpn_protocols = vec![PROTOCOL.to_vec()];
     let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody(provider)))
+        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
         .with_no_client_auth();
     client.alpn_protocols = vec![PROTOCOL.to_vec()];
     client.enable_sni = false;
@@ -204,9 +212,9 @@ fn tls() -> Result<(ServerConfig, ClientConfig), Box<dyn std::error::Error>> {
 
 /// Accepts any certificate, because the cluster secret authenticates the peer.
 #[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
+struct AnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -249,12 +257,12 @@ const LABEL: &[u8] = b"EXPORTER-rollcall-cluster-secret";
 /// The length of the exported keying material and of a proof.
 const BYTES: usize = 32;
 /// Role tags in the HMAC input: the dialling server and the accepting server.
-const DIALS: u8 = 1;
-const ANSWERS: u8 = 2;
+const DIALER: u8 = 1;
+const ACCEPTOR: u8 = 2;
 /// Maximum number of secrets in the file: two during rotation.
-const MOST: usize = 2;
+const MAX_SECRETS: usize = 2;
 /// Minimum length of a secret. The dialled side sees a proof, and could brute-force a short secret offline.
-const LEAST: usize = 32;
+const MIN_SECRET_LEN: usize = 32;
 
 #[cfg(test)]
 mod tests {

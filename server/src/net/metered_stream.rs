@@ -33,7 +33,7 @@ pub(crate) struct Metered {
     /// The number of write calls that sent those bytes.
     pub(crate) writes: u64,
     /// How much more input a client may send before its task yields to others. `None` means no limit.
-    pub(crate) turn: Option<usize>,
+    pub(crate) read_budget: Option<usize>,
 }
 
 impl Metered {
@@ -54,7 +54,7 @@ impl Metered {
             frames,
             sent: 0,
             writes: 0,
-            turn: None,
+            read_budget: None,
         }
     }
 
@@ -117,7 +117,7 @@ impl Metered {
 const FRAME_BYTES: usize = 64;
 
 /// The size of one read from the socket.
-const AT_ONCE: usize = 4 * 1024;
+const READ_BYTES: usize = 4 * 1024;
 
 impl AsyncRead for Metered {
     fn poll_read(
@@ -127,20 +127,20 @@ impl AsyncRead for Metered {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let this = &mut *self;
-        if this.turn == Some(0) {
+        if this.read_budget == Some(0) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         this.is_drained = true;
-        let limit = if this.turn.is_some() { this.frames.read_limit() } else { usize::MAX };
+        let limit = if this.read_budget.is_some() { this.frames.read_limit() } else { usize::MAX };
         let limit = limit.min(buffer.remaining());
-        if this.ahead.is_empty() && limit == buffer.remaining() && limit >= AT_ONCE {
+        if this.ahead.is_empty() && limit == buffer.remaining() && limit >= READ_BYTES {
             std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
         } else if this.ahead.is_empty() {
             // The caller's buffer is small because idle connections keep it. Read into a larger one on the stack
             // and save what does not fit.
-            let mut room = [MaybeUninit::uninit(); AT_ONCE];
-            let mut read = ReadBuf::uninit(&mut room);
+            let mut scratch = [MaybeUninit::uninit(); READ_BYTES];
+            let mut read = ReadBuf::uninit(&mut scratch);
             std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
             let fits = read.filled().len().min(limit);
             let (first, rest) = read.filled().split_at(fits);
@@ -159,9 +159,9 @@ impl AsyncRead for Metered {
         this.is_drained = false;
         let count = buffer.filled().len() - before;
         this.received += count as u64;
-        if let Some(turn) = &mut this.turn {
+        if let Some(budget) = &mut this.read_budget {
             let work = count + FRAME_BYTES * this.frames.handle_input(&buffer.filled()[before..]);
-            *turn = turn.saturating_sub(work);
+            *budget = budget.saturating_sub(work);
             this.work += work as u64;
         }
         Poll::Ready(Ok(()))

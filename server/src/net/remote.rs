@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hyper::header::HeaderName;
 
 use crate::limits::connections::Slot;
-use crate::limits::quotas::Visit;
+use crate::limits::quotas::ConnectionPermit;
 
 /// The addresses and properties of a request's connection.
 #[derive(Clone)]
@@ -19,7 +19,7 @@ pub(crate) struct Remote {
     /// Holds the connection's slot.
     pub(crate) _slot: Arc<Slot>,
     /// Counts the connection against its address's limit.
-    pub(crate) visit: Arc<Option<Visit>>,
+    pub(crate) permit: Arc<Option<ConnectionPermit>>,
 }
 
 /// The header in which proxies pass on the client's address.
@@ -33,5 +33,5 @@ pub(crate) enum Channel {
     /// TLS with this server's certificate.
     Tls,
     /// TLS with a peer that has proved the cluster secret.
-    Proved,
+    Peer,
 }

@@ -30,29 +30,29 @@ pub(crate) struct Socket {
 #[derive(Debug, Default)]
 enum Tcp {
     /// Registered with this thread's runtime.
-    Here(TcpStream),
+    Attached(TcpStream),
     /// Between two runtimes.
-    Moving(std::net::TcpStream),
+    Detached(std::net::TcpStream),
     #[default]
     Closed,
 }
 
 impl Stream {
-    /// Deregisters the socket from this thread's runtime. [`Stream::arrive`] registers it with the next one.
-    pub(crate) fn leave(mut self) -> io::Result<Self> {
+    /// Deregisters the socket from this thread's runtime. [`Stream::attach`] registers it with the next one.
+    pub(crate) fn detach(mut self) -> io::Result<Self> {
         let tcp = &mut self.socket().tcp;
-        if let Tcp::Here(stream) = std::mem::take(tcp) {
-            *tcp = Tcp::Moving(stream.into_std()?);
+        if let Tcp::Attached(stream) = std::mem::take(tcp) {
+            *tcp = Tcp::Detached(stream.into_std()?);
         }
         Ok(self)
     }
 
     /// Registers the socket with this thread's runtime, unless it is already registered.
-    pub(crate) fn arrive(mut self) -> io::Result<Self> {
+    pub(crate) fn attach(mut self) -> io::Result<Self> {
         let tcp = &mut self.socket().tcp;
         *tcp = match std::mem::take(tcp) {
-            Tcp::Moving(stream) => Tcp::Here(TcpStream::from_std(stream)?),
-            here => here,
+            Tcp::Detached(stream) => Tcp::Attached(TcpStream::from_std(stream)?),
+            attached => attached,
         };
         Ok(self)
     }
@@ -77,14 +77,14 @@ impl Stream {
     /// Bounds the bytes that wait in the kernel for a slow reader; `None` restores the system default.
     /// Bytes in flight do not count, so throughput to a fast reader is not capped.
     pub(crate) fn limit_unsent(&mut self, bytes: Option<u32>) {
-        if let Ok(stream) = self.socket().here() {
+        if let Ok(stream) = self.socket().attached() {
             crate::platform::limit_unsent(&stream, bytes);
         }
     }
 
     /// Whether the socket may have input. If not, the task is woken when it does.
     pub(crate) fn is_readable(&mut self, cx: &mut Context<'_>) -> bool {
-        !self.socket().here().is_ok_and(|stream| stream.poll_read_ready(cx).is_pending())
+        !self.socket().attached().is_ok_and(|stream| stream.poll_read_ready(cx).is_pending())
     }
 
     fn socket(&mut self) -> &mut Socket {
@@ -109,13 +109,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
 
 impl Socket {
     pub(crate) fn new(stream: TcpStream) -> Self {
-        Self { tcp: Tcp::Here(stream), ..Self::default() }
+        Self { tcp: Tcp::Attached(stream), ..Self::default() }
     }
 
     /// An accepted TLS connection, whose reads fail after `bytes` unless it is trusted by then.
     pub(crate) fn for_tls_handshake(stream: TcpStream, bytes: u32) -> Self {
         let records = Some(Records::default());
-        Self { tcp: Tcp::Here(stream), untrusted_bytes: Some(bytes), records }
+        Self { tcp: Tcp::Attached(stream), untrusted_bytes: Some(bytes), records }
     }
 
     /// Lifts the limit on input.
@@ -123,10 +123,10 @@ impl Socket {
         self.untrusted_bytes = None;
     }
 
-    fn here(&mut self) -> io::Result<Pin<&mut TcpStream>> {
+    fn attached(&mut self) -> io::Result<Pin<&mut TcpStream>> {
         match &mut self.tcp {
-            Tcp::Here(stream) => Ok(Pin::new(stream)),
-            Tcp::Moving(_) | Tcp::Closed => Err(io::ErrorKind::NotConnected.into()),
+            Tcp::Attached(stream) => Ok(Pin::new(stream)),
+            Tcp::Detached(_) | Tcp::Closed => Err(io::ErrorKind::NotConnected.into()),
         }
     }
 }
@@ -138,7 +138,7 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let polled = self.here()?.poll_read(cx, buffer)?;
+        let polled = self.attached()?.poll_read(cx, buffer)?;
         let input = &buffer.filled()[before..];
         if let Some(records) = &mut self.records {
             records.handle_read(input);
@@ -159,7 +159,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.here()?.poll_write(cx, bytes)
+        self.attached()?.poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -167,15 +167,15 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.here()?.poll_write_vectored(cx, parts)
+        self.attached()?.poll_write_vectored(cx, parts)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.here()?.poll_flush(cx)
+        self.attached()?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.here()?.poll_shutdown(cx)
+        self.attached()?.poll_shutdown(cx)
     }
 }
 
@@ -237,14 +237,14 @@ mod tests {
         let mut other = TcpStream::connect(address).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
         let mut socket = Socket::for_tls_handshake(stream, 4);
-        let mut heard = [0; 4];
+        let mut received = [0; 4];
         other.write_all(b"four").await.unwrap();
-        socket.read_exact(&mut heard).await.unwrap();
+        socket.read_exact(&mut received).await.unwrap();
         other.write_all(b"more").await.unwrap();
-        assert!(socket.read_exact(&mut heard).await.is_err());
+        assert!(socket.read_exact(&mut received).await.is_err());
         socket.trust();
         other.write_all(b"well").await.unwrap();
-        socket.read_exact(&mut heard).await.unwrap();
-        assert_eq!(&heard, b"well");
+        socket.read_exact(&mut received).await.unwrap();
+        assert_eq!(&received, b"well");
     }
 }

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{CertificateError, Error, RootCertStore, ServerConfig}
 #[derive(Debug)]
 pub struct TlsError {
     file: PathBuf,
-    fault: String,
+    detail: String,
 }
 
 impl fmt::Display for TlsError {
@@ -25,7 +25,7 @@ impl fmt::Display for TlsError {
             f,
             "{}: {}. Set tls_cert to the certificate chain and tls_key to its private key, both in PEM format",
             self.file.display(),
-            self.fault
+            self.detail
         )
     }
 }
@@ -37,9 +37,9 @@ pub(crate) struct Identity {
     pub(crate) config: Arc<ServerConfig>,
     /// Set if a certificate has expired or is not valid yet. The server uses it anyway, because refusing to start
     /// would also take it out of the cluster.
-    pub(crate) is_outdated: Option<TlsError>,
+    pub(crate) validity_error: Option<TlsError>,
     /// The earliest expiry in the chain, in Unix seconds, if the certificates can be parsed.
-    pub(crate) ends: Option<u64>,
+    pub(crate) expires_at: Option<u64>,
 }
 
 /// Reads a certificate chain and its private key.
@@ -47,42 +47,46 @@ pub(crate) struct Identity {
 /// # Errors
 /// Returns the errors of both files.
 pub(crate) fn load(cert: &Path, key: &Path) -> Result<Identity, Vec<TlsError>> {
-    let fault = |file: &Path, why: &dyn fmt::Display| TlsError {
+    let invalid = |file: &Path, why: &dyn fmt::Display| TlsError {
         file: file.to_owned(),
-        fault: why.to_string(),
+        detail: why.to_string(),
     };
-    let chain = pem::certificates(cert).map_err(|why| fault(cert, &why));
-    let private = pem::private_key(key).map_err(|why| fault(key, &why));
+    let chain = pem::certificates(cert).map_err(|why| invalid(cert, &why));
+    let private = pem::private_key(key).map_err(|why| invalid(key, &why));
     let (chain, private) = match (chain, private) {
         (Ok(chain), Ok(private)) => (chain, private),
         (chain, private) => return Err(chain.err().into_iter().chain(private.err()).collect()),
     };
     let provider = Arc::new(ring::default_provider());
-    let is_outdated = outdated(&chain, &provider, UnixTime::now()).map(|why| fault(cert, &why));
-    let ends = end(&chain, &provider);
-    let made = ServerConfig::builder_with_provider(provider)
+    let validity_error =
+        check_validity(&chain, &provider, UnixTime::now()).map(|why| invalid(cert, &why));
+    let expires_at = earliest_expiry(&chain, &provider);
+    let built = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, private));
-    let mut config = made.map_err(|why| match why {
+    let mut config = built.map_err(|why| match why {
         Error::InconsistentKeys(_) => {
-            vec![fault(key, &format!("the key does not match {}", cert.display()))]
+            vec![invalid(key, &format!("the key does not match {}", cert.display()))]
         }
         why if why.to_string().contains("UnsupportedCertVersion") => {
-            vec![fault(
+            vec![invalid(
                 cert,
                 &"X.509 version 1 is not supported; reissue the certificate with a subjectAltName",
             )]
         }
-        why => vec![fault(cert, &why)],
+        why => vec![invalid(cert, &why)],
     })?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Identity { config: Arc::new(config), is_outdated, ends })
+    Ok(Identity { config: Arc::new(config), validity_error, expires_at })
 }
 
 /// The earliest expiry in the chain. Verifying at a far future time yields an error that contains it.
-fn end(chain: &[CertificateDer<'static>], provider: &Arc<CryptoProvider>) -> Option<u64> {
+fn earliest_expiry(
+    chain: &[CertificateDer<'static>],
+    provider: &Arc<CryptoProvider>,
+) -> Option<u64> {
     let too_late = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-    let end = |one| match outdated(std::slice::from_ref(one), provider, too_late)? {
+    let end = |one| match check_validity(std::slice::from_ref(one), provider, too_late)? {
         CertificateError::ExpiredContext { not_after, .. } => Some(not_after.as_secs()),
         _ => None,
     };
@@ -91,7 +95,7 @@ fn end(chain: &[CertificateDer<'static>], provider: &Arc<CryptoProvider>) -> Opt
 
 /// An error if a certificate in the chain is outside its validity period at `now`. Other checks are left to
 /// clients.
-fn outdated(
+fn check_validity(
     chain: &[CertificateDer<'static>],
     provider: &Arc<CryptoProvider>,
     now: UnixTime,
@@ -100,10 +104,10 @@ fn outdated(
     chain.iter().find_map(|certificate| {
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone()).ok()?;
-        let judge =
+        let verifier =
             WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(provider)).build();
         // The verifier checks the validity period first, so the dummy name does not matter.
-        match judge.ok()?.verify_server_cert(certificate, &[], &name, &[], now) {
+        match verifier.ok()?.verify_server_cert(certificate, &[], &name, &[], now) {
             Err(Error::InvalidCertificate(
                 why @ (CertificateError::Expired
                 | CertificateError::ExpiredContext { .. }
@@ -122,18 +126,18 @@ mod tests {
     #[test]
     fn certificates_outside_their_validity_period_are_detected() {
         let provider = Arc::new(ring::default_provider());
-        let judge = |from: i32, to: i32| {
+        let verifier = |from: i32, to: i32| {
             let key = rcgen::KeyPair::generate().unwrap();
             let mut wanted = rcgen::CertificateParams::new(["rollcall.example".into()]).unwrap();
             wanted.not_before = rcgen::date_time_ymd(from, 1, 1);
             wanted.not_after = rcgen::date_time_ymd(to, 1, 1);
             let chain = [wanted.self_signed(&key).unwrap().der().clone()];
-            (outdated(&chain, &provider, UnixTime::now()), end(&chain, &provider))
+            (check_validity(&chain, &provider, UnixTime::now()), earliest_expiry(&chain, &provider))
         };
-        assert_eq!(judge(2000, 4000).0, None);
-        assert!(judge(2000, 2001).0.unwrap().to_string().contains("expired"));
-        assert!(judge(3000, 4000).0.unwrap().to_string().contains("not valid yet"));
+        assert_eq!(verifier(2000, 4000).0, None);
+        assert!(verifier(2000, 2001).0.unwrap().to_string().contains("expired"));
+        assert!(verifier(3000, 4000).0.unwrap().to_string().contains("not valid yet"));
         // 1 January 2001, 0:00 UTC.
-        assert_eq!(judge(2000, 2001).1, Some(978_307_200));
+        assert_eq!(verifier(2000, 2001).1, Some(978_307_200));
     }
 }

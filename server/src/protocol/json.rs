@@ -25,7 +25,7 @@ use crate::service::link::{Link, Parts, Sink, Ticket};
 use crate::service::output::{Notice, Response};
 use crate::service::shard::Shard;
 use crate::service::{authorize, limits};
-use parts::{Answer, Envelope};
+use parts::{Envelope, ListingResponse};
 
 pub(crate) struct Native {
     context: Arc<Context>,
@@ -49,7 +49,7 @@ impl Protocol for Native {
             return;
         }
         let (service, started) = (&shard.service, Instant::now());
-        link.state().spoke = true;
+        link.state().has_sent_message = true;
         let charge = || limits::charge(service, link, cost, started);
         let incoming = match Incoming::parse(text) {
             Ok(incoming) => incoming,
@@ -84,7 +84,7 @@ impl Protocol for Native {
     }
 
     fn handshake_pending(&self, shard: &Shard, link: &Link) -> Option<CloseCode> {
-        shard.sessions().must_speak(link)
+        shard.sessions().handshake_pending(link)
     }
 
     fn close_frame(&self, code: CloseCode) -> (u16, &'static str) {
@@ -114,7 +114,7 @@ impl Sink for Native {
             Ok(Response::Status(it)) => self.send(link, id, tag::STATUS, &*it),
             Ok(Response::Pong) => self.send(link, id, tag::PONG, &Empty {}),
             Ok(Response::Listing(listing)) => {
-                link.send_parts(Answer::new(listing, envelope(), self.part_bytes.get()));
+                link.send_parts(ListingResponse::new(listing, envelope(), self.part_bytes.get()));
             }
         }
     }

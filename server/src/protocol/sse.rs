@@ -5,14 +5,14 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
-use rollcall_replica::history::Kept as _;
+use rollcall_replica::history::HistoryItem as _;
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{RequestId, Revision, SubscriptionId};
 use rollcall_shared::json::{self, Json as _};
 use rollcall_shared::wire::{Error, tag};
 
 use super::json::events;
-use super::json::parts::{Answer, Envelope};
+use super::json::parts::{Envelope, ListingResponse};
 use crate::backend::Announcement;
 use crate::service::link::{Closing, Link, Sink};
 use crate::service::listing::Head;
@@ -39,7 +39,7 @@ impl Sink for Sse {
                     *recovered = self.has_cursor.then_some(false);
                 }
                 let event = self.event(listing.revision);
-                link.send_parts(Answer::new(listing, event, None));
+                link.send_parts(ListingResponse::new(listing, event, None));
             }
             Ok(Response::Resumed(payload)) => {
                 let (event, mut text) = (self.event(payload.revision), String::new());

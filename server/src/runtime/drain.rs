@@ -10,36 +10,36 @@ use rollcall_shared::time::Instant;
 /// The start time and duration of a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Drain {
-    begun: Instant,
-    over: Duration,
+    started: Instant,
+    duration: Duration,
 }
 
 impl Drain {
-    pub(crate) const fn new(now: Instant, over: Duration) -> Self {
-        Self { begun: now, over }
+    pub(crate) const fn new(now: Instant, duration: Duration) -> Self {
+        Self { started: now, duration }
     }
 
     /// The time until the drain ends.
     pub(crate) const fn left(self, now: Instant) -> Duration {
-        self.over.saturating_sub(now.since(self.begun))
+        self.duration.saturating_sub(now.since(self.started))
     }
 
     /// How many of the initial `links` connections may still be open at `now`.
-    pub(crate) fn may_stay(self, links: usize, now: Instant) -> usize {
-        let (left, over) = (self.left(now).as_micros(), self.over.as_micros().max(1));
-        usize::try_from((links as u128 * left).div_ceil(over)).unwrap_or(links)
+    pub(crate) fn allowed_open(self, links: usize, now: Instant) -> usize {
+        let (left, duration) = (self.left(now).as_micros(), self.duration.as_micros().max(1));
+        usize::try_from((links as u128 * left).div_ceil(duration)).unwrap_or(links)
     }
 
     /// The interval at which to close the next of `links` connections.
     pub(crate) fn pace(self, links: usize) -> Duration {
-        (self.over / u32::try_from(links).unwrap_or(u32::MAX).max(1)).max(SHORTEST_PACE)
+        (self.duration / u32::try_from(links).unwrap_or(u32::MAX).max(1)).max(SHORTEST_PACE)
     }
 
     /// How long a client that is disconnected now should wait before reconnecting to this server. If other servers
     /// exist, it is the drain's full duration, so clients return as evenly as they left and only after the drain.
     /// With a single server, clients return as soon as the drain ends.
-    pub(crate) const fn keeps_away(self, now: Instant, is_alone: bool) -> Duration {
-        if is_alone { self.left(now) } else { self.over }
+    pub(crate) const fn reconnect_delay(self, now: Instant, is_alone: bool) -> Duration {
+        if is_alone { self.left(now) } else { self.duration }
     }
 }
 
@@ -59,12 +59,12 @@ mod tests {
         let drain = Drain::new(at(1_000), Duration::from_secs(2));
         let stay = |links| {
             [1_000, 1_001, 1_500, 2_000, 2_999, 3_000, 9_000]
-                .map(|ms| drain.may_stay(links, at(ms)))
+                .map(|ms| drain.allowed_open(links, at(ms)))
         };
         assert_eq!(stay(300), [300, 300, 225, 150, 1, 0, 0]);
         assert_eq!(stay(1), [1, 1, 1, 1, 1, 0, 0]);
         assert_eq!(stay(0), [0; 7]);
-        assert_eq!(Drain::new(at(1), Duration::ZERO).may_stay(9, at(1)), 0);
+        assert_eq!(Drain::new(at(1), Duration::ZERO).allowed_open(9, at(1)), 0);
         assert_eq!(
             (drain.pace(20), drain.pace(100_000)),
             (Duration::from_millis(100), SHORTEST_PACE)
@@ -75,7 +75,7 @@ mod tests {
     fn no_client_reconnects_before_the_drain_ends() {
         let drain = Drain::new(at(0), Duration::from_secs(60));
         for ms in [0, 20_000, 60_000] {
-            let back = |is_alone| at(ms) + drain.keeps_away(at(ms), is_alone);
+            let back = |is_alone| at(ms) + drain.reconnect_delay(at(ms), is_alone);
             assert_eq!((back(false), back(true)), (at(ms + 60_000), at(60_000)));
         }
     }

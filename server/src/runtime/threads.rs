@@ -19,14 +19,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::timeout;
 
-use crate::backend::{self, Batch, Delivery, Ends, Follows, HAND_OVER, Over, Source, ToShard};
+use crate::backend::{
+    self, Batch, ChangeInterest, Channels, Delivery, HAND_OVER_TIMEOUT, Source, StopResult, ToShard,
+};
 use crate::limits::connections;
 use crate::net::PeerEndpoint;
 use crate::platform::set_thread_nice;
 use crate::service::Service;
 use crate::service::shard::Shard;
 use crate::transport::http::{self, Host};
-use crate::transport::placement::{FirstShard, Newcomer};
+use crate::transport::placement::{FirstShard, NewConnection};
 use crate::webhooks;
 
 /// The server's running threads, each as a channel that closes when the thread exits.
@@ -48,26 +50,35 @@ impl Threads {
     ) -> io::Result<Started> {
         let (to_backend, requests) = mpsc::channel(backend::BATCHES);
         // Each shard drops its sender once its clients have been notified of the shutdown.
-        let (told, clients) = mpsc::channel(1);
+        let (clients_open, clients) = mpsc::channel(1);
         let count = service.context.config.tuning.threads;
-        let (mut shards, mut newcomers, mut ways) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut shards, mut incoming, mut channels) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..count {
             let (deliveries, delivered) = mpsc::channel(backend::DELIVERIES);
-            let (to_arrive, arrived) = mpsc::channel(connections::OTHERS);
-            let (to_backend, stopped, told) = (to_backend.clone(), stopped.clone(), told.clone());
-            let follows = Follows::default();
-            shards.push(ToShard { deliveries, follows: follows.clone() });
-            newcomers.push(to_arrive);
+            let (to_arrive, arrived) = mpsc::channel(connections::MAX_HTTP_CONNECTIONS);
+            let (to_backend, stopped, clients_open) =
+                (to_backend.clone(), stopped.clone(), clients_open.clone());
+            let interest = ChangeInterest::default();
+            shards.push(ToShard { deliveries, interest: interest.clone() });
+            incoming.push(to_arrive);
             let peers = source.peer_endpoint();
-            ways.push(Ways { peers, to_backend, delivered, follows, arrived, stopped, told });
+            channels.push(ShardChannels {
+                peers,
+                to_backend,
+                delivered,
+                interest,
+                arrived,
+                stopped,
+                clients_open,
+            });
         }
-        drop((to_backend, told));
-        let first = (count > 1).then(|| FirstShard::new(newcomers.remove(0), count));
-        let mut shard_threads = ways.into_iter().enumerate().map(|(number, ways)| {
+        drop((to_backend, clients_open));
+        let first = (count > 1).then(|| FirstShard::new(incoming.remove(0), count));
+        let mut shard_threads = channels.into_iter().enumerate().map(|(number, channels)| {
             let (service, first) = (Arc::clone(service), first.clone());
-            (number, move || run_shard(service, number, first, ways))
+            (number, move || run_shard(service, number, first, channels))
         });
-        let (_, beside_the_node) = shard_threads.next().expect("there is a shard");
+        let (_, first_shard) = shard_threads.next().expect("there is a shard");
         for (number, run) in shard_threads {
             self.spawn(format!("shard-{number}"), run)?;
         }
@@ -80,8 +91,8 @@ impl Threads {
                 never = webhooks::run(webhooks, backend) => match never {},
             }
         })?;
-        let (over, is_over) = oneshot::channel();
-        let run = source.start(Ends { requests, shards, clients, over })?;
+        let (report_stop, stop_result) = oneshot::channel();
+        let run = source.start(Channels { requests, shards, clients, stopped: report_stop })?;
         self.spawn("node".into(), move || {
             set_thread_nice(NICE);
             let source = run();
@@ -89,12 +100,12 @@ impl Threads {
                 // The event loop sees all of this shard's clients as one task, which regularly yields to the node
                 // and the peers.
                 let clients =
-                    spawn_local(async move { LocalSet::new().run_until(beside_the_node()).await });
+                    spawn_local(async move { LocalSet::new().run_until(first_shard()).await });
                 source.await;
                 clients.await.expect("the first shard has not failed");
             }
         })?;
-        Ok(Started { newcomers, over: is_over })
+        Ok(Started { incoming, stop_result })
     }
 
     /// Creates and runs a future on a new thread. Tasks that it spawns stay on that thread.
@@ -127,7 +138,7 @@ impl Threads {
 /// Builds the event loop for the current thread.
 fn runtime() -> io::Result<LocalRuntime> {
     let mut builder = Builder::new_current_thread();
-    builder.enable_all().event_interval(TASKS_AT_ONCE);
+    builder.enable_all().event_interval(EVENT_INTERVAL);
     // Blocking helper threads must not inherit this thread's raised priority.
     builder.on_thread_start(|| set_thread_nice(0));
     builder.build_local(LocalOptions::default())
@@ -136,28 +147,33 @@ fn runtime() -> io::Result<LocalRuntime> {
 /// The channels to the started threads.
 pub(crate) struct Started {
     /// The shards that receive new connections, round robin.
-    pub(crate) newcomers: Vec<mpsc::Sender<Newcomer>>,
+    pub(crate) incoming: Vec<mpsc::Sender<NewConnection>>,
     /// Reports why the backend has stopped.
-    pub(crate) over: oneshot::Receiver<Over>,
+    pub(crate) stop_result: oneshot::Receiver<StopResult>,
 }
 
 /// A shard's channels: to and from the backend, for new connections, and for shutdown.
-struct Ways {
+struct ShardChannels {
     peers: Arc<dyn PeerEndpoint>,
     to_backend: mpsc::Sender<Batch>,
     delivered: mpsc::Receiver<Delivery>,
-    follows: Follows,
-    arrived: mpsc::Receiver<Newcomer>,
+    interest: ChangeInterest,
+    arrived: mpsc::Receiver<NewConnection>,
     stopped: watch::Receiver<bool>,
     /// Dropped once the shard's clients have been notified of the shutdown.
-    told: mpsc::Sender<Infallible>,
+    clients_open: mpsc::Sender<Infallible>,
 }
 
-async fn run_shard(service: Arc<Service>, number: usize, first: Option<FirstShard>, ways: Ways) {
+async fn run_shard(
+    service: Arc<Service>,
+    number: usize,
+    first: Option<FirstShard>,
+    channels: ShardChannels,
+) {
     // Client connections must be spawned through this set. The thread then sees them as one task, which yields to
     // others, such as the node, after polling a few of them.
     let links = LocalSet::new();
-    links.run_until(serve_shard(&links, service, number, first, ways)).await;
+    links.run_until(serve_shard(&links, service, number, first, channels)).await;
 }
 
 async fn serve_shard(
@@ -165,17 +181,25 @@ async fn serve_shard(
     service: Arc<Service>,
     number: usize,
     first: Option<FirstShard>,
-    ways: Ways,
+    channels: ShardChannels,
 ) {
-    let Ways { peers, to_backend, delivered, follows, mut arrived, mut stopped, told } = ways;
-    let shard = Shard::new(service, number, follows);
+    let ShardChannels {
+        peers,
+        to_backend,
+        delivered,
+        interest,
+        mut arrived,
+        mut stopped,
+        clients_open,
+    } = channels;
+    let shard = Shard::new(service, number, interest);
     let (outbox, inbox) = (Rc::clone(&shard), Rc::clone(&shard));
     let mut outbox = links.spawn_local(async move { outbox.outbox.run(to_backend).await });
     let mut inbox = links.spawn_local(async move { inbox.run_inbox(delivered).await });
-    let emptied = Rc::clone(&shard);
-    links.spawn_local(async move { emptied.links.empty().await });
+    let draining = Rc::clone(&shard);
+    links.spawn_local(async move { draining.links.drain_gradually().await });
     let members = Rc::clone(&shard);
-    links.spawn_local(async move { members.links.tell_members().await });
+    links.spawn_local(async move { members.links.notify_member_changes().await });
     if number == 0 {
         let service = Arc::clone(&shard.service);
         links.spawn_local(async move { service.reserve_for_apps().await });
@@ -192,10 +216,10 @@ async fn serve_shard(
             _ = &mut inbox => panic!("nothing comes from the node any more"),
             next = arrived.recv() => {
                 match next {
-                    Some(Newcomer::Connection(connection)) => {
+                    Some(NewConnection::Connection(connection)) => {
                         spawn_local(http::serve(connection, Rc::clone(&host)));
                     }
-                    Some(Newcomer::Link(link)) => {
+                    Some(NewConnection::Link(link)) => {
                         links.spawn_local(link.serve(Rc::clone(&shard)));
                     }
                     None => break,
@@ -206,21 +230,21 @@ async fn serve_shard(
         }
     }
     arrived.close();
-    while let Some(newcomer) = arrived.recv().await {
+    while let Some(arrival) = arrived.recv().await {
         // Serve connections that were upgraded in the meantime, so that they are told to move to another server.
-        if let Newcomer::Link(link) = newcomer {
+        if let NewConnection::Link(link) = arrival {
             links.spawn_local(link.serve(Rc::clone(&shard)));
         }
     }
     shard.links.drain();
     // Give in-flight requests a short time to complete before leadership is transferred.
-    let _ = timeout(LAST_ANSWERS, shard.links.emptied()).await;
-    drop(told);
-    if timeout(DRAIN, shard.links.drained()).await.is_err() {
+    let _ = timeout(IN_FLIGHT_TIMEOUT, shard.links.all_removed()).await;
+    drop(clients_open);
+    if timeout(CLOSE_TIMEOUT, shard.links.sockets_closed()).await.is_err() {
         tracing::debug!("shutdown timed out; dropping the remaining connections");
     }
     // Keep receiving deliveries until the node reports that it has handed over and stopped.
-    let _ = timeout(HAND_OVER, shard.stopped()).await;
+    let _ = timeout(HAND_OVER_TIMEOUT, shard.stopped()).await;
     outbox.abort();
     inbox.abort();
 }
@@ -230,11 +254,11 @@ async fn serve_shard(
 const NICE: i32 = -5;
 /// How many tasks a thread runs before it polls for I/O again. All clients of the first shard count as one task,
 /// which polls about sixty of them.
-const TASKS_AT_ONCE: u32 = 8;
+const EVENT_INTERVAL: u32 = 8;
 /// How long in-flight requests may take once shutdown has begun.
-const LAST_ANSWERS: Duration = Duration::from_millis(100);
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long connections may take to close at shutdown.
-const DRAIN: Duration = Duration::from_secs(3);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
@@ -245,7 +269,7 @@ mod tests {
     use super::*;
 
     /// Yields to other tasks and asks to be polled again at once.
-    async fn give_way() {
+    async fn yield_once() {
         let mut is_next = false;
         poll_fn(|cx| {
             if std::mem::replace(&mut is_next, true) {
@@ -269,7 +293,7 @@ mod tests {
                     links.spawn_local(async move {
                         loop {
                             turns.set(turns.get() + 1);
-                            give_way().await;
+                            yield_once().await;
                         }
                     });
                 }
@@ -278,7 +302,7 @@ mod tests {
             let of_cluster = spawn_local(async move {
                 for _ in 0..100 {
                     let before = turns.get();
-                    give_way().await;
+                    yield_once().await;
                     assert!(turns.get() - before <= 200, "{} turns", turns.get() - before);
                 }
                 assert!(turns.get() > 2_000, "links had no turn");

@@ -8,7 +8,7 @@ use rollcall_shared::wire::{Error, ErrorCode, Filter, Request, RequestKind};
 use super::link::Link;
 use super::topic::Topic;
 use super::{Service, error_texts};
-use crate::auth::{Grant, may_watch, names};
+use crate::auth::{Grant, matches_any, may_watch};
 
 /// Refuses an unauthenticated caller, if the server and the request type require a token.
 pub(crate) fn require_token(
@@ -17,7 +17,7 @@ pub(crate) fn require_token(
     kind: RequestKind,
 ) -> Result<(), Error> {
     let open = matches!(kind, RequestKind::Hello | RequestKind::GetStatus | RequestKind::Ping);
-    if open || !service.context.wants_token() || link.state().grant.is_some() {
+    if open || !service.context.requires_token() || link.state().grant.is_some() {
         return Ok(());
     }
     Err(Error::new(ErrorCode::Unauthenticated, error_texts::NO_TOKEN))
@@ -52,8 +52,8 @@ fn denied(service: &Service, link: &Link, request: &str, error: Error) -> Error 
         return error;
     }
     let grant = &link.state().grant;
-    let who = grant.as_ref().map_or("an unauthenticated client", Grant::name);
-    let text = format!("permission denied for {who} at {}: {request}", link.peer.ip());
+    let caller = grant.as_ref().map_or("an unauthenticated client", Grant::name);
+    let text = format!("permission denied for {caller} at {}: {request}", link.peer.ip());
     service.context.throttled_log.warn("forbidden", &text);
     // Over HTTP, a missing token is reported as 401.
     if !link.sink.is_connection() && grant.as_ref().is_some_and(Grant::is_anonymous) {
@@ -66,7 +66,7 @@ fn denied(service: &Service, link: &Link, request: &str, error: Error) -> Error 
 fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error> {
     let rights = &grant.rights;
     let by = |patterns: &[String], field, name: &str, right| {
-        require(names(patterns, grant.name(), name), || forbidden(field, name, right))
+        require(matches_any(patterns, grant.name(), name), || forbidden(field, name, right))
     };
     let may_publish = |room: &RoomName| by(&rights.publish, "room", room.as_str(), "`publish`");
     match request {
@@ -84,7 +84,7 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
             let (narrowed, messages) =
                 (narrow(grant, &subscribe.filter), subscribe.messages.is_some());
             let filter = narrowed.as_ref().unwrap_or(&subscribe.filter);
-            may_follow(service, grant, filter, messages, subscribe.wants_presence())
+            may_subscribe(service, grant, filter, messages, subscribe.wants_presence())
         }
         Request::SendMessage(message) => {
             may_register(grant, "username", &message.username)?;
@@ -122,13 +122,13 @@ pub(super) fn narrow(grant: &Grant, filter: &Filter) -> Option<Filter> {
 
 /// Whether an existing subscription may continue under this grant.
 pub(super) fn covers(service: &Service, grant: &Grant, topic: &Topic) -> bool {
-    may_follow(service, grant, &topic.filter, topic.messages, topic.presence).is_ok()
+    may_subscribe(service, grant, &topic.filter, topic.messages, topic.presence).is_ok()
         && topic.inbox.iter().all(|inbox| may_register(grant, "inbox", inbox).is_ok())
         && service.isolation(Some(grant)).covers(topic)
 }
 
 #[warn(clippy::wildcard_enum_match_arm)]
-pub(super) fn may_follow(
+pub(super) fn may_subscribe(
     service: &Service,
     grant: &Grant,
     filter: &Filter,
@@ -158,7 +158,7 @@ pub(super) fn may_register(grant: &Grant, field: &str, name: &Username) -> Resul
     let name = name.as_str();
     let room = name.rsplit_once('/').filter(|(_, member)| *member == grant.name()).map(|it| it.0);
     let is_member = room.is_some_and(|room| grant.rights.room(room).is_some());
-    require(is_member || names(&grant.rights.register, grant.name(), name), || {
+    require(is_member || matches_any(&grant.rights.register, grant.name(), name), || {
         let mut needed = or_room("`register`", room);
         if room.is_none() && grant.rights.rooms.is_some() {
             needed = format!("{needed}; `rooms` allows joining only as {:?}", grant.name());
@@ -212,7 +212,7 @@ fn may_reach(
 ) -> Result<(), Error> {
     let room = name.as_str().rsplit_once('/').map(|(room, _)| room);
     let is_member = room.is_some_and(|room| grant.rights.room(room).is_some());
-    require(is_member || names(patterns, grant.name(), name.as_str()), || {
+    require(is_member || matches_any(patterns, grant.name(), name.as_str()), || {
         forbidden(field, name.as_str(), &or_room(right, room))
     })
 }

@@ -22,11 +22,11 @@ pub(crate) const NOT_ENCODED: &str = "name is not percent-encoded UTF-8";
 pub(crate) const OTHER_PRINCIPAL: &str =
     "this connection is authenticated as another principal; open one connection per principal";
 /// The error for a registration over the limit.
-pub(crate) const NO_ROOM: &str =
+pub(crate) const REGISTRATION_LIMIT: &str =
     "registration limit reached; request not applied, retry after removing a registration";
 
 /// The error for a name with an invisible character.
-pub(crate) fn hidden(character: char) -> String {
+pub(crate) fn invisible_character(character: char) -> String {
     let code = character.escape_unicode();
     format!("contains the invisible character {code}; remove it")
 }
@@ -40,7 +40,7 @@ pub(crate) fn rate_limited(setting: &str, wait: Duration) -> Error {
 }
 
 /// The error for a write that was not applied or whose outcome is unknown.
-pub(crate) const fn not_done(why: Refused) -> (ErrorCode, &'static str) {
+pub(crate) const fn not_applied(why: Refused) -> (ErrorCode, &'static str) {
     match why {
         Refused::NoSession(NoSession::Forbidden) => {
             (ErrorCode::Forbidden, "this client id belongs to another principal")
@@ -67,22 +67,25 @@ pub(crate) const fn not_done(why: Refused) -> (ErrorCode, &'static str) {
 }
 
 /// The error for a write that the directory refused, naming the registration and the fix.
-pub(crate) fn refused(refusal: Refusal, about: Option<&(Username, Device)>) -> (ErrorCode, String) {
-    let whose = match about {
+pub(crate) fn refused(
+    refusal: Refusal,
+    registration: Option<&(Username, Device)>,
+) -> (ErrorCode, String) {
+    let target = match registration {
         Some((username, device)) if *device == Device::default() => username.to_string(),
         Some((username, device)) => format!("device {device} of {username}"),
         None => "the name".to_owned(),
     };
     match refusal {
         Refusal::UsernameTaken => {
-            (ErrorCode::UsernameTaken, format!("{whose} is taken: choose another name"))
+            (ErrorCode::UsernameTaken, format!("{target} is taken: choose another name"))
         }
         Refusal::NotOwner => {
             let help =
                 "only the session that registered it can unregister it or send messages from it";
-            (ErrorCode::NotOwner, format!("{whose} is not held by this session: {help}"))
+            (ErrorCode::NotOwner, format!("{target} is not held by this session: {help}"))
         }
-        Refusal::NotFound => (ErrorCode::NotFound, format!("{whose} is not registered")),
+        Refusal::NotFound => (ErrorCode::NotFound, format!("{target} is not registered")),
     }
 }
 

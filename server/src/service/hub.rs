@@ -11,22 +11,22 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rollcall_replica::Said;
+use rollcall_replica::StoredMessage;
 use rollcall_replica::resume::ResumeIndex;
 use rollcall_shared::id::{Revision, SubscriptionId, Username};
 use rollcall_shared::wire::{Error, ErrorCode, Filter, Subscribe, Subscribed, Unsubscribe};
 use tokio::sync::Semaphore;
 
 use super::Service;
-use super::authorize::{may_follow, may_register, narrow};
+use super::authorize::{may_register, may_subscribe, narrow};
 use super::link::{Feed, Link, Subscription, Ticket};
 use super::listing::Listing;
 use super::login::check_revocation;
 use super::output::Response;
 use super::topic::{Topic, names_of};
-use crate::backend::{Follows, State};
-use backlog::Work;
-use index::Audience;
+use crate::backend::{ChangeInterest, State};
+use backlog::Backlog;
+use index::LiveSubscriptions;
 use live::Deferred;
 pub(crate) use live::Position;
 
@@ -35,12 +35,12 @@ pub(crate) struct Hub {
     /// The state whose changes this shard has announced to its subscribers. Empty while there are none.
     pub(super) applied: RefCell<State>,
     /// Whether the backend sends changes to this shard. Off while there are no subscriptions.
-    pub(super) follows: Follows,
+    pub(super) interest: ChangeInterest,
     /// The number of subscriptions on this shard.
     subscribed: Cell<usize>,
     /// Limits how many large responses are encoded at once.
-    large_answers: Rc<Semaphore>,
-    subscriptions: RefCell<Audience>,
+    large_responses: Rc<Semaphore>,
+    subscriptions: RefCell<LiveSubscriptions>,
     resume_index: RefCell<ResumeIndex>,
     /// Inbox names whose owner may have changed.
     released: RefCell<Vec<Username>>,
@@ -51,17 +51,17 @@ pub(crate) struct Hub {
     /// Steps of protocol adapters that wait until this shard has applied their revision.
     deferred: RefCell<Vec<Deferred>>,
     /// Changes that have been received but not yet announced to subscribers.
-    work: RefCell<Work>,
+    work: RefCell<Backlog>,
 }
 
 /// A requested subscription.
-pub(super) struct Wanted {
+pub(super) struct SubscribeRequest {
     pub(super) link: Rc<Link>,
     pub(super) ticket: Ticket,
     pub(super) subscribe: Subscribe,
 }
 
-impl Wanted {
+impl SubscribeRequest {
     /// Removes it from the counts that pause its link's reading and delay a graceful close.
     fn stop_waiting(&self) {
         let mut state = self.link.state();
@@ -73,18 +73,18 @@ impl Wanted {
 /// A subscription that must not begin before this shard has applied `read_point`.
 struct Waiting {
     read_point: Revision,
-    wanted: Wanted,
+    request: SubscribeRequest,
 }
 
 impl Hub {
-    pub(super) fn new(service: Arc<Service>, follows: Follows) -> Self {
+    pub(super) fn new(service: Arc<Service>, interest: ChangeInterest) -> Self {
         let applied = State::empty(&service.context.config);
         Self {
             service,
             applied: RefCell::new(applied),
-            follows,
+            interest,
             subscribed: Cell::new(0),
-            large_answers: Rc::new(Semaphore::new(LARGE_ANSWERS)),
+            large_responses: Rc::new(Semaphore::new(LARGE_RESPONSES)),
             subscriptions: RefCell::default(),
             resume_index: RefCell::default(),
             released: RefCell::default(),
@@ -96,15 +96,15 @@ impl Hub {
     }
 
     /// Begins a subscription as soon as this shard has applied `read_point`.
-    pub(super) fn begin_from(&self, read_point: Revision, wanted: Wanted) {
-        self.follow();
+    pub(super) fn begin_from(&self, read_point: Revision, request: SubscribeRequest) {
+        self.enable_changes();
         if self.applied.borrow().users.revision() < read_point {
-            wanted.link.state().waiting += 1;
-            wanted.link.state().waiting_names += names_of(&wanted.subscribe.filter);
-            self.waiting.borrow_mut().push(Waiting { read_point, wanted });
+            request.link.state().waiting += 1;
+            request.link.state().waiting_names += names_of(&request.subscribe.filter);
+            self.waiting.borrow_mut().push(Waiting { read_point, request });
         } else {
-            self.begin(wanted);
-            self.follow_less();
+            self.begin(request);
+            self.disable_changes_if_idle();
         }
     }
 
@@ -119,14 +119,14 @@ impl Hub {
         let (ready, rest): (Vec<_>, _) = all.into_iter().partition(|it| it.read_point <= revision);
         *waiting = rest;
         drop(waiting);
-        for Waiting { wanted, .. } in ready {
-            wanted.stop_waiting();
-            self.begin(wanted);
+        for Waiting { request, .. } in ready {
+            request.stop_waiting();
+            self.begin(request);
         }
-        self.follow_less();
+        self.disable_changes_if_idle();
     }
 
-    fn begin(&self, Wanted { link, ticket, mut subscribe }: Wanted) {
+    fn begin(&self, SubscribeRequest { link, ticket, mut subscribe }: SubscribeRequest) {
         if let Some(room) = link.state().grant.as_ref().and_then(|it| narrow(it, &subscribe.filter))
         {
             subscribe.filter = room;
@@ -141,56 +141,57 @@ impl Hub {
         let topic = Topic { filter, presence, deletions, messages: messages.is_some(), inbox };
         let applied = self.applied.borrow();
         let users = &applied.users;
-        let (now, said) = (users.revision(), users.messages());
+        let (now, stored) = (users.revision(), users.messages());
         let has_all = |since: &Revision| {
             let has_changes = applied.history.floor() <= *since && *since <= now;
-            has_changes && !topic.lacks_some_after(*since, said)
+            has_changes && !topic.has_gap_after(*since, stored)
         };
-        let kept = since.filter(has_all);
+        let resume_from = since.filter(has_all);
         let number = account(&link, &topic, bytes);
-        let feed = if let Some(since) = kept {
+        let feed = if let Some(since) = resume_from {
             let payload = Subscribed::new(number, since, Vec::new())
                 .recovered(true)
-                .messages(topic.hears_messages().then(Vec::new));
+                .messages(topic.wants_messages().then(Vec::new));
             self.service.respond(&link, ticket, Ok(Response::Resumed(payload)));
             link.state().catching_up.push_back(number);
             Feed::CatchingUp(since)
         } else {
-            let looked_at = Cell::new(0);
-            let hears = |said: &Said| {
-                looked_at.set(looked_at.get() + 1);
-                self.hears(&link, &topic, said)
+            let examined = Cell::new(0);
+            let receives = |stored: &StoredMessage| {
+                examined.set(examined.get() + 1);
+                self.receives(&link, &topic, stored)
             };
-            let (after, most, lacks_some) = match since {
+            let (after, max, has_gap) = match since {
                 // The history no longer reaches back to `since`, so send a snapshot and all retained messages after
                 // it.
-                Some(since) => (since, usize::MAX, topic.lacks_some_after(since, said)),
+                Some(since) => (since, usize::MAX, topic.has_gap_after(since, stored)),
                 None => {
-                    let most = usize::try_from(messages.unwrap_or(0)).unwrap_or(0);
-                    (Revision(0), most, false)
+                    let max = usize::try_from(messages.unwrap_or(0)).unwrap_or(0);
+                    (Revision(0), max, false)
                 }
             };
-            let before = topic.hears_messages().then(|| {
-                let (speakers, inbox) = (topic.speakers(), topic.inbox.as_ref());
-                (said.newest(speakers, inbox, after, most, hears), lacks_some)
+            let before = topic.wants_messages().then(|| {
+                let (senders, inbox) = (topic.senders(), topic.inbox.as_ref());
+                (stored.newest(senders, inbox, after, max, receives), has_gap)
             });
-            link.owe(looked_at.get() / 100, ticket.started);
+            link.charge_extra(examined.get() / 100, ticket.started);
             let recovered = since.map(|_| false);
             let listing = Listing::subscribed(number, topic.members(), recovered, users, before);
             self.service.respond(&link, ticket, Ok(Response::Listing(listing)));
-            Feed::Answering
+            Feed::Snapshot
         };
         link.state().subscriptions.insert(number, Box::new(Subscription { topic, feed, bytes }));
         drop(applied);
         self.count_subscriptions(1, 0);
-        self.tell(&link);
+        self.send_responses(&link);
         link.state().wake();
     }
 
     /// Whether a subscription receives a stored message.
-    fn hears(&self, link: &Link, topic: &Topic, said: &Said) -> bool {
-        let is_omitted = || said.message.to.is_none() && self.omits(topic, &said.message.username);
-        topic.is_about(said) && link.may_hear(said) && !is_omitted()
+    fn receives(&self, link: &Link, topic: &Topic, stored: &StoredMessage) -> bool {
+        let is_omitted =
+            || stored.message.to.is_none() && self.omits(topic, &stored.message.username);
+        topic.matches_message(stored) && link.may_receive(stored) && !is_omitted()
     }
 
     fn omits(&self, topic: &Topic, name: &Username) -> bool {
@@ -203,7 +204,7 @@ impl Hub {
         let Subscribe { filter, messages, .. } = subscribe;
         if let Some(grant) = &grant {
             check_revocation(Some(grant), &self.service.backend.state().users)?;
-            may_follow(
+            may_subscribe(
                 &self.service,
                 grant,
                 filter,
@@ -212,7 +213,7 @@ impl Hub {
             )?;
         }
         let isolation = self.service.isolation(grant.as_ref());
-        isolation.follow(filter, messages.is_some(), subscribe.wants_presence())?;
+        isolation.subscribe(filter, messages.is_some(), subscribe.wants_presence())?;
         subscribe.inbox.iter().try_for_each(|inbox| isolation.register("inbox", inbox))?;
         if let Some(inbox) = &subscribe.inbox
             && !link.holds(inbox, &self.applied.borrow().users)
@@ -240,14 +241,15 @@ impl Hub {
         }
         if state.subscribed_names + names_of(&subscribe.filter) > tuning.link_usernames {
             self.service.context.metrics.limited("names");
-            let most = tuning.link_usernames;
+            let max = tuning.link_usernames;
             let message = format!(
-                "limit of {most} subscribed usernames per connection reached (`link_usernames`)"
+                "limit of {max} subscribed usernames per connection reached (`link_usernames`)"
             );
             return Err(Error::new(ErrorCode::Overloaded, message));
         }
         let subject = state.grant.as_ref().and_then(|grant| grant.subject.as_ref());
-        if !self.service.quotas.has_room(link.peer.ip(), subject, state.subscribed_bytes, bytes) {
+        if !self.service.quotas.has_capacity(link.peer.ip(), subject, state.subscribed_bytes, bytes)
+        {
             self.service.context.metrics.limited("buffer_bytes");
             let message = format!(
                 "memory limit reached (`buffer_bytes`): this subscription needs {bytes} bytes; \
@@ -271,7 +273,7 @@ impl Hub {
             index.remove(&subscription.topic, number, link.id());
         }
         self.count_subscriptions(0, 1);
-        self.follow_less();
+        self.disable_changes_if_idle();
         Ok(Response::Unsubscribed(payload))
     }
 
@@ -279,12 +281,12 @@ impl Hub {
     pub(crate) fn drop_subscriptions(&self, link: &Link) {
         let subscriptions = std::mem::take(&mut link.state().subscriptions);
         link.state().subscribed_bytes = 0;
-        let is_own = |waiting: &mut Waiting| waiting.wanted.link.id() == link.id();
-        for Waiting { wanted, .. } in self.waiting.borrow_mut().extract_if(.., is_own) {
-            wanted.stop_waiting();
+        let is_own = |waiting: &mut Waiting| waiting.request.link.id() == link.id();
+        for Waiting { request, .. } in self.waiting.borrow_mut().extract_if(.., is_own) {
+            request.stop_waiting();
         }
         self.count_subscriptions(0, subscriptions.len());
-        self.follow_less();
+        self.disable_changes_if_idle();
         let mut index = self.subscriptions.borrow_mut();
         for (number, subscription) in subscriptions {
             if subscription.feed == Feed::Live {
@@ -293,26 +295,26 @@ impl Hub {
         }
     }
 
-    fn count_subscriptions(&self, begun: usize, ended: usize) {
-        self.service.context.metrics.subscribed(begun, ended);
-        self.subscribed.set(self.subscribed.get() + begun - ended);
+    fn count_subscriptions(&self, started: usize, ended: usize) {
+        self.service.context.metrics.subscribed(started, ended);
+        self.subscribed.set(self.subscribed.get() + started - ended);
     }
 
-    fn follow(&self) {
-        if self.follows.begin() {
+    fn enable_changes(&self) {
+        if self.interest.enable() {
             *self.applied.borrow_mut() = State::clone(&self.service.backend.state());
         }
     }
 
     /// Stops receiving changes if no subscription is active or waiting.
-    fn follow_less(&self) {
+    fn disable_changes_if_idle(&self) {
         let is_needed = self.subscribed.get() > 0
             || !self.waiting.borrow().is_empty()
             || !self.deferred.borrow().is_empty();
-        if !is_needed && self.follows.is_on() {
-            self.follows.end();
+        if !is_needed && self.interest.is_on() {
+            self.interest.disable();
             // Drop the old state, which would hold memory that newer states no longer share.
-            self.work.borrow_mut().forget_steps();
+            self.work.borrow_mut().clear();
             *self.applied.borrow_mut() = State::empty(&self.service.context.config);
         }
     }
@@ -351,4 +353,4 @@ const NAME_BYTES: usize = 48;
 /// An index entry with one subscriber: a hash table slot and a B-tree leaf.
 const INDEX_ENTRY_BYTES: usize = 400;
 /// Maximum number of large responses that a shard encodes at the same time.
-const LARGE_ANSWERS: usize = 2;
+const LARGE_RESPONSES: usize = 2;

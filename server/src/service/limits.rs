@@ -26,7 +26,7 @@ pub(super) fn charge_writes<'a>(
     for write in writes {
         match write {
             Write::Connect { username, device, presence, .. } => {
-                permit_to_register(service, link, username, device)?;
+                check_registration_limits(service, link, username, device)?;
                 let bytes = presence.meta.as_ref().map_or(0, |meta| meta.as_str().len());
                 charge_payer(service, link, Some(username), || {
                     let is_update = is_holder(service, link, username, device);
@@ -42,9 +42,9 @@ pub(super) fn charge_writes<'a>(
                     (!is_free).then_some(Cost::Update(0))
                 })?;
             }
-            Write::Say { username, data, options, .. } => {
+            Write::SendMessage { username, data, options, .. } => {
                 let bytes = data.as_str().len();
-                permit_to_speak(service, link, bytes, options.transient, now)?;
+                check_message_limits(service, link, bytes, options.transient, now)?;
                 charge_payer(service, link, Some(username), || Some(Cost::Message(bytes)))?;
             }
             Write::Publish { publication, .. } => {
@@ -103,9 +103,11 @@ fn is_holder(service: &Service, link: &Link, username: &Username, device: &Devic
 
 /// Whether the connection already has a `DisconnectUser` for this registration in flight.
 fn is_leaving(link: &Link, username: &Username, device: &Device) -> bool {
-    link.state().pending.iter().any(|Pending { ticket, about, .. }| {
+    link.state().pending.iter().any(|Pending { ticket, registration, .. }| {
         ticket.kind == RequestKind::DisconnectUser
-            && about.as_ref().is_some_and(|about| (&about.0, &about.1) == (username, device))
+            && registration.as_ref().is_some_and(|registration| {
+                (&registration.0, &registration.1) == (username, device)
+            })
     })
 }
 
@@ -120,7 +122,7 @@ fn charge_publish(service: &Service, link: &Link, count: u64) -> Result<(), Erro
 /// Enforces the per-subject registration limit, which requests in flight can exceed slightly. Once the directory is
 /// half full, also rate-limits new registrations per address, so that one client with many client ids cannot take
 /// the rest.
-fn permit_to_register(
+fn check_registration_limits(
     service: &Service,
     link: &Link,
     username: &Username,
@@ -128,15 +130,15 @@ fn permit_to_register(
 ) -> Result<(), Error> {
     let (state, tuning) = (service.backend.state(), &service.context.config.tuning);
     let held = link.state().principal.as_ref().map_or(0, |it| state.users.held_by(it));
-    let has_all = held >= tuning.subject_registrations;
+    let is_at_limit = held >= tuning.subject_registrations;
     let is_scarce = state.users.registrations() >= tuning.max_registrations / 2;
-    let is_there = |user: &User| user.devices().iter().any(|(it, _)| it == device);
-    if !(has_all || is_scarce) || state.users.get(username).is_some_and(is_there) {
+    let has_device = |user: &User| user.devices().iter().any(|(it, _)| it == device);
+    if !(is_at_limit || is_scarce) || state.users.get(username).is_some_and(has_device) {
         return Ok(());
     }
-    if has_all {
+    if is_at_limit {
         service.context.metrics.limited("registrations");
-        return Err(Error::new(ErrorCode::Overloaded, error_texts::NO_ROOM));
+        return Err(Error::new(ErrorCode::Overloaded, error_texts::REGISTRATION_LIMIT));
     }
     service.quotas.register(link.peer.ip()).map_err(|wait| {
         service.context.metrics.limited("registrations");
@@ -144,7 +146,7 @@ fn permit_to_register(
     })
 }
 
-fn permit_to_speak(
+fn check_message_limits(
     service: &Service,
     link: &Link,
     bytes: usize,
@@ -153,20 +155,23 @@ fn permit_to_speak(
 ) -> Result<(), Error> {
     let client = link.state().client.clone();
     if let Some(client) = client {
-        service.quotas.say(link.state().subject(), client, is_transient).map_err(|wait| {
-            service.context.metrics.limited("messages");
-            let setting = if is_transient { "session_transient_s" } else { "session_messages_s" };
-            error_texts::rate_limited(setting, wait)
-        })?;
+        service.quotas.charge_message(link.state().subject(), client, is_transient).map_err(
+            |wait| {
+                service.context.metrics.limited("messages");
+                let setting =
+                    if is_transient { "session_transient_s" } else { "session_messages_s" };
+                error_texts::rate_limited(setting, wait)
+            },
+        )?;
     }
     let messages_s = service.context.config.tuning.session_messages_s;
-    link.said(bytes, messages_s, now);
+    link.message_throttle(bytes, messages_s, now);
     Ok(())
 }
 
 /// Charges a request's cost to its connection's rate limit.
 pub(crate) fn charge(service: &Service, link: &Link, cost: u64, now: Instant) -> Result<(), Error> {
-    link.take(cost, now).map_err(|wait| {
+    link.charge(cost, now).map_err(|wait| {
         service.context.metrics.limited("requests");
         error_texts::rate_limited("link_requests_s", wait)
     })

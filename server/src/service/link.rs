@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rollcall_replica::command::Principal;
-use rollcall_replica::{LinkId, Said, Users};
+use rollcall_replica::{LinkId, StoredMessage, Users};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{
     ClientId, Device, RequestId, Revision, SessionNumber, Subject, SubscriptionId, Username,
@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use crate::auth::Grant;
 use crate::config::Tuning;
 use crate::limits::account::{Account, Rate};
-use crate::limits::quotas::REQUESTS_AT_ONCE;
+use crate::limits::quotas::REQUEST_BURST;
 use crate::runtime::clock;
 use crate::service::heartbeat::Heartbeat;
 use crate::service::topic::Topic;
@@ -44,7 +44,7 @@ pub(crate) struct Link {
     /// The request rate limit. `None` for loopback, which is exempt.
     rate: Option<Rate>,
     /// Which of the server's URLs the client connected to.
-    pub(crate) way: UrlChoice,
+    pub(crate) url_choice: UrlChoice,
     pub(crate) sink: Rc<dyn Sink>,
     /// A copy of [`Sink::is_adapter`], for the fan-out.
     pub(crate) is_adapted: bool,
@@ -74,9 +74,9 @@ pub(crate) struct State {
     /// Whether reading pauses because an adapter's queue is full or a write waits for a read point.
     pub(crate) is_backlogged: bool,
     /// The account of the request rate limit.
-    asked: Account,
+    request_account: Account,
     /// The account for message bytes, which throttles reading.
-    said: Account,
+    message_throttle: Account,
     pub(crate) heartbeat: Heartbeat,
     /// The rate limit account for ping and pong frames.
     control_frames: Account,
@@ -85,7 +85,7 @@ pub(crate) struct State {
     /// Whether the connection has been reported to the replica.
     pub(crate) linked: bool,
     /// Whether the client has sent any message.
-    pub(crate) spoke: bool,
+    pub(crate) has_sent_message: bool,
     /// Requests that the replica has not answered yet, oldest first.
     pub(crate) pending: VecDeque<Pending>,
     /// Boxed because the first entry allocates a node for eleven.
@@ -100,7 +100,7 @@ pub(crate) struct State {
     /// The next revisions to replay for the first subscription in `catching_up`.
     pub(crate) missed: VecDeque<Revision>,
     /// Responses that still have parts to encode.
-    pub(crate) answers: VecDeque<Box<dyn Parts>>,
+    pub(crate) responses: VecDeque<Box<dyn Parts>>,
     /// The response whose next part is being encoded on a helper thread.
     pub(crate) part: Option<JoinHandle<Part>>,
     /// The number of requests that wait for their read point to be applied.
@@ -134,7 +134,7 @@ pub(crate) struct Pending {
     /// The session that a `Hello` named.
     pub(crate) named: Option<SessionNumber>,
     /// The registration that the request concerns, for error messages.
-    pub(crate) about: Option<(Username, Device)>,
+    pub(crate) registration: Option<(Username, Device)>,
 }
 
 /// One subscription of a connection.
@@ -149,7 +149,7 @@ pub(crate) struct Subscription {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Feed {
     /// The snapshot is still being sent. Events after its revision follow later.
-    Answering,
+    Snapshot,
     /// Events after this revision are being replayed from the history.
     CatchingUp(Revision),
     /// Events are sent as they happen.
@@ -169,24 +169,24 @@ impl Link {
     pub(crate) fn new(
         id: LinkId,
         peer: SocketAddr,
-        way: UrlChoice,
+        url_choice: UrlChoice,
         sink: Rc<dyn Sink>,
         tuning: &Tuning,
     ) -> Self {
-        let is_here = peer.ip().to_canonical().is_loopback();
-        let rate = (!is_here).then(|| Rate::new(tuning.link_requests_s, REQUESTS_AT_ONCE));
+        let is_loopback = peer.ip().to_canonical().is_loopback();
+        let rate = (!is_loopback).then(|| Rate::new(tuning.link_requests_s, REQUEST_BURST));
         let (opened, queue_bytes) = (Instant::now(), tuning.link_queue_bytes);
         let is_adapted = sink.is_adapter();
         let heartbeat = Heartbeat::new(tuning.heartbeat, clock::from_timer(opened));
         let state = RefCell::new(State { heartbeat, ..State::default() });
-        Self { id, peer, opened, rate, way, sink, is_adapted, queue_bytes, state }
+        Self { id, peer, opened, rate, url_choice, sink, is_adapted, queue_bytes, state }
     }
 
     /// Charges a request to the connection's rate limit, or returns how long to wait.
-    pub(crate) fn take(&self, cost: u64, now: Instant) -> Result<(), Duration> {
+    pub(crate) fn charge(&self, cost: u64, now: Instant) -> Result<(), Duration> {
         let Some(rate) = self.rate else { return Ok(()) };
         let mut state = self.state();
-        let taken = state.asked.take(rate, cost, self.age(now));
+        let taken = state.request_account.take(rate, cost, self.age(now));
         if taken.is_err() {
             // Refusing requests also costs CPU, so pause reading briefly.
             state.paused_until = state.paused_until.max(Some(now + PAUSE));
@@ -195,18 +195,18 @@ impl Link {
     }
 
     /// Charges a cost that was known only after a request ran. Later requests may have to wait.
-    pub(crate) fn owe(&self, cost: u64, now: Instant) {
+    pub(crate) fn charge_extra(&self, cost: u64, now: Instant) {
         if let Some(rate) = self.rate {
-            self.state().asked.owe(rate, cost, self.age(now));
+            self.state().request_account.charge(rate, cost, self.age(now));
         }
     }
 
     /// Charges a message's size. Size never causes a refusal, but a burst of large messages pauses reading down to
     /// the allowed average rate, which protects other clients.
-    pub(crate) fn said(&self, bytes: usize, messages_s: u64, now: Instant) {
-        let rate = Rate::new(messages_s * limits::DATA_BYTES as u64, MESSAGE_BYTES_AT_ONCE);
+    pub(crate) fn message_throttle(&self, bytes: usize, messages_s: u64, now: Instant) {
+        let rate = Rate::new(messages_s * limits::DATA_BYTES as u64, MESSAGE_BYTES_BURST);
         let mut state = self.state();
-        let wait = state.said.owe(rate, bytes as u64, self.age(now));
+        let wait = state.message_throttle.charge(rate, bytes as u64, self.age(now));
         if !wait.is_zero() {
             state.paused_until = state.paused_until.max(Some(now + wait));
         }
@@ -215,9 +215,9 @@ impl Link {
     /// Counts a ping or pong frame. Above their rate limit, pauses reading and returns false. Loopback
     /// is limited too: no client needs more, and a local proxy may hide remote ones.
     pub(crate) fn take_control_frame(&self, now: Instant) -> bool {
-        let _ = self.take(1, now);
+        let _ = self.charge(1, now);
         let mut state = self.state();
-        let is_allowed = state.control_frames.owe(CONTROL_FRAMES, 1, self.age(now)).is_zero();
+        let is_allowed = state.control_frames.charge(CONTROL_FRAMES, 1, self.age(now)).is_zero();
         if !is_allowed {
             state.paused_until = state.paused_until.max(Some(now + CONTROL_PAUSE));
         }
@@ -231,9 +231,9 @@ impl Link {
 
     /// Whether this connection may receive a message. A direct message is only for the principals that it was sent
     /// to.
-    pub(crate) fn may_hear(&self, said: &Said) -> bool {
-        let is_meant = |principal| said.heard_by.contains(principal);
-        said.message.to.is_none() || self.state().principal.as_ref().is_some_and(is_meant)
+    pub(crate) fn may_receive(&self, stored: &StoredMessage) -> bool {
+        let is_recipient = |principal| stored.recipients.contains(principal);
+        stored.message.to.is_none() || self.state().principal.as_ref().is_some_and(is_recipient)
     }
 
     /// Whether this connection's session has registered a device under this name.
@@ -274,13 +274,13 @@ impl Link {
 
     /// Queues a response that is encoded part by part as the socket drains.
     pub(crate) fn send_parts(&self, parts: impl Parts + 'static) {
-        self.state().answers.push_back(Box::new(parts));
+        self.state().responses.push_back(Box::new(parts));
     }
 
     /// The time until the token expires, if it does.
     pub(crate) fn time_left(&self) -> Option<Duration> {
         let state = self.state();
-        let grant = state.grant.as_ref().filter(|grant| grant.ends_at_ms.is_some())?;
+        let grant = state.grant.as_ref().filter(|grant| grant.expires_at_ms.is_some())?;
         grant.time_left(clock::unix_millis())
     }
 
@@ -341,13 +341,13 @@ impl State {
             && self.paused_until.is_none()
             && self.pending.len() < PENDING
             && self.out_bytes < HIGH_WATER_BYTES
-            && self.answers.len() + usize::from(self.part.is_some()) < ANSWERS
+            && self.responses.len() + usize::from(self.part.is_some()) < MAX_RESPONSES
             && self.waiting < PENDING
             && self.waiting_names < WAITING_NAMES
     }
 
     /// Whether the connection is closing immediately, so that nothing more is sent.
-    pub(crate) const fn is_given_up(&self) -> bool {
+    pub(crate) const fn is_aborted(&self) -> bool {
         matches!(self.closing, Some(Closing::Now(_)))
     }
 
@@ -359,7 +359,7 @@ impl State {
     /// Whether every request has been answered.
     pub(crate) fn is_answered(&self) -> bool {
         self.pending.is_empty()
-            && self.answers.is_empty()
+            && self.responses.is_empty()
             && self.part.is_none()
             && self.waiting == 0
             && !self.is_logging_in
@@ -367,10 +367,10 @@ impl State {
 
     /// Whether a subscription should fall back to catching up because the send queue is long. This applies only to
     /// subscriptions with messages, which can be large and are retained anyway.
-    pub(crate) fn may_wait(&self, number: SubscriptionId) -> bool {
-        let hears = |it: &Subscription| it.topic.hears_messages();
+    pub(crate) fn should_fall_behind(&self, number: SubscriptionId) -> bool {
+        let wants_messages = |it: &Subscription| it.topic.wants_messages();
         self.out_bytes > HIGH_WATER_BYTES
-            && self.subscriptions.get(&number).map(Box::as_ref).is_some_and(hears)
+            && self.subscriptions.get(&number).map(Box::as_ref).is_some_and(wants_messages)
     }
 
     /// Whether the send queue is short enough for the next part of a large response.
@@ -382,7 +382,7 @@ impl State {
     pub(crate) fn clear(&mut self) {
         self.out.clear();
         self.out_bytes = 0;
-        self.answers.clear();
+        self.responses.clear();
         self.part = None;
         self.catching_up.clear();
         self.missed = VecDeque::new();
@@ -404,7 +404,7 @@ const CONTROL_FRAMES: Rate = Rate::new(200, Duration::from_secs(1));
 const CONTROL_PAUSE: Duration = Duration::from_millis(100);
 /// The burst of message bytes per connection, as a time at the maximum rate. Clients retry on another server if a
 /// message is read later than this.
-const MESSAGE_BYTES_AT_ONCE: Duration = Duration::from_millis(500);
+const MESSAGE_BYTES_BURST: Duration = Duration::from_millis(500);
 /// How long reading pauses after a request exceeded the rate limit.
 const PAUSE: Duration = Duration::from_millis(10);
 /// Reading pauses when a connection has this many requests in flight.
@@ -412,7 +412,7 @@ const PENDING: usize = 256;
 /// Reading pauses when a connection's waiting requests contain this many usernames.
 const WAITING_NAMES: usize = 65_536;
 /// Reading pauses when a connection has this many unfinished responses.
-const ANSWERS: usize = 4;
+const MAX_RESPONSES: usize = 4;
 /// Reading pauses when a connection's send queue holds this many bytes.
 const HIGH_WATER_BYTES: usize = 256 * 1024;
 /// The next part of a large response is encoded once the send queue is below this size.
@@ -450,11 +450,11 @@ mod tests {
         let link = link(0, 0);
         let at = |ms| link.opened + Duration::from_millis(ms);
         for _ in 0..200 {
-            link.said(100, 50, at(0));
+            link.message_throttle(100, 50, at(0));
         }
         assert!(link.state().may_read(), "200 short ones at once are welcome");
         for _ in 0..100 {
-            link.said(16 * 1024, 50, at(0));
+            link.message_throttle(16 * 1024, 50, at(0));
         }
         // The messages amount to a little over two seconds at the allowed rate, of which half a second is the
         // burst.

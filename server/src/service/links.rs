@@ -18,7 +18,7 @@ use super::link::{Closing, Link, Sink};
 use super::output::Notice;
 use super::status::members;
 use super::url_choice::UrlChoice;
-use crate::backend::{HAND_OVER, SHARD_SHIFT};
+use crate::backend::{HAND_OVER_TIMEOUT, SHARD_SHIFT};
 use crate::runtime::clock;
 
 pub(crate) struct Links {
@@ -42,16 +42,21 @@ impl Links {
     }
 
     /// Adds a connection, which stays until `Shard::unlink`.
-    pub(crate) fn open(&self, peer: SocketAddr, way: UrlChoice, sink: Rc<dyn Sink>) -> Rc<Link> {
+    pub(crate) fn open(
+        &self,
+        peer: SocketAddr,
+        url_choice: UrlChoice,
+        sink: Rc<dyn Sink>,
+    ) -> Rc<Link> {
         let context = &self.service.context;
         self.last_id.update(|id| id + 1);
         let id = LinkId(self.last_id.get());
-        let link = Rc::new(Link::new(id, peer, way, sink, &context.config.tuning));
+        let link = Rc::new(Link::new(id, peer, url_choice, sink, &context.config.tuning));
         self.open.borrow_mut().insert(id, Rc::clone(&link));
         if link.sink.is_connection() {
             context.metrics.link_opened();
             if !self.service.is_accepting() {
-                self.send_away(&link);
+                self.close_with_going_away(&link);
             }
         }
         link
@@ -92,44 +97,44 @@ impl Links {
     }
 
     /// Waits until all connections have been removed. Their sockets may still be open.
-    pub(crate) async fn emptied(&self) {
+    pub(crate) async fn all_removed(&self) {
         while !self.open.borrow().is_empty() {
             self.removed.notified().await;
         }
     }
 
     /// Waits until all sockets have closed.
-    pub(crate) async fn drained(&self) {
+    pub(crate) async fn sockets_closed(&self) {
         self.sockets.closed().await;
     }
 
     /// Tells all clients to move to other servers, and closes their connections.
     pub(crate) fn drain(&self) {
         for link in self.all() {
-            self.send_away(&link);
+            self.close_with_going_away(&link);
         }
     }
 
     /// Waits for a drain to start, transfers leadership, and then closes the connections one by one on the drain's
     /// schedule.
-    pub(crate) async fn empty(&self) {
+    pub(crate) async fn drain_gradually(&self) {
         let drain = self.service.context.drain_begins().await;
-        let _ = timeout(HAND_OVER, self.service.backend.hand_over()).await;
+        let _ = timeout(HAND_OVER_TIMEOUT, self.service.backend.hand_over()).await;
         // A draining server accepts no new connections, so this list is complete.
         let mut left: Vec<LinkId> = self.open.borrow().keys().copied().collect();
         let all = left.len();
         let mut ticks = interval(drain.pace(all));
         while !left.is_empty() {
             ticks.tick().await;
-            let stay = drain.may_stay(all, clock::now()).min(left.len());
+            let stay = drain.allowed_open(all, clock::now()).min(left.len());
             for id in left.split_off(stay) {
-                self.with(id, |link| self.send_away(link));
+                self.with(id, |link| self.close_with_going_away(link));
             }
         }
     }
 
     /// Sends `GoingAway`, with a reconnect delay during a drain, and closes the connection.
-    fn send_away(&self, link: &Link) {
+    fn close_with_going_away(&self, link: &Link) {
         if link.state().closing.is_some() {
             return;
         }
@@ -137,25 +142,30 @@ impl Links {
             let members = self.service.backend.cluster().members;
             members.iter().filter(|it| it.status.state == MemberState::Up).count() < 2
         };
-        let away =
-            self.service.context.drain().map(|drain| drain.keeps_away(clock::now(), is_alone()));
-        let payload = GoingAway::new(if away.is_some() { "drain" } else { "shutdown" }.to_owned())
-            .retry_after_ms(away.map(|away| u64::try_from(away.as_millis()).unwrap_or(u64::MAX)));
+        let delay = self
+            .service
+            .context
+            .drain()
+            .map(|drain| drain.reconnect_delay(clock::now(), is_alone()));
+        let payload = GoingAway::new(if delay.is_some() { "drain" } else { "shutdown" }.to_owned())
+            .retry_after_ms(
+                delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
+            );
         link.sink.notify(link, Notice::GoingAway(payload));
         link.close(Closing::AfterQueue(CloseCode::Shutdown));
     }
 
     /// Notifies clients whenever the server list changes.
-    pub(crate) async fn tell_members(&self) {
+    pub(crate) async fn notify_member_changes(&self) {
         let Some(mut changes) = self.service.backend.member_changes() else { return };
         while changes.changed().await.is_ok() {
             // One membership change often causes several updates, so wait to combine them.
-            sleep(MOMENT).await;
+            sleep(DEBOUNCE).await;
             changes.mark_unchanged();
             let (node, cluster) = (self.service.context.node(), self.service.backend.cluster());
             let links = self.all();
             for link in links.iter().filter(|link| link.state().follows_members) {
-                let payload = MembersChanged::new(node, members(&cluster, node, link.way));
+                let payload = MembersChanged::new(node, members(&cluster, node, link.url_choice));
                 link.sink.notify(link, Notice::MembersChanged(payload));
             }
         }
@@ -163,4 +173,4 @@ impl Links {
 }
 
 /// The delay for combining updates of the server list into one notification.
-const MOMENT: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use rollcall_replica::{Said, User, Users};
+use rollcall_replica::{StoredMessage, User, Users};
 use rollcall_shared::id::{Revision, RoomName, SubscriptionId, Username};
 use rollcall_shared::wire::Filter;
 
@@ -13,7 +13,7 @@ pub(crate) struct Listing {
     pub(crate) head: Head,
     source: Source,
     pub(crate) unknown: std::vec::IntoIter<Username>,
-    pub(crate) messages: std::vec::IntoIter<Arc<Said>>,
+    pub(crate) messages: std::vec::IntoIter<Arc<StoredMessage>>,
     pub(crate) revision: Revision,
     /// The subscription that starts with this list.
     pub(crate) subscription: Option<SubscriptionId>,
@@ -67,7 +67,7 @@ impl Listing {
         filter: &Filter,
         recovered: Option<bool>,
         users: &Users,
-        before: Option<(Vec<Arc<Said>>, bool)>,
+        before: Option<(Vec<Arc<StoredMessage>>, bool)>,
     ) -> Self {
         let (messages, messages_lost) = before.unzip();
         let source = match filter {

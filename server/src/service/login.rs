@@ -23,19 +23,19 @@ impl Service {
         token: Option<&str>,
         is_known: bool,
     ) -> Result<Option<Grant>, Error> {
-        if token.is_some_and(|token| self.operator_key.opens(token)) {
+        if token.is_some_and(|token| self.operator_key.matches(token)) {
             return Ok(Some(Grant::of_operator()));
         }
         let access = self.context.access();
         let Some(auth) = &access.auth else { return Ok(None) };
         let unsigned = match token {
-            Some(token) => auth.known(token),
+            Some(token) => auth.check_static(token),
             None => auth.anonymous().filter(|_| !is_known),
         };
         if unsigned.is_some() {
             return Ok(unsigned);
         }
-        if !is_known && let Err(wait) = self.quotas.may_show_token(from) {
+        if !is_known && let Err(wait) = self.quotas.may_authenticate(from) {
             self.context.metrics.limited("refused_tokens");
             return Err(error_texts::rate_limited("refused_tokens_s", wait));
         }

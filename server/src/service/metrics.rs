@@ -6,16 +6,16 @@ use rollcall_shared::wire::{MemberState, Role};
 
 use super::Service;
 use crate::backend::Cluster;
-use crate::telemetry::metrics::Moment;
+use crate::telemetry::metrics::Scrape;
 use crate::webhooks;
 
 impl Service {
     /// Renders all metrics in the OpenMetrics or Prometheus text format. The first argument says whether a lookup
     /// has just succeeded. May block while querying the disk's free space.
-    pub(crate) fn metrics_text(&self, answers: bool, open_metrics: bool) -> String {
-        let mut now = self.context.metrics.moment();
+    pub(crate) fn metrics_text(&self, is_available: bool, open_metrics: bool) -> String {
+        let mut now = self.context.metrics.scrape();
         let help = "1 if this server can serve lookups and writes (probed with a 250 ms timeout), otherwise 0";
-        now.gauge("available", help, u64::from(answers));
+        now.gauge("available", help, u64::from(is_available));
         let cluster = self.backend.cluster();
         self.add_cluster(&mut now, &cluster);
         self.add_directory(&mut now, cluster.bounds);
@@ -24,7 +24,7 @@ impl Service {
         self.context.metrics.render(&now, open_metrics)
     }
 
-    fn add_cluster(&self, now: &mut Moment, cluster: &Cluster) {
+    fn add_cluster(&self, now: &mut Scrape, cluster: &Cluster) {
         let help = "1 for this server's current role (leader, follower, candidate or blank), 0 for the others";
         let roles = [Role::Leader, Role::Follower, Role::Candidate, Role::Blank];
         let roles = roles.map(|role| (role.as_str(), u64::from(role == cluster.role)));
@@ -49,7 +49,7 @@ impl Service {
         now.gauges("member_lag_entries", help, "member", lags);
     }
 
-    fn add_directory(&self, now: &mut Moment, bounds: Bounds) {
+    fn add_directory(&self, now: &mut Scrape, bounds: Bounds) {
         let state = self.backend.state();
         let (users, messages) = (&state.users, state.users.messages());
         now.gauge("directory_users", "Users online", users.len());
@@ -68,23 +68,23 @@ impl Service {
     }
 
     /// Adds the limits that apply to this server only.
-    fn add_limits(&self, now: &mut Moment) {
+    fn add_limits(&self, now: &mut Scrape) {
         let config = &self.context.config;
         let help = "Maximum number of client WebSocket connections";
         now.gauge("connections_limit", help, config.tuning.max_connections);
-        let (buffered, most) = self.quotas.buffered();
+        let (buffered, max) = self.quotas.buffered();
         let help = "Memory used by the buffers and subscriptions of all connections, in bytes";
         now.gauge("buffered_bytes", help, buffered);
         let help =
             "Maximum memory for connection buffers and subscriptions, in bytes (buffer_bytes)";
-        now.gauge("buffered_limit_bytes", help, most);
+        now.gauge("buffered_limit_bytes", help, max);
         if let Some(folder) = &config.data_dir {
             now.add_disk(folder);
         }
-        if let Some(ends) = self.context.access().tls_ends {
+        if let Some(expires_at) = self.context.access().tls_expires_at {
             let help =
                 "Expiry of the first certificate in tls_cert, in Unix seconds; absent without TLS";
-            now.gauge("certificate_expiry_timestamp_seconds", help, ends);
+            now.gauge("certificate_expiry_timestamp_seconds", help, expires_at);
         }
     }
 }

@@ -16,7 +16,7 @@ use rollcall_shared::wire::{
 use tokio::sync::oneshot;
 
 use super::authorize::watches;
-use super::hub::{Hub, Wanted};
+use super::hub::{Hub, SubscribeRequest};
 use super::link::{Link, Ticket};
 use super::links::Links;
 use super::listing::Listing;
@@ -171,11 +171,12 @@ impl Reads {
             Query::Members(GetMembers { room, after, limit }) => page_size(limit)
                 .map(|limit| Response::Members(users.presence_page(&room, after.as_ref(), limit))),
             Query::Subscribe(subscribe) => {
-                return hub.begin_from(users.revision(), Wanted { link, ticket, subscribe });
+                return hub
+                    .begin_from(users.revision(), SubscribeRequest { link, ticket, subscribe });
             }
         };
         self.service.respond(&link, ticket, result);
-        hub.tell(&link);
+        hub.send_responses(&link);
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::authorize::{narrow, watches};
 use super::topic::Topic;
 use super::{Service, error_texts};
-use crate::auth::{Grant, may_watch, names};
+use crate::auth::{Grant, matches_any, may_watch};
 
 impl Service {
     /// Reserves the prefix in the log, unless it is reserved already. An adapter serves nothing before that.
@@ -34,7 +34,7 @@ impl Service {
                     let text = "Pusher apps are not served until every server is upgraded and has been online";
                     self.context.throttled_log.warn("reserve", text);
                 }
-                let (code, message) = error_texts::not_done(why);
+                let (code, message) = error_texts::not_applied(why);
                 Err(Error::new(code, message))
             }
         }
@@ -86,7 +86,7 @@ impl Isolation<'_> {
                 subscribe.inbox.iter().try_for_each(|inbox| self.register("inbox", inbox))?;
                 let narrowed = self.grant.and_then(|grant| narrow(grant, &subscribe.filter));
                 let filter = narrowed.as_ref().unwrap_or(&subscribe.filter);
-                self.follow(filter, subscribe.messages.is_some(), subscribe.wants_presence())
+                self.subscribe(filter, subscribe.messages.is_some(), subscribe.wants_presence())
             }
             Request::SendMessage(message) => {
                 self.register("username", &message.username)?;
@@ -116,12 +116,12 @@ impl Isolation<'_> {
     }
 
     pub(super) fn covers(self, topic: &Topic) -> bool {
-        self.follow(&topic.filter, topic.messages, topic.presence).is_ok()
+        self.subscribe(&topic.filter, topic.messages, topic.presence).is_ok()
             && topic.inbox.iter().all(|inbox| self.register("inbox", inbox).is_ok())
     }
 
     #[warn(clippy::wildcard_enum_match_arm)]
-    pub(super) fn follow(
+    pub(super) fn subscribe(
         self,
         filter: &Filter,
         messages: bool,
@@ -149,7 +149,7 @@ impl Isolation<'_> {
         let name = name.as_str();
         self.require(field, name, "register", |grant| {
             is_in_rooms(grant, name) && name.rsplit('/').next() == Some(grant.name())
-                || explicit(&grant.rights.register).any(|it| names(it, grant.name(), name))
+                || explicit(&grant.rights.register).any(|it| matches_any(it, grant.name(), name))
         })
     }
 
@@ -166,7 +166,7 @@ impl Isolation<'_> {
             let mut public = access.auth.iter().flat_map(|auth| explicit(auth.public_rooms()));
             is_in_rooms(grant, prefix.as_str())
                 || watches_all(grant, &prefix)
-                || !presence && public.any(|it| names(it, "", room.as_str()))
+                || !presence && public.any(|it| matches_any(it, "", room.as_str()))
         })
     }
 
@@ -180,7 +180,7 @@ impl Isolation<'_> {
 
     fn publish(self, room: &RoomName, sender: &str) -> Result<(), Error> {
         self.require("room", sender, "publish", |grant| {
-            explicit(&grant.rights.publish).any(|it| names(it, grant.name(), room.as_str()))
+            explicit(&grant.rights.publish).any(|it| matches_any(it, grant.name(), room.as_str()))
         })
     }
 
@@ -223,7 +223,7 @@ fn explicit(patterns: &[String]) -> impl Iterator<Item = &[String]> {
 }
 
 fn reaches(grant: &Grant, patterns: &[String], name: &str) -> bool {
-    is_in_rooms(grant, name) || explicit(patterns).any(|it| names(it, grant.name(), name))
+    is_in_rooms(grant, name) || explicit(patterns).any(|it| matches_any(it, grant.name(), name))
 }
 
 fn watches_all(grant: &Grant, prefix: &Prefix) -> bool {

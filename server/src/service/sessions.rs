@@ -47,7 +47,7 @@ impl Sessions<'_> {
                 drop(state);
                 // A connection keeps its client's session alive as soon as the client is known, even if it only
                 // does lookups. With authentication, that is after `Hello`.
-                if !self.service.context.wants_token() {
+                if !self.service.context.requires_token() {
                     self.announce_link(link);
                 }
                 Ok(())
@@ -64,11 +64,11 @@ impl Sessions<'_> {
     }
 
     /// The close code for a connection that has not sent its first message or not authenticated yet.
-    pub(crate) fn must_speak(&self, link: &Link) -> Option<CloseCode> {
+    pub(crate) fn handshake_pending(&self, link: &Link) -> Option<CloseCode> {
         let state = link.state();
-        if !state.spoke {
+        if !state.has_sent_message {
             Some(CloseCode::Idle)
-        } else if self.service.context.wants_token() && state.grant.is_none() {
+        } else if self.service.context.requires_token() && state.grant.is_none() {
             Some(CloseCode::Unauthenticated)
         } else {
             None
@@ -94,7 +94,7 @@ impl Sessions<'_> {
         link.state().follows_members = hello.members == Some(true);
         let is_anonymous = link.state().grant.as_ref().is_some_and(Grant::is_anonymous);
         let named = hello.session.filter(|_| !is_anonymous);
-        link.state().pending.push_back(Pending { ticket, named, about: None });
+        link.state().pending.push_back(Pending { ticket, named, registration: None });
         if is_anonymous {
             return self.welcome(link, ticket.id, SessionNumber(0), RequestId(1));
         }
@@ -153,7 +153,7 @@ impl Sessions<'_> {
     ) -> Result<(), Error> {
         let Some(grant) = login? else { return Ok(()) };
         if grant.is_anonymous() {
-            self.take_grant(link, grant);
+            self.set_grant(link, grant);
             return Ok(());
         }
         let mut state = link.state();
@@ -168,12 +168,12 @@ impl Sessions<'_> {
             return Err(Error::new(ErrorCode::Forbidden, error_texts::OTHER_PRINCIPAL));
         }
         drop(state);
-        self.take_grant(link, grant);
+        self.set_grant(link, grant);
         Ok(())
     }
 
     /// Replaces a connection's grant. Closes the connection if the new grant does not cover all its subscriptions.
-    fn take_grant(&self, link: &Link, grant: Grant) {
+    fn set_grant(&self, link: &Link, grant: Grant) {
         let mut state = link.state();
         let keeps = state.subscriptions.values().all(|it| covers(self.service, &grant, &it.topic));
         state.grant = Some(grant);
@@ -192,7 +192,7 @@ impl Sessions<'_> {
             let Some(auth) = &access.auth else { continue };
             let Some(grant) = link.state().grant.clone() else { continue };
             match auth.renew(&grant) {
-                Some(grant) => self.take_grant(&link, grant),
+                Some(grant) => self.set_grant(&link, grant),
                 None => link.close(Closing::Now(CloseCode::Unauthenticated)),
             }
         }
@@ -227,7 +227,7 @@ impl Sessions<'_> {
             pending.named == Some(session),
             next_id,
             Endpoint { ip: link.peer.ip().to_canonical(), port: link.peer.port() },
-            members(&cluster, self.service.context.node(), link.way),
+            members(&cluster, self.service.context.node(), link.url_choice),
             Limits::V1.subscriptions(tuning.link_subscriptions as u32),
             cluster.session_grace_ms,
             u64::try_from(tuning.heartbeat.as_millis()).unwrap_or(0),

@@ -24,7 +24,7 @@ use super::reads::{Query, Read, Reads};
 use super::sessions::Sessions;
 use super::{Service, error_texts};
 use crate::access::Access;
-use crate::backend::{Delivery, Follows, State};
+use crate::backend::{ChangeInterest, Delivery, State};
 use crate::context::Context;
 
 pub(crate) struct Shard {
@@ -45,11 +45,11 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
-    pub(crate) fn new(service: Arc<Service>, number: usize, follows: Follows) -> Rc<Self> {
+    pub(crate) fn new(service: Arc<Service>, number: usize, interest: ChangeInterest) -> Rc<Self> {
         Rc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             links: Links::new(Arc::clone(&service), number as u64),
-            hub: Hub::new(Arc::clone(&service), follows),
+            hub: Hub::new(Arc::clone(&service), interest),
             outbox: Outbox::default(),
             reads: Reads::new(Arc::clone(&service), number as u64),
             access: RefCell::new(service.context.access_changes()),
@@ -110,9 +110,11 @@ impl Shard {
             Request::GetStatus => {
                 let state = link.state();
                 let grant = state.grant.as_ref().filter(|_| !state.is_unconfirmed);
-                let whole = self.service.shows_full_status(grant);
+                let is_full = self.service.shows_full_status(grant);
                 drop(state);
-                respond(Ok(Response::Status(Box::new(self.service.status(link.way, whole)))));
+                respond(Ok(Response::Status(Box::new(
+                    self.service.status(link.url_choice, is_full),
+                ))));
             }
             Request::Ping => respond(Ok(Response::Pong)),
             _ => return Err(error_texts::unexpected()),
@@ -154,7 +156,7 @@ impl Shard {
                 Some(delivery)
             };
             if let Some(delivery) = delivery {
-                self.take(delivery);
+                self.apply_delivery(delivery);
             }
             self.work();
         }
@@ -169,8 +171,8 @@ impl Shard {
         self.hub.announce_some(&self.links);
     }
 
-    fn take(&self, delivery: Delivery) {
-        let Delivery { state, steps, outputs, over } = delivery;
+    fn apply_delivery(&self, delivery: Delivery) {
+        let Delivery { state, steps, outputs, stopped: has_stopped } = delivery;
         self.apply_reload();
         self.expel_revoked(&outputs, &state.users);
         self.isolate(&state.users);
@@ -178,7 +180,7 @@ impl Shard {
         for output in outputs {
             self.handle_output(output, &state);
         }
-        if over {
+        if has_stopped {
             self.stop();
         }
     }

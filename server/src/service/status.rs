@@ -45,14 +45,14 @@ impl Service {
 
     /// The status of this server and the cluster, with URLs that suit the caller. Operators also get the version
     /// and counts.
-    pub(crate) fn status(&self, way: UrlChoice, whole: bool) -> Status {
+    pub(crate) fn status(&self, url_choice: UrlChoice, is_full: bool) -> Status {
         let (metrics, state) = (&self.context.metrics, self.backend.state());
         let users = &state.users;
         let Cluster { id, role, leader, epoch, commit, members, readable, .. } =
             self.backend.cluster();
         let members = members.into_iter().map(|member| {
-            let mut status = member.status.url(way.choose(&member.urls));
-            if !whole {
+            let mut status = member.status.url(url_choice.choose(&member.urls));
+            if !is_full {
                 (status.links, status.version) = (None, None);
             }
             status
@@ -69,14 +69,14 @@ impl Service {
             members.collect(),
         )
         .leader(leader)
-        .version(whole.then(|| VERSION.to_owned()))
+        .version(is_full.then(|| VERSION.to_owned()))
         .ends_in_ms(self.context.drain().map(|drain| millis(drain.left(clock::now()))))
-        .uptime_ms(whole.then(|| millis(uptime)))
-        .connections(whole.then(|| metrics.connections()))
-        .sessions(whole.then(|| metrics.sessions()))
-        .registrations(whole.then(|| users.registrations() as u64))
-        .users(whole.then(|| users.len() as u64))
-        .subscriptions(whole.then(|| metrics.subscriptions()))
+        .uptime_ms(is_full.then(|| millis(uptime)))
+        .connections(is_full.then(|| metrics.connections()))
+        .sessions(is_full.then(|| metrics.sessions()))
+        .registrations(is_full.then(|| users.registrations() as u64))
+        .users(is_full.then(|| users.len() as u64))
+        .subscriptions(is_full.then(|| metrics.subscriptions()))
     }
 }
 
@@ -92,12 +92,13 @@ fn origin_of(url: &str, tls: bool) -> Option<String> {
 
 /// The servers that a client should connect to, with URLs that suit it: this server and the next ones by id, so
 /// that clients spread evenly over many servers.
-pub(crate) fn members(cluster: &Cluster, me: NodeId, way: UrlChoice) -> Vec<Member> {
-    let member =
-        |member: &crate::backend::Member| Member::new(member.status.node, way.choose(&member.urls));
+pub(crate) fn members(cluster: &Cluster, me: NodeId, url_choice: UrlChoice) -> Vec<Member> {
+    let member = |member: &crate::backend::Member| {
+        Member::new(member.status.node, url_choice.choose(&member.urls))
+    };
     let all = &cluster.members;
     let own = all.iter().position(|member| member.status.node == me).unwrap_or_default();
-    let linked = all.iter().cycle().skip(own).take(cluster.linked.min(all.len()));
+    let linked = all.iter().cycle().skip(own).take(cluster.client_links.min(all.len()));
     let mut members: Vec<_> = linked.map(member).collect();
     members.sort_unstable_by_key(|member| member.node);
     members

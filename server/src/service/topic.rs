@@ -1,7 +1,7 @@
 //! What a subscription selects: presence events, room messages, deletions and direct messages.
 
 use rollcall_replica::resume::Interest;
-use rollcall_replica::{Change, Event, Messages, Said};
+use rollcall_replica::{Change, Event, Messages, StoredMessage};
 use rollcall_shared::id::{Revision, Username};
 use rollcall_shared::limits::RESERVED_PREFIX;
 use rollcall_shared::wire::Filter;
@@ -22,16 +22,16 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    pub(crate) const fn hears_messages(&self) -> bool {
+    pub(crate) const fn wants_messages(&self) -> bool {
         self.messages || self.inbox.is_some()
     }
 
     /// Whether the topic selects a message. The connection separately checks that it may receive a direct message.
-    pub(crate) fn is_about(&self, said: &Said) -> bool {
-        match &said.message.to {
+    pub(crate) fn matches_message(&self, stored: &StoredMessage) -> bool {
+        match &stored.message.to {
             Some(to) => self.inbox.as_ref() == Some(to),
-            None if said.message.user.is_some() => self.filter.matches_message(&said.message),
-            None => self.messages && matches(&self.filter, &said.message.username),
+            None if stored.message.user.is_some() => self.filter.matches_message(&stored.message),
+            None => self.messages && matches(&self.filter, &stored.message.username),
         }
     }
 
@@ -53,27 +53,26 @@ impl Topic {
 
     /// The filter for the users in the subscription's snapshot.
     pub(crate) const fn members(&self) -> &Filter {
-        if self.presence { &self.filter } else { NOBODY }
+        if self.presence { &self.filter } else { NO_USERS }
     }
 
     /// Whether a matching message after `since` may have been evicted.
-    pub(crate) fn lacks_some_after(&self, since: Revision, messages: &Messages) -> bool {
-        self.hears_messages()
-            && messages.lacks_some_after(since, self.speakers(), self.inbox.as_ref())
+    pub(crate) fn has_gap_after(&self, since: Revision, messages: &Messages) -> bool {
+        self.wants_messages() && messages.has_gap_after(since, self.senders(), self.inbox.as_ref())
     }
 
     pub(crate) fn interest(&self) -> Interest<'_> {
         let changes = (self.presence || self.deletions).then(|| (&self.filter).into());
-        Interest { changes, messages: self.speakers().into(), inbox: self.inbox.as_ref() }
+        Interest { changes, messages: self.senders().into(), inbox: self.inbox.as_ref() }
     }
 
     /// The filter for the senders whose messages are delivered, not counting the inbox.
-    pub(crate) const fn speakers(&self) -> &Filter {
-        if self.messages { &self.filter } else { NOBODY }
+    pub(crate) const fn senders(&self) -> &Filter {
+        if self.messages { &self.filter } else { NO_USERS }
     }
 }
 
-const NOBODY: &Filter = &Filter::Usernames(Vec::new());
+const NO_USERS: &Filter = &Filter::Usernames(Vec::new());
 
 /// Whether a filter matches `username`. The names in a decoded request are sorted.
 fn matches(filter: &Filter, username: &Username) -> bool {

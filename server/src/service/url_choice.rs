@@ -16,7 +16,7 @@ pub(crate) struct UrlChoice {
     /// Whether this server uses TLS for clients.
     tls: bool,
     /// The index of this server's URL that matches the request's `Host` header, or 0 if none does.
-    place: usize,
+    url_index: usize,
 }
 
 impl UrlChoice {
@@ -24,19 +24,19 @@ impl UrlChoice {
     pub(crate) fn new(local: SocketAddr, context: &Context, headers: &HeaderMap) -> Self {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse().ok());
         let tls = context.config.tls_cert.is_some();
-        Self { local, tls, place: host.map_or(0, |host| place(&context.urls, &host)) }
+        Self { local, tls, url_index: host.map_or(0, |host| url_index(&context.urls, &host)) }
     }
 
     /// The choice for a request without a `Host` header.
     #[cfg(test)]
     pub(crate) const fn at(local: SocketAddr) -> Self {
-        Self { local, tls: false, place: 0 }
+        Self { local, tls: false, url_index: 0 }
     }
 
     /// Picks from a server's `urls` the one at the matching index, or else the first. If the list is empty, uses
     /// the local address that the client connected to.
     pub(crate) fn choose(self, urls: &[String]) -> String {
-        let url = urls.get(self.place).or_else(|| urls.first());
+        let url = urls.get(self.url_index).or_else(|| urls.first());
         url.cloned().unwrap_or_else(|| url_at(self.local, self.tls))
     }
 }
@@ -48,7 +48,7 @@ pub(crate) fn url_at(address: SocketAddr, tls: bool) -> String {
 
 /// The index of the first URL with this host and port, or else with this host, because the external port may
 /// differ.
-fn place(urls: &[String], host: &Authority) -> usize {
+fn url_index(urls: &[String], host: &Authority) -> usize {
     let found = |with_port: bool| {
         urls.iter().position(|url| {
             let uri: Option<Uri> = url.parse().ok();
@@ -89,11 +89,11 @@ mod tests {
             ("no host", 0),
         ] {
             let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
-            let way = UrlChoice::new("127.0.0.1:7101".parse().unwrap(), &context, &headers);
-            assert_eq!(way.choose(&urls), urls[expected], "{host}");
+            let url_choice = UrlChoice::new("127.0.0.1:7101".parse().unwrap(), &context, &headers);
+            assert_eq!(url_choice.choose(&urls), urls[expected], "{host}");
             // Another server may advertise fewer URLs.
-            assert_eq!(way.choose(&urls[..1]), urls[0]);
-            assert_eq!(way.choose(&[]), "ws://127.0.0.1:7101/ws");
+            assert_eq!(url_choice.choose(&urls[..1]), urls[0]);
+            assert_eq!(url_choice.choose(&[]), "ws://127.0.0.1:7101/ws");
         }
     }
 }

@@ -4,7 +4,7 @@
 
 /// The first invisible character in a name. Joiners and variation selectors are allowed where they affect
 /// rendering: in scripts that need them, and in emoji.
-pub(super) fn hidden(name: &str) -> Option<char> {
+pub(super) fn first_invisible(name: &str) -> Option<char> {
     let mut before = '\0';
     let mut rest = name.chars();
     while let Some(c) = rest.next() {
@@ -15,7 +15,7 @@ pub(super) fn hidden(name: &str) -> Option<char> {
         }
         let after = rest.clone().next().unwrap_or('\0');
         let is_seen = match (c, after) {
-            ('\u{200c}', _) => is_virama(before) || joins_next(before) && joins_last(after),
+            ('\u{200c}', _) => is_virama(before) || joins_next(before) && joins_previous(after),
             ('\u{200d}', _) => {
                 let in_emoji = (is_emoji(before) || before == '\u{fe0f}') && is_emoji(after);
                 // In Bengali and Kannada, a joiner between `ra` and a virama keeps the letter's full form before
@@ -60,7 +60,7 @@ const fn joins_next(c: char) -> bool {
 }
 
 /// Whether an Arabic letter joins the previous one (`Joining_Type` `D` or `R`).
-const fn joins_last(c: char) -> bool {
+const fn joins_previous(c: char) -> bool {
     joins_next(c)
         || matches!(c,
             '\u{622}'..='\u{632}' | '\u{648}' | '\u{671}'..='\u{673}' | '\u{675}'..='\u{677}' | '\u{688}'..='\u{699}'
@@ -109,7 +109,7 @@ mod tests {
             "🏴\u{e0067}\u{e0062}\u{e0065}\u{e006e}\u{e0067}\u{e007f}",
             "🏴\u{200d}☠\u{fe0f}",
         ] {
-            assert_eq!(hidden(name), None, "{name}");
+            assert_eq!(first_invisible(name), None, "{name}");
         }
     }
 
@@ -146,7 +146,7 @@ mod tests {
             "\u{13437}",
             "\u{1d159}",
         ] {
-            assert!(hidden(name).is_some(), "{name:?}");
+            assert!(first_invisible(name).is_some(), "{name:?}");
         }
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! Each metric is documented by its help text, from which `docs/reference/metrics.md` is generated.
 
-mod moment;
 #[cfg(test)]
 mod reference;
+mod scrape;
 mod storage;
 mod store;
 
@@ -22,7 +22,7 @@ use rollcall_replica::Relayed;
 use rollcall_shared::id::NodeId;
 use rollcall_shared::wire::{ErrorCode, RequestKind};
 
-pub(crate) use moment::Moment;
+pub(crate) use scrape::Scrape;
 pub(crate) use storage::StorageMetrics;
 pub(crate) use store::StoreMetrics;
 
@@ -37,7 +37,7 @@ pub(crate) struct Metrics {
     latency: Family<[(&'static str, &'static str); 1], Histogram>,
     /// Cached counter and histogram for successful requests, by type. Most requests succeed, and the label lookup
     /// would cost more than the counting.
-    well: [OnceLock<(Counter, Histogram)>; RequestKind::ALL.len()],
+    succeeded: [OnceLock<(Counter, Histogram)>; RequestKind::ALL.len()],
     pushed: Counter,
     dropped: Counter,
     writes: Counter,
@@ -69,7 +69,7 @@ impl Metrics {
             closed: Family::default(),
             requests: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
-            well: Default::default(),
+            succeeded: Default::default(),
             pushed: Counter::default(),
             dropped: Counter::default(),
             writes: Counter::default(),
@@ -157,12 +157,12 @@ impl Metrics {
     }
 
     /// Starts the set of metrics that are computed at scrape time.
-    pub(crate) fn moment(&self) -> Moment {
-        Moment::new(self.started)
+    pub(crate) fn scrape(&self) -> Scrape {
+        Scrape::new(self.started)
     }
 
     /// Renders the response for `/metrics` in the OpenMetrics or Prometheus text format.
-    pub(crate) fn render(&self, now: &Moment, open_metrics: bool) -> String {
+    pub(crate) fn render(&self, now: &Scrape, open_metrics: bool) -> String {
         let mut text = String::new();
         let parts = [&self.registry, &now.server, &now.process];
         let written = parts.into_iter().try_for_each(|part| encode_registry(&mut text, part));
@@ -202,7 +202,7 @@ impl Metrics {
             latency.observe(took.as_secs_f64());
         };
         match (kind, error) {
-            (Some(kind), None) => count(self.well[kind as usize].get_or_init(find)),
+            (Some(kind), None) => count(self.succeeded[kind as usize].get_or_init(find)),
             _ => count(&find()),
         }
     }
@@ -224,9 +224,9 @@ impl Metrics {
         self.writes.inc_by(calls);
     }
 
-    pub(crate) fn subscribed(&self, begun: usize, ended: usize) {
+    pub(crate) fn subscribed(&self, started: usize, ended: usize) {
         let count = |count| i64::try_from(count).unwrap_or(i64::MAX);
-        self.subscriptions.inc_by(count(begun) - count(ended));
+        self.subscriptions.inc_by(count(started) - count(ended));
     }
 
     /// Records the size of a batch that the node processed, and the current number of live sessions.
@@ -327,12 +327,12 @@ mod tests {
     fn the_prometheus_format_declares_counters_with_their_suffix() {
         let metrics = Metrics::new("1.2.3", "");
         metrics.answered(Some(RequestKind::Ping), None, Duration::from_micros(30));
-        let text = metrics.render(&metrics.moment(), false);
+        let text = metrics.render(&metrics.scrape(), false);
         assert!(text.contains("# TYPE rollcall_requests_total counter\n"), "{text}");
         assert!(text.contains("# HELP rollcall_requests_total Completed requests"), "{text}");
         assert!(text.contains("rollcall_requests_total{type=\"Ping\",outcome=\"ok\"} 1\n"));
         assert!(text.contains("# TYPE rollcall_connections gauge\n"), "{text}");
         assert!(!text.contains("# EOF"));
-        assert!(metrics.render(&metrics.moment(), true).ends_with("# EOF\n"));
+        assert!(metrics.render(&metrics.scrape(), true).ends_with("# EOF\n"));
     }
 }

@@ -6,12 +6,12 @@ mod body;
 mod client_address;
 mod cors;
 mod drain;
-mod entrance;
 mod error;
 mod events;
 mod exchange;
 mod files;
 mod guards;
+mod handshake;
 mod members;
 mod messages;
 mod monitoring;
@@ -62,36 +62,36 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     let _ = stream.set_nodelay(true);
     let config = &shard.context().config;
     // A trusted proxy's connection is counted later, once a request names the client's address.
-    let visit = if config.trust_proxies.iter().any(|net| net.contains(&peer.ip().to_canonical())) {
+    let permit = if config.trust_proxies.iter().any(|net| net.contains(&peer.ip().to_canonical())) {
         Ok(None)
     } else {
-        shard.service.quotas.visit(peer.ip())
+        shard.service.quotas.admit_connection(peer.ip())
     };
-    let Ok(visit) = visit.map(Arc::new) else {
+    let Ok(permit) = permit.map(Arc::new) else {
         shard.context().metrics.limited("address_connections");
         // Best effort: do not wait for a client that is over its limit.
         let _ = stream.try_write(TOO_MANY);
         return;
     };
     let slot = Arc::new(slot);
-    let mut is_wanted = pin!(slot.is_wanted());
+    let mut evicted = pin!(slot.evicted());
     let entered = tokio::select! {
         biased;
-        entered = entrance::enter(stream, peer, shard.context()) => entered,
-        () = &mut is_wanted => None,
+        entered = handshake::accept(stream, peer, shard.context()) => entered,
+        () = &mut evicted => None,
     };
     let Some((mut stream, channel)) = entered else { return };
     stream.limit_unsent(Some(UNSENT_BYTES));
-    let remote = Remote { peer, local, is_inside, channel, _slot: Arc::clone(&slot), visit };
-    serve_requests(stream, remote, &host, is_wanted).await;
+    let remote = Remote { peer, local, is_inside, channel, _slot: Arc::clone(&slot), permit };
+    serve_requests(stream, remote, &host, evicted).await;
 }
 
-/// Serves requests until the connection ends, `is_wanted` asks for its slot, or an event stream takes it over.
+/// Serves requests until the connection ends, `evicted` asks for its slot, or an event stream takes it over.
 async fn serve_requests(
     stream: Stream,
     remote: Remote,
     host: &Rc<Host>,
-    is_wanted: impl Future<Output = ()>,
+    evicted: impl Future<Output = ()>,
 ) {
     let context = host.shard.context();
     let tuning = &context.config.tuning;
@@ -121,8 +121,8 @@ async fn serve_requests(
         let is_crowded = tokio::select! {
             biased;
             ended = &mut serving => return Some(ended),
-            () = is_wanted => true,
-            () = sleep(lifetime.saturating_sub(LAST_ANSWER)) => false,
+            () = evicted => true,
+            () = sleep(lifetime.saturating_sub(LAST_RESPONSE)) => false,
         };
         // The current response is finished first, unless it is a slow download whose slot is needed.
         Pin::new(&mut serving).graceful_shutdown();
@@ -174,7 +174,7 @@ const TOO_MANY: &[u8] =
     content-type: text/plain\r\n\r\ntoo many connections from your address\n";
 /// An HTTP connection stops accepting requests this long before its lifetime ends, so that the last response can
 /// still be sent.
-const LAST_ANSWER: Duration = Duration::from_secs(10);
+const LAST_RESPONSE: Duration = Duration::from_secs(10);
 /// How long, and how much, of a refused request body is discarded before the socket closes.
 const LINGER: Duration = Duration::from_secs(2);
 const LINGER_BYTES: u64 = 32 << 20;
@@ -191,7 +191,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::backend::Follows;
+    use crate::backend::ChangeInterest;
     use crate::backend::in_memory::InMemory;
     use crate::config::Config;
     use crate::limits::connections::ConnectionSlots;
@@ -203,7 +203,8 @@ mod tests {
         let mut config = Config::default();
         config.tuning.http_connection = Duration::from_secs(20);
         let context = Arc::new(Context::new(config, Vec::new()).unwrap());
-        let shard = Shard::new(Service::new(context, InMemory::new(true)), 0, Follows::default());
+        let shard =
+            Shard::new(Service::new(context, InMemory::new(true)), 0, ChangeInterest::default());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         client.set_nonblocking(true).unwrap();
@@ -213,19 +214,19 @@ mod tests {
         let (stream, peer) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
         let slots = ConnectionSlots::new(1);
-        let slot = slots.enter().await;
+        let slot = slots.acquire().await;
         if is_crowded {
-            tokio::spawn(async move { slots.enter().await });
+            tokio::spawn(async move { slots.acquire().await });
         }
         let connection = Connection { stream, peer, is_inside: false, slot };
-        let (begun, lifetime) = (Instant::now(), shard.context().config.tuning.http_connection);
+        let (started, lifetime) = (Instant::now(), shard.context().config.tuning.http_connection);
         let host = Host { shard: Rc::clone(&shard), first: None, peers: InMemory::new(true) };
         let served = serve(connection, Rc::new(host));
         timeout(2 * lifetime, served).await.expect("it does not last for ever");
         let metrics = &shard.context().metrics;
-        let text = metrics.render(&metrics.moment(), false);
+        let text = metrics.render(&metrics.scrape(), false);
         assert!(text.contains("limited_total{limit=\"http_connections\"} 1"), "{text}");
-        begun.elapsed()
+        started.elapsed()
     }
 
     #[tokio::test(start_paused = true)]

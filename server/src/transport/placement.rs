@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::limits::connections::Slot;
-use crate::limits::quotas::Visit;
+use crate::limits::quotas::ConnectionPermit;
 use crate::net::metered_stream::Metered;
 use crate::net::stream::Stream;
 use crate::protocol::Protocol;
@@ -31,7 +31,7 @@ pub(crate) struct Connection {
 }
 
 /// A connection that is handed to a shard.
-pub(crate) enum Newcomer {
+pub(crate) enum NewConnection {
     /// A new TCP connection that has sent no request yet.
     Connection(Connection),
     /// A connection that another shard has already upgraded.
@@ -46,7 +46,7 @@ pub(crate) struct Upgraded {
     purpose: Purpose,
     admission: Admission,
     /// Counts the connection as one of the first shard's, if it is served there.
-    seat: Option<Seat>,
+    seat: Option<FirstShardGuard>,
 }
 
 pub(super) enum Purpose {
@@ -59,7 +59,7 @@ pub(super) enum Purpose {
 pub(super) struct Admission {
     pub(super) peer: SocketAddr,
     pub(super) _slot: OwnedSemaphorePermit,
-    pub(super) visit: Arc<Option<Visit>>,
+    pub(super) permit: Arc<Option<ConnectionPermit>>,
 }
 
 impl Upgraded {
@@ -69,7 +69,7 @@ impl Upgraded {
         purpose: Purpose,
         admission: Admission,
     ) -> Self {
-        stream.limit_unsent(admission.visit.is_some().then_some(UNSENT_BYTES));
+        stream.limit_unsent(admission.permit.is_some().then_some(UNSENT_BYTES));
         Self { stream, ahead, purpose, admission, seat: None }
     }
 
@@ -85,15 +85,19 @@ impl Upgraded {
     /// Serves the connection until it closes.
     pub(crate) async fn serve(self, shard: Rc<Shard>) {
         let Self { stream, ahead, purpose, admission, seat: _seat } = self;
-        let Ok(stream) = stream.arrive() else { return };
+        let Ok(stream) = stream.attach() else { return };
         let (link, protocol): (_, Rc<dyn Protocol>) = match purpose {
-            Purpose::WebSocket(way) => {
+            Purpose::WebSocket(url_choice) => {
                 let protocol = Rc::new(Native::new(shard.context()));
-                (shard.links.open(admission.peer, way, Rc::<Native>::clone(&protocol)), protocol)
+                (
+                    shard.links.open(admission.peer, url_choice, Rc::<Native>::clone(&protocol)),
+                    protocol,
+                )
             }
-            Purpose::Pusher(way, app) => {
+            Purpose::Pusher(url_choice, app) => {
                 let Some(socket) = Socket::new(app) else { return };
-                let link = shard.links.open(admission.peer, way, Rc::<Socket>::clone(&socket));
+                let link =
+                    shard.links.open(admission.peer, url_choice, Rc::<Socket>::clone(&socket));
                 socket.start(&shard, &link);
                 (link, socket)
             }
@@ -109,7 +113,7 @@ impl Upgraded {
 /// shards only after their slow handshakes.
 #[derive(Clone)]
 pub(crate) struct FirstShard {
-    to: mpsc::Sender<Newcomer>,
+    to: mpsc::Sender<NewConnection>,
     /// The number of connections on the first shard.
     links: Arc<AtomicUsize>,
     /// The total number of shards.
@@ -117,10 +121,10 @@ pub(crate) struct FirstShard {
 }
 
 /// Counts one connection as being on the first shard until dropped.
-pub(crate) struct Seat(Arc<AtomicUsize>);
+pub(crate) struct FirstShardGuard(Arc<AtomicUsize>);
 
 impl FirstShard {
-    pub(crate) fn new(to: mpsc::Sender<Newcomer>, shards: usize) -> Self {
+    pub(crate) fn new(to: mpsc::Sender<NewConnection>, shards: usize) -> Self {
         Self { to, links: Arc::default(), shards }
     }
 
@@ -134,14 +138,14 @@ impl FirstShard {
     /// Moves a connection to the first shard.
     async fn send(&self, link: Upgraded) {
         self.links.fetch_add(1, Ordering::Relaxed);
-        let seat = Some(Seat(Arc::clone(&self.links)));
-        let Ok(stream) = link.stream.leave() else { return };
+        let seat = Some(FirstShardGuard(Arc::clone(&self.links)));
+        let Ok(stream) = link.stream.detach() else { return };
         // Sending fails only if the server is stopping.
-        let _ = self.to.send(Newcomer::Link(Upgraded { stream, seat, ..link })).await;
+        let _ = self.to.send(NewConnection::Link(Upgraded { stream, seat, ..link })).await;
     }
 }
 
-impl Drop for Seat {
+impl Drop for FirstShardGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

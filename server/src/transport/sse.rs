@@ -46,7 +46,7 @@ impl EventStream {
         drop(headers);
         let mut share = shard.service.quotas.share(caller.address.ip());
         if let Some(subject) = caller.grant.as_ref().and_then(|grant| grant.subject.as_ref()) {
-            share.belongs_to(subject);
+            share.set_subject(subject);
         }
         let link = caller.open(&shard, Rc::new(protocol));
         shard.handle(&link, first_ticket(RequestKind::Subscribe), Request::Subscribe(subscribe));

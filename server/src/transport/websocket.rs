@@ -70,7 +70,7 @@ struct Driver {
     sent: u64,
     writes: u64,
     /// The count of received bytes at the end of the last complete message.
-    whole: u64,
+    message_end: u64,
     /// How much of the stream's input cost has been charged to the request rate limit.
     counted: u64,
     share: Share,
@@ -97,7 +97,7 @@ pub(crate) async fn serve(
         received: 0,
         sent: 0,
         writes: 0,
-        whole: 0,
+        message_end: 0,
         counted: 0,
         protocol,
         closing: None,
@@ -136,8 +136,8 @@ impl Driver {
                 Some(Closing::Now(code)) => return Poll::Ready(End::Close(code)),
                 Some(Closing::AfterQueue(code)) => {
                     let closing = *self.closing.get_or_insert_with(Instant::now);
-                    let is_told = written.is_ready() && state.is_answered();
-                    if is_told || closing.elapsed() > LAST_WORDS {
+                    let is_flushed = written.is_ready() && state.is_answered();
+                    if is_flushed || closing.elapsed() > GRACEFUL_CLOSE_TIMEOUT {
                         return Poll::Ready(End::Close(code));
                     }
                 }
@@ -156,7 +156,7 @@ impl Driver {
         }
         let state = self.link.state();
         if let Some(subject) = state.grant.as_ref().and_then(|grant| grant.subject.as_ref()) {
-            self.share.belongs_to(subject);
+            self.share.set_subject(subject);
         }
         drop(state);
         if !self.count_memory() {
@@ -184,7 +184,7 @@ impl Driver {
 
     /// The bytes received of an incomplete message.
     fn unfinished(&self) -> usize {
-        bytes_between(self.whole, self.socket.get_ref().received)
+        bytes_between(self.message_end, self.socket.get_ref().received)
     }
 
     /// Framed bytes that the kernel has not accepted yet.
@@ -197,7 +197,7 @@ impl Driver {
         let mut bytes = 0;
         self.count_unfinished();
         // Limit the input as well, because a message can consist of any number of empty frames.
-        self.socket.get_mut().turn = Some(READ_BUDGET_BYTES);
+        self.socket.get_mut().read_budget = Some(READ_BUDGET_BYTES);
         for _ in 0..READ_BUDGET {
             if bytes >= READ_BUDGET_BYTES {
                 break;
@@ -213,7 +213,7 @@ impl Driver {
             };
             match message {
                 Some(Ok(Message::Text(text))) => {
-                    self.whole = self.socket.get_ref().received;
+                    self.message_end = self.socket.get_ref().received;
                     bytes += text.len();
                     let work = self.socket.get_ref().work;
                     let size = 1 + (work - std::mem::replace(&mut self.counted, work)) / KIB;
@@ -223,7 +223,7 @@ impl Driver {
                     return Read::Ended(End::Close(CloseCode::Binary));
                 }
                 Some(Ok(control @ (Message::Ping(_) | Message::Pong(_) | Message::Frame(_)))) => {
-                    self.whole += CONTROL_HEADER + control.len() as u64;
+                    self.message_end += CONTROL_HEADER + control.len() as u64;
                     if !self.link.take_control_frame(std::time::Instant::now()) {
                         self.shard.context().metrics.limited("control_frames");
                     }
@@ -258,7 +258,7 @@ impl Driver {
         loop {
             let now = Instant::now();
             let Some(mut next) = self.drive_heartbeat(cx, now) else {
-                return Poll::Ready(End::Close(self.end_of_silence()));
+                return Poll::Ready(End::Close(self.timeout_close_code()));
             };
             let config = &self.shard.context().config;
             if let Some(left) = self.link.time_left() {
@@ -268,7 +268,7 @@ impl Driver {
                 next = next.min(now + left);
             }
             if let Some(closing) = self.closing {
-                next = next.min(closing + LAST_WORDS + MOMENT);
+                next = next.min(closing + GRACEFUL_CLOSE_TIMEOUT + TIMER_MARGIN);
             }
             let paused_until = self.link.state().paused_until.map(Instant::from_std);
             if let Some(until) = paused_until {
@@ -297,7 +297,7 @@ impl Driver {
     fn drive_heartbeat(&mut self, cx: &mut Context<'_>, now: Instant) -> Option<Instant> {
         let now = clock::from_timer(now.into_std());
         loop {
-            self.note_life(now);
+            self.record_traffic(now);
             let action = self.link.state().heartbeat.poll(now);
             match action {
                 Action::Wait(until) => return Some(clock::to_timer(until).into()),
@@ -318,7 +318,7 @@ impl Driver {
     }
 
     /// Updates the heartbeat state and metrics with the traffic since the last call.
-    fn note_life(&mut self, now: Micros) {
+    fn record_traffic(&mut self, now: Micros) {
         let stream = self.socket.get_ref();
         let (received, sent, writes) = (stream.received, stream.sent, stream.writes);
         if writes > self.writes {
@@ -337,7 +337,7 @@ impl Driver {
     }
 
     /// The close code for a heartbeat timeout: slow reader if reading is paused, and otherwise idle.
-    fn end_of_silence(&self) -> CloseCode {
+    fn timeout_close_code(&self) -> CloseCode {
         if self.link.state().may_read() { CloseCode::Idle } else { CloseCode::SlowReader }
     }
 
@@ -348,8 +348,8 @@ impl Driver {
             return;
         }
         self.count_memory();
-        self.socket.get_mut().turn = None;
-        let (frame, patience) = match end {
+        self.socket.get_mut().read_budget = None;
+        let (frame, linger) = match end {
             End::Gone | End::Left => (None, LINGER),
             End::Close(code) => {
                 let (number, reason) = self.protocol.close_frame(code);
@@ -366,7 +366,7 @@ impl Driver {
             let stream = self.socket.get_mut();
             let _ = stream.shutdown().await;
         };
-        if timeout(patience, closing).await.is_err() {
+        if timeout(linger, closing).await.is_err() {
             return;
         }
         let mut stream = self.socket.into_inner();
@@ -412,9 +412,9 @@ fn end_of(error: &Error) -> End {
     }
 }
 
-fn protocol_end(fault: &tokio_tungstenite::tungstenite::error::ProtocolError) -> End {
+fn protocol_end(error: &tokio_tungstenite::tungstenite::error::ProtocolError) -> End {
     use tokio_tungstenite::tungstenite::error::ProtocolError;
-    match fault {
+    match error {
         ProtocolError::ResetWithoutClosingHandshake => End::Gone,
         _ => End::Close(CloseCode::Protocol),
     }
@@ -444,9 +444,9 @@ const CONTROL_HEADER: u64 = 6;
 /// Control frames that may wait in the library for a blocked socket. Of further pongs it keeps the latest.
 const CONTROL_BUFFER_BYTES: usize = 1024;
 /// How long a client may take to read the remaining output during a graceful close.
-const LAST_WORDS: Duration = Duration::from_secs(5);
+const GRACEFUL_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A margin that makes a timer fire just after its deadline.
-const MOMENT: Duration = Duration::from_millis(1);
+const TIMER_MARGIN: Duration = Duration::from_millis(1);
 /// How long the closing handshake may take.
 const LINGER: Duration = Duration::from_secs(2);
 /// Timeout for the closing handshake with a slow reader, which has unread messages ahead of the close frame.

@@ -10,7 +10,7 @@ use rollcall_shared::wire::WebhookStatus;
 use super::lag::Lag;
 use crate::backend::{Backend, WebhookView};
 use crate::runtime::clock;
-use crate::telemetry::metrics::Moment;
+use crate::telemetry::metrics::Scrape;
 
 /// This server's observations, by endpoint name.
 #[derive(Default)]
@@ -79,7 +79,7 @@ impl Monitor {
 }
 
 /// Adds the metrics of these endpoints to a scrape.
-pub(crate) fn add_metrics(now: &mut Moment, endpoints: &[WebhookStatus]) {
+pub(crate) fn add_metrics(now: &mut Scrape, endpoints: &[WebhookStatus]) {
     let each =
         |value: fn(&WebhookStatus) -> u64| endpoints.iter().map(move |it| (&it.name, value(it)));
     let help = "Age of the endpoint's oldest undelivered event since this server first saw it, in whole seconds";

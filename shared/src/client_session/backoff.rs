@@ -12,7 +12,7 @@ pub(super) struct Backoff {
 impl Backoff {
     pub(super) fn new(min: Duration, max: Duration) -> Self {
         // A zero delay would cause a busy loop against a dead server.
-        let min = min.max(SHORTEST);
+        let min = min.max(MIN_DELAY);
         Self { min, max: max.max(min) }
     }
 
@@ -30,7 +30,7 @@ impl Backoff {
     }
 }
 
-const SHORTEST: Duration = Duration::from_millis(1);
+const MIN_DELAY: Duration = Duration::from_millis(1);
 
 /// A small deterministic random number generator (splitmix64).
 #[derive(Clone, Debug)]
@@ -83,6 +83,6 @@ mod tests {
         let delay = backoff.delay(3, &mut Random::new(1));
         assert_eq!(delay, Duration::from_secs(9));
         let delay = Backoff::new(Duration::ZERO, Duration::ZERO).delay(3, &mut Random::new(1));
-        assert_eq!(delay, SHORTEST);
+        assert_eq!(delay, MIN_DELAY);
     }
 }

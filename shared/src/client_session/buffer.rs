@@ -24,11 +24,11 @@ pub struct ChangeBuffer {
 #[derive(Clone, Debug)]
 enum Queue {
     /// Every change, in order.
-    Whole(VecDeque<WatchEvent>),
+    Unmerged(VecDeque<WatchEvent>),
     /// The net change of each device, ordered by the device's latest change.
     Net {
         changes: Table<u64, WatchEvent>,
-        places: Table<Key, u64>,
+        positions: Table<Key, u64>,
         /// The keys of the messages in `changes`, oldest first.
         messages: VecDeque<u64>,
         next: u64,
@@ -39,13 +39,13 @@ impl ChangeBuffer {
     /// Creates a buffer that keeps up to `capacity` changes before it starts to merge them.
     #[must_use]
     pub const fn new(capacity: usize) -> Self {
-        Self { capacity, lost: false, queue: Queue::Whole(VecDeque::new()) }
+        Self { capacity, lost: false, queue: Queue::Unmerged(VecDeque::new()) }
     }
 
     /// Appends an event. Returns whether that merged or dropped any but transient messages.
     pub fn push(&mut self, event: WatchEvent) -> bool {
         let before = self.len();
-        if let Queue::Whole(queue) = &mut self.queue {
+        if let Queue::Unmerged(queue) = &mut self.queue {
             queue.push_back(event);
             if before < self.capacity {
                 return false;
@@ -54,14 +54,14 @@ impl ChangeBuffer {
                 queue.remove(oldest);
                 return false;
             }
-            let whole = std::mem::take(queue);
+            let unmerged = std::mem::take(queue);
             self.queue = Queue::Net {
                 changes: Table::default(),
-                places: Table::default(),
+                positions: Table::default(),
                 messages: VecDeque::new(),
                 next: 0,
             };
-            for earlier in whole {
+            for earlier in unmerged {
                 self.push_net(earlier);
             }
         } else if event.is_transient() {
@@ -75,15 +75,15 @@ impl ChangeBuffer {
     /// Removes and returns the oldest event.
     pub fn pop(&mut self) -> Option<WatchEvent> {
         let mut event = match &mut self.queue {
-            Queue::Whole(queue) => queue.pop_front(),
-            Queue::Net { changes, places, messages, .. } => {
+            Queue::Unmerged(queue) => queue.pop_front(),
+            Queue::Net { changes, positions, messages, .. } => {
                 let event = changes.pop_first().map(|(_, event)| event);
                 match event.as_ref().and_then(WatchEvent::presence) {
-                    Some(change) => places.remove(&key(change)),
+                    Some(change) => positions.remove(&key(change)),
                     None => messages.pop_front(),
                 };
                 if changes.is_empty() {
-                    self.queue = Queue::Whole(VecDeque::new());
+                    self.queue = Queue::Unmerged(VecDeque::new());
                 }
                 event
             }
@@ -100,7 +100,7 @@ impl ChangeBuffer {
     #[must_use]
     pub fn len(&self) -> usize {
         match &self.queue {
-            Queue::Whole(queue) => queue.len(),
+            Queue::Unmerged(queue) => queue.len(),
             Queue::Net { changes, .. } => changes.len(),
         }
     }
@@ -112,16 +112,16 @@ impl ChangeBuffer {
     }
 
     fn push_net(&mut self, mut event: WatchEvent) {
-        let Queue::Net { changes, places, messages, next } = &mut self.queue else {
+        let Queue::Net { changes, positions, messages, next } = &mut self.queue else {
             unreachable!("it is net");
         };
-        let place = *next;
+        let position = *next;
         *next += 1;
         let change = match &mut event {
             WatchEvent::Change(change) if change.kind != ChangeKind::Message => change,
             _ => {
-                messages.push_back(place);
-                changes.insert(place, event);
+                messages.push_back(position);
+                changes.insert(position, event);
                 if messages.len() > self.capacity {
                     messages.pop_front().and_then(|oldest| changes.remove(&oldest));
                     self.lost = true;
@@ -131,7 +131,7 @@ impl ChangeBuffer {
         };
         let key = key(change);
         if let Some(WatchEvent::Change(earlier)) =
-            places.remove(&key).and_then(|at| changes.remove(&at))
+            positions.remove(&key).and_then(|at| changes.remove(&at))
         {
             let known = earlier.kind != ChangeKind::Connected;
             let stays = change.kind != ChangeKind::Disconnected;
@@ -142,8 +142,8 @@ impl ChangeBuffer {
                 (true, false) => ChangeKind::Disconnected,
             };
         }
-        places.insert(key, place);
-        changes.insert(place, event);
+        positions.insert(key, position);
+        changes.insert(position, event);
     }
 }
 
@@ -196,7 +196,7 @@ mod tests {
         }
         assert!(buffer.pop().is_none() && buffer.is_empty());
         buffer.push(WatchEvent::Change(change("+z", 0)));
-        assert!(matches!(buffer.queue, Queue::Whole(_)), "whole again");
+        assert!(matches!(buffer.queue, Queue::Unmerged(_)), "whole again");
     }
 
     #[test]
@@ -212,9 +212,9 @@ mod tests {
             message.change.store = Some(store);
             assert!(!buffer.push(WatchEvent::Change(message)));
         }
-        let kept = std::iter::from_fn(|| buffer.pop()?.into_change())
+        let retained = std::iter::from_fn(|| buffer.pop()?.into_change())
             .map(|it| (it.change.revision.0, it.lost));
-        assert_eq!(kept.collect::<Vec<_>>(), [(1, false), (5, false), (6, false)]);
+        assert_eq!(retained.collect::<Vec<_>>(), [(1, false), (5, false), (6, false)]);
     }
 
     #[test]

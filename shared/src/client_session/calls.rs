@@ -54,7 +54,7 @@ impl Calls {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.calls.len() - self.superseded >= MOST_CALLS || self.superseded >= MAX_SUPERSEDED
+        self.calls.len() - self.superseded >= MAX_CALLS || self.superseded >= MAX_SUPERSEDED
     }
 
     pub(super) fn insert(&mut self, id: CallId, now: Instant, timeout: Duration, stage: Stage) {
@@ -112,15 +112,15 @@ impl Calls {
     pub(super) fn next_ready(
         &self,
         writes_allowed: bool,
-        may_go: impl Fn(CallId, &Request) -> bool,
+        may_send: impl Fn(CallId, &Request) -> bool,
     ) -> Option<(CallId, Request)> {
-        let may_go = |id: &CallId| match self.stage(*id) {
-            Some(Stage::Queued(request)) => may_go(*id, request),
+        let may_send = |id: &CallId| match self.stage(*id) {
+            Some(Stage::Queued(request)) => may_send(*id, request),
             _ => true,
         };
         let mut write = None;
         for (id, ()) in self.writes.iter().take_while(|_| writes_allowed) {
-            if may_go(id) {
+            if may_send(id) {
                 write = Some(*id);
                 break;
             }
@@ -179,7 +179,7 @@ impl Calls {
 }
 
 /// Maximum number of pending calls.
-const MOST_CALLS: usize = 1024;
+const MAX_CALLS: usize = 1024;
 /// Maximum number of superseded calls, in addition to the pending ones. They hold no request.
 const MAX_SUPERSEDED: usize = 65_536;
 /// A download may overtake the response to a write that was sent this much earlier.

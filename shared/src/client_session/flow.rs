@@ -35,7 +35,7 @@ impl Session {
     pub(super) fn note_traffic(&mut self, link: LinkId) {
         let now = self.now;
         if let Some(ready) = self.ready_mut(link) {
-            ready.flow.busy_until = now + ready.round_trips.answer_timeout();
+            ready.flow.busy_until = now + ready.round_trips.response_timeout();
         }
     }
 
@@ -46,7 +46,7 @@ impl Session {
             let own = match pending.owner {
                 Owner::Call(call) => Some(call),
                 Owner::Watch(watch) => self.watches.call(watch),
-                Owner::Session | Owner::Nobody => None,
+                Owner::Session | Owner::Detached => None,
             };
             self.calls.extend(own, pending.sent_at, now + self.config.timeout);
         }
@@ -54,7 +54,7 @@ impl Session {
             return;
         };
         let flow = &mut ready.flow;
-        flow.download_until = now + if more { stall } else { ready.round_trips.answer_timeout() };
+        flow.download_until = now + if more { stall } else { ready.round_trips.response_timeout() };
         // The server's pings are queued behind the download, and it closes a connection that stays silent.
         if now.since(flow.last_ping) >= flow.heartbeat {
             flow.last_ping = now;
@@ -74,7 +74,7 @@ impl Session {
         // Events do not prove that the server received the request, so they delay a retry only for a while.
         let busy_until = flow.busy_until.min(pending.sent_at + self.stall_timeout());
         let until = busy_until.max(flow.download_until);
-        (until > self.now).then(|| until.min(self.now + round_trips::SHORTEST))
+        (until > self.now).then(|| until.min(self.now + round_trips::MIN_TIMEOUT))
     }
 
     fn flow(&self, link: LinkId) -> Option<&Flow> {
@@ -83,7 +83,7 @@ impl Session {
 
     /// Leaves half of a call's timeout for another server.
     fn stall_timeout(&self) -> Duration {
-        (self.config.timeout / 2).max(round_trips::LONGEST)
+        (self.config.timeout / 2).max(round_trips::MAX_TIMEOUT)
     }
 }
 

@@ -23,18 +23,18 @@ pub(super) struct Health {
 impl Health {
     /// Records a late response. Returns whether the connection has just become silent.
     pub(super) fn handle_late(&mut self, now: Instant) -> bool {
-        if self.late_at.is_some_and(|before| now.since(before) < MOMENT) {
+        if self.late_at.is_some_and(|before| now.since(before) < SAME_CAUSE_INTERVAL) {
             return false;
         }
         self.late_at = Some(now);
         self.late += 1;
-        let news = self.late >= LATE && !self.silent;
-        self.silent |= news;
-        news
+        let became_silent = self.late >= MAX_LATE_RESPONSES && !self.silent;
+        self.silent |= became_silent;
+        became_silent
     }
 
     /// Records a response. A silent connection stays silent until it answers a `Ping`.
-    pub(super) fn handle_answer(&mut self) {
+    pub(super) fn handle_response(&mut self) {
         *self = Self { silent: self.silent, ..Self::default() };
     }
 
@@ -56,22 +56,22 @@ impl Health {
     /// The connection's rank, where lower is better and 0 is healthy. The penalty for `no_quorum` expires, because
     /// the server may regain its quorum.
     pub(super) fn rank(&self, now: Instant) -> u8 {
-        let refusing = self.refused_at.is_some_and(|at| now.since(at) < REFUSING);
+        let refusing = self.refused_at.is_some_and(|at| now.since(at) < NO_QUORUM_PENALTY);
         u8::from(refusing) + 2 * u8::from(self.silent)
     }
 
     /// A short description of why the connection is unhealthy.
-    pub(super) fn trouble(&self) -> &'static str {
+    pub(super) fn failure_reason(&self) -> &'static str {
         if self.silent { "response timed out" } else { "no quorum" }
     }
 }
 
 /// The number of consecutive late responses after which a connection counts as silent.
-const LATE: u32 = 2;
+const MAX_LATE_RESPONSES: u32 = 2;
 /// How long after `no_quorum` a server is used only if no healthier one is available.
-const REFUSING: Duration = Duration::from_secs(5);
+const NO_QUORUM_PENALTY: Duration = Duration::from_secs(5);
 /// Responses that become late within this interval are assumed to share a cause, and count once.
-const MOMENT: Duration = round_trips::SHORTEST;
+const SAME_CAUSE_INTERVAL: Duration = round_trips::MIN_TIMEOUT;
 
 #[cfg(test)]
 mod tests {
@@ -82,7 +82,7 @@ mod tests {
         let at = |ms| Instant::from_millis(ms);
         let mut health = Health::default();
         assert!(!health.handle_late(at(0)));
-        health.handle_answer();
+        health.handle_response();
         assert!(!health.handle_late(at(300)));
         assert!(!health.handle_late(at(310)), "late for the same reason");
         assert!(health.handle_late(at(600)));
@@ -105,7 +105,7 @@ mod tests {
         assert!(Health::default().rank(at(900)) < refusing.rank(at(900)));
         assert!(refusing.rank(at(900)) < silent.rank(at(900)));
         assert_eq!(refusing.rank(at(6000)), 0, "it may have found others");
-        refusing.handle_answer();
+        refusing.handle_response();
         assert_eq!(refusing.rank(at(900)), 0);
     }
 }

@@ -64,12 +64,12 @@ pub(super) enum Owner {
     /// The session itself, restoring or removing a registration.
     Session,
     /// The outcome is not awaited, for example because the call has timed out.
-    Nobody,
+    Detached,
 }
 
 impl InFlight {
-    pub(super) fn has_room(&self) -> bool {
-        self.window.has_room()
+    pub(super) fn has_capacity(&self) -> bool {
+        self.window.has_capacity()
     }
 
     pub(super) fn window_len(&self) -> usize {
@@ -140,11 +140,11 @@ impl InFlight {
     pub(super) fn take_to_send(&mut self) -> Table<RequestId, ()> {
         let mut now = std::mem::take(&mut self.to_send);
         let retries = self.messages.first().is_some_and(|(id, ())| now.get(id).is_some());
-        for (place, (id, ())) in self.messages.iter().enumerate() {
+        for (index, (id, ())) in self.messages.iter().enumerate() {
             if !self.is_paused(*id) {
                 continue;
             }
-            if retries && place < RETRY_BATCH {
+            if retries && index < RETRY_BATCH {
                 now.insert(*id, ());
             } else if now.remove(id).is_some() {
                 self.to_send.insert(*id, ());
@@ -216,7 +216,7 @@ impl InFlight {
             self.remove(id);
         }
         for (id, pending) in self.requests.iter_mut() {
-            if pending.forget_copy(link) {
+            if pending.forget_attempt(link) {
                 pending.uncertain = true;
                 if pending.awaited_on.is_empty() {
                     pending.refused_by.clear(); // the lost attempt may have been applied, and any server may know its result
@@ -265,9 +265,9 @@ impl InFlight {
 
 impl Pending {
     /// Stops awaiting a response on `link`. Returns whether one was awaited.
-    pub(super) fn forget_copy(&mut self, link: LinkId) -> bool {
+    pub(super) fn forget_attempt(&mut self, link: LinkId) -> bool {
         let before = self.awaited_on.len();
-        self.awaited_on.retain(|copy| *copy != link);
+        self.awaited_on.retain(|awaited| *awaited != link);
         self.parts.take_if(|(from, _)| *from == link);
         self.awaited_on.len() < before
     }

@@ -27,7 +27,7 @@ pub(super) struct Link {
 #[derive(Debug)]
 pub(super) enum Phase {
     /// The connection is being established, and the current step has a deadline.
-    Starting { step: Step, limit: Limit },
+    Starting { step: Step, limit: StepDeadline },
     /// The server has accepted the session with a `Welcome`.
     Ready(Box<Ready>),
 }
@@ -79,7 +79,7 @@ impl Ready {
 
     /// Records the token's remaining lifetime `left`, in milliseconds. If `renews` is set, schedules a renewal
     /// ahead of expiry by a quarter of that time, but at most a minute.
-    pub(super) fn token_lasts(&mut self, now: Instant, left: Option<u64>, renews: bool) {
+    pub(super) fn set_token_lifetime(&mut self, now: Instant, left: Option<u64>, renews: bool) {
         self.token_expires_at = left.map(|left| now + Duration::from_millis(left));
         let renew_in = |left: u64| Duration::from_millis(left - (left / 4).min(60_000));
         self.renew_at = left.filter(|_| renews).map(|left| now + renew_in(left));
@@ -126,14 +126,14 @@ pub(super) enum Step {
 
 /// A deadline that may be extended once, after a sleep.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limit {
+pub(super) struct StepDeadline {
     at: Instant,
     extended: bool,
 }
 
-impl Limit {
+impl StepDeadline {
     pub(super) fn new(now: Instant) -> Self {
-        Self { at: now + STEP, extended: false }
+        Self { at: now + STEP_TIMEOUT, extended: false }
     }
 }
 
@@ -148,22 +148,24 @@ impl Link {
         }
     }
 
-    pub(super) fn handle_heard(&mut self, now: Instant) {
+    pub(super) fn handle_received(&mut self, now: Instant) {
         if let Phase::Ready(ready) = &mut self.phase {
-            ready.liveness.handle_heard(now);
+            ready.liveness.handle_received(now);
         }
     }
 
     /// Checks a server that may be gone with a `Ping`, unless such a check is already pending.
-    pub(super) fn handle_doubt(&mut self, now: Instant) -> Verdict {
+    pub(super) fn handle_suspected_failure(&mut self, now: Instant) -> Verdict {
         match &mut self.phase {
-            Phase::Ready(ready) if !ready.liveness.is_asked() => ready.liveness.handle_wake(now),
+            Phase::Ready(ready) if !ready.liveness.awaits_wake_response() => {
+                ready.liveness.handle_wake(now)
+            }
             _ => Verdict::Wait,
         }
     }
 
     /// Checks the connection after a possible network change, unless data arrived recently.
-    pub(super) fn handle_hint(&mut self, now: Instant) -> Verdict {
+    pub(super) fn handle_network_change(&mut self, now: Instant) -> Verdict {
         match &mut self.phase {
             Phase::Ready(ready) if !ready.liveness.is_fresh(now) => ready.liveness.handle_wake(now),
             _ => Verdict::Wait,
@@ -189,7 +191,7 @@ impl Link {
             Phase::Starting { limit, .. } if limit.at <= now => Verdict::Dead,
             Phase::Starting { .. } => Verdict::Wait,
             Phase::Ready(ready) if ready.renew_at.is_some_and(|at| at <= now) => {
-                ready.renew_at = Some(now + RENEW_AGAIN);
+                ready.renew_at = Some(now + RENEWAL_RETRY_DELAY);
                 self.wants_token = true;
                 Verdict::Renew
             }
@@ -210,7 +212,7 @@ impl Link {
     }
 
     /// Whether the connection is ready and healthy.
-    pub(super) fn serves_well(&self, now: Instant) -> bool {
+    pub(super) fn is_healthy(&self, now: Instant) -> bool {
         self.ready().is_some_and(|ready| ready.health.rank(now) == 0)
     }
 
@@ -231,6 +233,6 @@ impl Link {
 }
 
 /// The delay before a token renewal is attempted again.
-const RENEW_AGAIN: Duration = Duration::from_secs(5);
+const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The timeout of each step of establishing a connection.
-const STEP: Duration = Duration::from_secs(5);
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::flow::PART_BYTES;
-use super::link::{Limit, Link, Phase, Ready, Renewal, Role, Step, features_in};
+use super::link::{Link, Phase, Ready, Renewal, Role, Step, StepDeadline, features_in};
 use super::liveness::{GRACE, Verdict};
-use super::requests::LONGEST_WAIT;
+use super::requests::MAX_RETRY_AFTER;
 use super::tokens::{TIMED_OUT, UNAUTHENTICATED};
 use super::{
-    ClusterSession, Code, Error, Lifecycle, LinkId, NORMAL, Output, Session, Token, answers,
+    ClusterSession, Code, Error, Lifecycle, LinkId, NORMAL_CLOSURE, Output, Session, Token,
+    responses,
 };
 use crate::close::{self, CloseCode};
 use crate::envelope::{Incoming, add_field};
@@ -32,11 +33,11 @@ impl Session {
     /// Connects to the servers that are due. Until there is a primary connection, attempts are staggered: the first
     /// usually succeeds and returns the member list.
     pub(super) fn open_links(&mut self) {
-        let reached = self.primary.is_some();
+        let has_primary = self.primary.is_some();
         while matches!(self.lifecycle, Lifecycle::Running)
-            && (reached || self.next_open <= self.now)
+            && (has_primary || self.next_open <= self.now)
             && let id = self.next_link()
-            && let Some(server) = self.servers.next_due(self.now, reached)
+            && let Some(server) = self.servers.next_due(self.now, has_primary)
         {
             server.link = Some(id);
             let url = Arc::clone(server.url());
@@ -50,7 +51,7 @@ impl Session {
 
     pub(super) fn open_link(&mut self, id: LinkId, url: Arc<str>) {
         self.last_link = id.0;
-        self.next_open = self.now + APART;
+        self.next_open = self.now + CONNECT_STAGGER;
         let token = match &self.config.token {
             Token::Fixed(token) => Some(token.clone()),
             Token::Key(key) if self.config.servers.iter().any(|it| **it == *url) => {
@@ -64,7 +65,7 @@ impl Session {
             Step::Token => Output::Token { link: id },
             _ => Output::Open { link: id, url: Arc::clone(&url) },
         });
-        let phase = Phase::Starting { step, limit: Limit::new(self.now) };
+        let phase = Phase::Starting { step, limit: StepDeadline::new(self.now) };
         self.links.insert(
             id,
             Link {
@@ -83,9 +84,9 @@ impl Session {
         if !matches!(self.lifecycle, Lifecycle::Running) {
             return None;
         }
-        let reached = self.primary.is_some();
-        let at = self.servers.next_retry(reached).into_iter().chain(self.probes.due()).min()?;
-        Some(if reached { at } else { at.max(self.next_open) })
+        let has_primary = self.primary.is_some();
+        let at = self.servers.next_retry(has_primary).into_iter().chain(self.probes.due()).min()?;
+        Some(if has_primary { at } else { at.max(self.next_open) })
     }
 
     pub(super) fn link_ids(&self) -> Vec<LinkId> {
@@ -93,7 +94,7 @@ impl Session {
     }
 
     /// Sends `Hello` on a connection that has just opened.
-    pub(super) fn greet(&mut self, id: LinkId) {
+    pub(super) fn start_handshake(&mut self, id: LinkId) {
         let hello = RequestId(self.next_request);
         let Some(Link { phase: Phase::Starting { step: step @ Step::Opening, limit }, .. }) =
             self.links.get_mut(&id)
@@ -101,9 +102,9 @@ impl Session {
             return;
         };
         *step = Step::Greeting { hello };
-        *limit = Limit::new(self.now);
+        *limit = StepDeadline::new(self.now);
         self.send_hello(id);
-        if !self.is_served() {
+        if !self.has_responsive_link() {
             // `GetStatus` needs no `Welcome`, and may explain why no server is available.
             self.in_flight.send_kind(RequestKind::GetStatus);
         }
@@ -127,15 +128,16 @@ impl Session {
     }
 
     /// Handles the response to a `Hello`: a `Welcome` or an error. Other message types are ignored.
-    pub(super) fn handle_greeting(&mut self, id: LinkId, message: &Incoming<'_>) {
+    pub(super) fn handle_hello_response(&mut self, id: LinkId, message: &Incoming<'_>) {
         match message.r#type.as_str() {
             tag::WELCOME => match message.read::<Greeting>() {
                 Some(greeting) => self.handle_welcome(id, &greeting, message.payload),
                 None => self.drop_link(id, "unreadable message"),
             },
             tag::ERROR => {
-                let (error, retry) = answers::refusal(message);
-                let hindered = retry.is_some() || error.code == Code::Refused(ErrorCode::Internal);
+                let (error, retry) = responses::refusal(message);
+                let is_temporary =
+                    retry.is_some() || error.code == Code::Refused(ErrorCode::Internal);
                 let is_taken = error.code == Code::Refused(ErrorCode::Forbidden);
                 let renames = is_taken && self.config.renames;
                 // The client id belongs to an earlier user of this tab. Rename only once, although older
@@ -148,10 +150,10 @@ impl Session {
                 if retries_token {
                     self.error = Some(error.clone());
                 }
-                if renames || hindered || retries_token || self.primary.is_some() {
+                if renames || is_temporary || retries_token || self.primary.is_some() {
                     self.refused_by = self.servers.position(id);
                     self.drop_link(id, error.code.as_str());
-                    self.next_open = self.now + retry.unwrap_or_default().min(LONGEST_WAIT);
+                    self.next_open = self.now + retry.unwrap_or_default().min(MAX_RETRY_AFTER);
                     self.refusal = Some(error).filter(|_| self.primary.is_none());
                 } else {
                     self.end(error);
@@ -165,7 +167,7 @@ impl Session {
         let (now, renews) = (self.now, matches!(self.config.token, Token::Ask));
         if let Some(ready) = self.ready_mut(id) {
             // The response to a renewal.
-            ready.token_lasts(now, greeting.token_expires_in_ms, renews);
+            ready.set_token_lifetime(now, greeting.token_expires_in_ms, renews);
             (ready.welcome, ready.features) = (text.into(), features_in(text));
             if self.primary == Some(id) {
                 self.welcome = Some(text.into());
@@ -181,7 +183,7 @@ impl Session {
         if known.is_some_and(|known| known.cluster != cluster) && self.primary.is_some() {
             // Either the other connections are dead and not yet detected, or the URLs lead to two clusters.
             self.drop_link(id, "different cluster incarnation");
-            self.check_links(Link::handle_doubt);
+            self.check_links(Link::handle_suspected_failure);
             return;
         }
         let Some(link) = self.links.get_mut(&id) else {
@@ -189,23 +191,23 @@ impl Session {
         };
         let heartbeat = Duration::from_millis(greeting.heartbeat_ms);
         let mut ready = Ready::new(self.now, greeting.node, heartbeat, text);
-        ready.token_lasts(now, greeting.token_expires_in_ms, renews);
+        ready.set_token_lifetime(now, greeting.token_expires_in_ms, renews);
         link.phase = Phase::Ready(Box::new(ready));
         self.refusal = None;
         self.handle_session(greeting);
-        self.learn(id, greeting.node, &greeting.members);
+        self.update_members(id, greeting.node, &greeting.members);
         if self.links.get(&id).is_some() {
             self.ping(id); // measure the latency
         }
     }
 
     /// Updates the server list from a server's node id and member list, and closes redundant connections.
-    pub(super) fn learn(&mut self, id: LinkId, node: NodeId, members: &[Member]) {
+    pub(super) fn update_members(&mut self, id: LinkId, node: NodeId, members: &[Member]) {
         let links = &self.links;
-        let serves = |link| links.get(&link).is_some_and(|it| it.ready().is_some());
+        let is_ready = |link| links.get(&link).is_some_and(|it| it.ready().is_some());
         let later = self.now + self.backoff.max();
-        for link in self.servers.learn(id, node, members, later, self.primary, serves) {
-            self.output(Output::Close { link, code: NORMAL });
+        for link in self.servers.learn(id, node, members, later, self.primary, is_ready) {
+            self.output(Output::Close { link, code: NORMAL_CLOSURE });
             self.forget_link(link);
         }
         if let Some(link) = self.links.get(&id) {
@@ -231,8 +233,8 @@ impl Session {
         self.registrations.handle_new_session();
         for id in self.in_flight.handle_new_session() {
             let code = Code::Refused(ErrorCode::OutcomeUnknown);
-            let why = "the session expired; the message may have been delivered";
-            self.complete(id, Err(Error::new(code, why)));
+            let cause = "the session expired; the message may have been delivered";
+            self.complete(id, Err(Error::new(code, cause)));
         }
     }
 
@@ -246,10 +248,10 @@ impl Session {
         // A session that an operator ended must not continue on another server.
         let elsewhere =
             code != CloseCode::Ended.code() && self.ready_links().any(|(other, _)| other != id);
-        let mut why = String::from("closed with code ");
-        code.write(&mut why);
+        let mut cause = String::from("closed with code ");
+        code.write(&mut cause);
         if close::may_reconnect(code) || renewable || elsewhere {
-            self.lose(id, &why);
+            self.handle_link_lost(id, &cause);
             return;
         }
         let expiry = self.links.remove(&id).and_then(|link| link.ready()?.token_expires_at);
@@ -260,18 +262,18 @@ impl Session {
         let reason =
             if unauthenticated { Code::Refused(ErrorCode::Unauthenticated) } else { Code::Closed };
         let mut message = String::from("the server ended the session: connection ");
-        message.push_str(&why);
+        message.push_str(&cause);
         self.end(Error::new(reason, &message));
     }
 
     /// Closes a connection and schedules a reconnect.
-    pub(super) fn drop_link(&mut self, id: LinkId, why: &str) {
-        self.output(Output::Close { link: id, code: NORMAL });
-        self.lose(id, why);
+    pub(super) fn drop_link(&mut self, id: LinkId, cause: &str) {
+        self.output(Output::Close { link: id, code: NORMAL_CLOSURE });
+        self.handle_link_lost(id, cause);
     }
 
     /// Handles the loss of a connection, and schedules a reconnect with backoff.
-    pub(super) fn lose(&mut self, id: LinkId, why: &str) {
+    pub(super) fn handle_link_lost(&mut self, id: LinkId, cause: &str) {
         let Some(link) = self.links.get(&id) else {
             return;
         };
@@ -283,17 +285,17 @@ impl Session {
         let steady = since.is_some_and(|since| self.now.since(since) >= self.backoff.max());
         if self.primary == Some(id) {
             self.primary = None;
-            why.clone_into(&mut self.failure);
+            cause.clone_into(&mut self.failure);
         }
         self.forget_link(id);
         let failures = self.servers.lost(id, steady);
-        let served = self.is_served_well();
+        let has_healthy = self.has_healthy_link();
         // While other servers are healthy, use the longest backoff, so that a lost server's clients do not all
         // return at once.
-        let failures = if served { u32::MAX } else { failures };
+        let failures = if has_healthy { u32::MAX } else { failures };
         let at = self.now + self.backoff.delay(failures, &mut self.random);
         self.servers.retry(id, at);
-        if since.is_some() && !served {
+        if since.is_some() && !has_healthy {
             self.servers.retry_all(at);
         }
         // Try the next server immediately.
@@ -309,27 +311,27 @@ impl Session {
     }
 
     /// If no connection is healthy, brings the pending reconnects forward.
-    pub(super) fn hurry_if_unserved(&mut self) {
-        if !self.is_served_well() {
+    pub(super) fn reconnect_soon_if_unhealthy(&mut self) {
+        if !self.has_healthy_link() {
             let at = self.now + self.backoff.delay(1, &mut self.random);
             self.servers.retry_all(at);
         }
     }
 
-    fn is_served_well(&self) -> bool {
-        self.links.iter().any(|(_, link)| link.serves_well(self.now))
+    fn has_healthy_link(&self) -> bool {
+        self.links.iter().any(|(_, link)| link.is_healthy(self.now))
     }
 
     /// Runs a liveness check on every connection and acts on its verdict.
     pub(super) fn check_links(&mut self, check: fn(&mut Link, Instant) -> Verdict) {
         for id in self.link_ids() {
             match self.links.get_mut(&id).map(|link| check(link, self.now)) {
-                Some(Verdict::Ask) => self.ping(id),
+                Some(Verdict::Ping) => self.ping(id),
                 Some(Verdict::Stalled) => self.handle_late(id),
                 Some(Verdict::Overdue) if self.primary == Some(id) => self.activate_standbys(),
                 Some(Verdict::Renew) => self.output(Output::Token { link: id }),
                 Some(Verdict::Dead) if self.links.get(&id).is_some_and(Link::awaits_token) => {
-                    self.output(Output::Close { link: id, code: NORMAL });
+                    self.output(Output::Close { link: id, code: NORMAL_CLOSURE });
                     self.handle_token_failure(id, TIMED_OUT);
                 }
                 Some(Verdict::Dead) => self.drop_link(id, "no response"),
@@ -372,4 +374,4 @@ impl Session {
 }
 
 /// The interval between connection attempts while no server has accepted the session.
-const APART: Duration = Duration::from_millis(250);
+const CONNECT_STAGGER: Duration = Duration::from_millis(250);

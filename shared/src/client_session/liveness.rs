@@ -13,11 +13,11 @@ pub(super) struct Liveness {
     heartbeat: Duration,
     /// The silence after which a `Ping` is due; longer than `heartbeat` on a standby connection.
     period: Duration,
-    heard: Instant,
+    last_received: Instant,
     /// Whether [`Verdict::Overdue`] was returned for the current silence.
     is_overdue: bool,
     /// When a `Ping` was sent, if nothing has arrived since.
-    asked: Option<Instant>,
+    pinged_at: Option<Instant>,
     /// After a wake-up, the deadline for the response to the `Ping`.
     grace: Option<Instant>,
     /// The number of consecutive wake-ups without incoming data.
@@ -32,7 +32,7 @@ pub(super) enum Verdict {
     /// No deadline has passed.
     Wait,
     /// Send a `Ping`.
-    Ask,
+    Ping,
     /// One heartbeat is left before the connection is closed.
     Overdue,
     /// The connection has timed out.
@@ -45,13 +45,13 @@ pub(super) enum Verdict {
 
 impl Liveness {
     pub(super) fn new(heartbeat: Duration, now: Instant) -> Self {
-        let heartbeat = heartbeat.clamp(SHORTEST, LONGEST);
+        let heartbeat = heartbeat.clamp(MIN_HEARTBEAT, MAX_HEARTBEAT);
         Self {
             heartbeat,
             period: heartbeat,
             is_overdue: false,
-            heard: now,
-            asked: None,
+            last_received: now,
+            pinged_at: None,
             grace: None,
             wakes: 0,
             stalled_at: None,
@@ -60,7 +60,7 @@ impl Liveness {
 
     /// Switches to a standby interval, or back to the normal one.
     pub(super) fn set_period(&mut self, standby: Option<Duration>) {
-        self.period = standby.unwrap_or_default().max(self.heartbeat).min(LONGEST);
+        self.period = standby.unwrap_or_default().max(self.heartbeat).min(MAX_HEARTBEAT);
     }
 
     /// Whether something arrived within the last two heartbeats.
@@ -69,18 +69,18 @@ impl Liveness {
     }
 
     fn overdue_at(&self) -> Instant {
-        self.heard + self.period + self.heartbeat
+        self.last_received + self.period + self.heartbeat
     }
 
     /// A `Ping` was sent ahead of schedule.
-    pub(super) fn handle_asked(&mut self, now: Instant) {
-        (self.asked, self.is_overdue) = (Some(now), true);
+    pub(super) fn handle_ping_sent(&mut self, now: Instant) {
+        (self.pinged_at, self.is_overdue) = (Some(now), true);
     }
 
     /// Records that data arrived on the connection.
-    pub(super) fn handle_heard(&mut self, now: Instant) {
-        self.heard = now;
-        self.asked = None;
+    pub(super) fn handle_received(&mut self, now: Instant) {
+        self.last_received = now;
+        self.pinged_at = None;
         self.is_overdue = false;
         self.grace = None;
         self.wakes = 0;
@@ -98,12 +98,14 @@ impl Liveness {
     }
 
     fn heartbeat_deadline(&self) -> Instant {
-        match (self.grace, self.asked) {
+        match (self.grace, self.pinged_at) {
             (Some(grace), _) => grace,
             // If the timer fired late, still allow a full heartbeat for the response.
-            (None, Some(asked)) if self.is_overdue => self.overdue_at().max(asked) + self.heartbeat,
+            (None, Some(pinged)) if self.is_overdue => {
+                self.overdue_at().max(pinged) + self.heartbeat
+            }
             (None, Some(_)) => self.overdue_at(),
-            (None, None) => self.heard + self.period,
+            (None, None) => self.last_received + self.period,
         }
     }
 
@@ -112,9 +114,9 @@ impl Liveness {
         if now < self.heartbeat_deadline() {
             return if is_stalled { Verdict::Stalled } else { Verdict::Wait };
         }
-        if self.asked.is_none() {
-            (self.asked, self.is_overdue) = (Some(now), !self.is_punctual(now));
-            return Verdict::Ask;
+        if self.pinged_at.is_none() {
+            (self.pinged_at, self.is_overdue) = (Some(now), !self.is_punctual(now));
+            return Verdict::Ping;
         }
         self.is_overdue = true;
         if now < self.heartbeat_deadline() { Verdict::Overdue } else { Verdict::Dead }
@@ -123,23 +125,23 @@ impl Liveness {
     /// Handles a wake-up or a possible network change: ping now, and wait only briefly for the response. A page
     /// with throttled timers still receives messages, so after two wake-ups without any the connection is dead.
     pub(super) fn handle_wake(&mut self, now: Instant) -> Verdict {
-        if self.wakes >= WAKES {
+        if self.wakes >= MAX_WAKES {
             return Verdict::Dead;
         }
         self.wakes += 1;
         self.stalled_at = None;
-        self.asked = Some(now);
+        self.pinged_at = Some(now);
         self.grace = Some(now + GRACE);
-        Verdict::Ask
+        Verdict::Ping
     }
 
     /// Whether a wake-up `Ping` is pending, or data arrived within the last second.
     pub(super) fn is_fresh(&self, now: Instant) -> bool {
-        self.is_asked() || now.since(self.heard) < GRACE
+        self.awaits_wake_response() || now.since(self.last_received) < GRACE
     }
 
     /// Whether a wake-up `Ping` awaits its response.
-    pub(super) fn is_asked(&self) -> bool {
+    pub(super) fn awaits_wake_response(&self) -> bool {
         self.grace.is_some()
     }
 }
@@ -149,10 +151,10 @@ const STALL: Duration = Duration::from_secs(2);
 /// The timeout for the response to a wake-up `Ping`.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 /// Maximum number of consecutive wake-ups without incoming data.
-const WAKES: u32 = 2;
+const MAX_WAKES: u32 = 2;
 /// The bounds to which a server's heartbeat interval is clamped.
-const SHORTEST: Duration = Duration::from_millis(50);
-const LONGEST: Duration = Duration::from_secs(300);
+const MIN_HEARTBEAT: Duration = Duration::from_millis(50);
+const MAX_HEARTBEAT: Duration = Duration::from_secs(300);
 
 #[cfg(test)]
 mod tests {
@@ -170,11 +172,11 @@ mod tests {
     fn silence_triggers_a_ping_and_then_a_timeout() {
         let mut link = liveness();
         assert_eq!(link.handle_timeout(at(4999)), Verdict::Wait);
-        assert_eq!(link.handle_timeout(at(5000)), Verdict::Ask);
+        assert_eq!(link.handle_timeout(at(5000)), Verdict::Ping);
         assert_eq!(link.deadline(), at(10_000));
-        link.handle_heard(at(5010));
+        link.handle_received(at(5010));
         assert_eq!(link.handle_timeout(at(10_009)), Verdict::Wait);
-        assert_eq!(link.handle_timeout(at(10_010)), Verdict::Ask);
+        assert_eq!(link.handle_timeout(at(10_010)), Verdict::Ping);
         assert_eq!(link.handle_timeout(at(15_010)), Verdict::Overdue);
         assert_eq!(link.deadline(), at(20_010));
         assert_eq!(link.handle_timeout(at(20_010)), Verdict::Dead);
@@ -183,19 +185,19 @@ mod tests {
     #[test]
     fn wake_up_allows_a_short_time_for_the_pong() {
         let mut link = liveness();
-        assert_eq!(link.handle_wake(at(60_000)), Verdict::Ask);
+        assert_eq!(link.handle_wake(at(60_000)), Verdict::Ping);
         assert_eq!(link.handle_timeout(at(60_999)), Verdict::Wait);
-        link.handle_heard(at(60_999));
+        link.handle_received(at(60_999));
         assert_eq!(link.deadline(), at(65_999));
-        assert_eq!(link.handle_wake(at(120_000)), Verdict::Ask);
+        assert_eq!(link.handle_wake(at(120_000)), Verdict::Ping);
         assert_eq!(link.handle_timeout(at(121_000)), Verdict::Dead);
     }
 
     #[test]
     fn repeated_wake_ups_without_data_end_the_connection() {
         let mut link = liveness();
-        assert_eq!(link.handle_wake(at(60_000)), Verdict::Ask);
-        assert_eq!(link.handle_wake(at(120_000)), Verdict::Ask);
+        assert_eq!(link.handle_wake(at(60_000)), Verdict::Ping);
+        assert_eq!(link.handle_wake(at(120_000)), Verdict::Ping);
         assert_eq!(link.handle_wake(at(180_000)), Verdict::Dead);
     }
 }

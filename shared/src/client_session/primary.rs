@@ -17,14 +17,16 @@ impl Session {
     /// replaced it.
     pub(super) fn choose_primary(&mut self) -> Option<Event> {
         let best = self.ready_links().map(|(_, ready)| ready.health.rank(self.now)).min()?;
-        let equals = self.equals(best);
-        let present = self.primary.and_then(|id| Some((id, self.links.get(&id)?.ready()?.health)));
-        let (chosen, failure) = match present {
-            None => (self.one_of(&equals), std::mem::take(&mut self.failure)),
+        let candidates = self.best_links(best);
+        let current = self.primary.and_then(|id| Some((id, self.links.get(&id)?.ready()?.health)));
+        let (chosen, failure) = match current {
+            None => (self.pick_random(&candidates), std::mem::take(&mut self.failure)),
             Some((_, health)) if health.rank(self.now) > best => {
-                (self.one_of(&equals), health.trouble().to_owned())
+                (self.pick_random(&candidates), health.failure_reason().to_owned())
             }
-            Some((id, _)) if equals.contains(&id) => (self.draw(id, &equals), String::new()),
+            Some((id, _)) if candidates.contains(&id) => {
+                (self.draw(id, &candidates), String::new())
+            }
             Some((id, _)) if self.last_measured != Some(id) => {
                 // The primary seems far, but may have been measured under momentary load. Measure again before
                 // switching.
@@ -33,7 +35,7 @@ impl Session {
                 }
                 (id, String::new())
             }
-            Some(_) => (self.one_of(&equals), String::new()),
+            Some(_) => (self.pick_random(&candidates), String::new()),
         };
         if self.primary == Some(chosen) {
             return None;
@@ -44,7 +46,7 @@ impl Session {
     }
 
     /// The connections of this health rank whose latency is close to the lowest among them.
-    fn equals(&self, rank: u8) -> Vec<LinkId> {
+    fn best_links(&self, rank: u8) -> Vec<LinkId> {
         let of_rank =
             || self.ready_links().filter(|(_, ready)| ready.health.rank(self.now) == rank);
         let nearest = of_rank().filter_map(|(_, ready)| ready.round_trips.latency()).min();
@@ -58,18 +60,18 @@ impl Session {
         of_rank().filter(near).map(|(id, _)| id).collect()
     }
 
-    fn one_of(&mut self, links: &[LinkId]) -> LinkId {
+    fn pick_random(&mut self, links: &[LinkId]) -> LinkId {
         links[self.random.below(links.len() as u64) as usize]
     }
 
     /// Gives each candidate with a measured latency its one chance to replace the current primary.
-    fn draw(&mut self, present: LinkId, equals: &[LinkId]) -> LinkId {
+    fn draw(&mut self, current: LinkId, candidates: &[LinkId]) -> LinkId {
         let had_chance = |id: &&LinkId| {
             self.links.get(id).and_then(Link::ready).is_some_and(|ready| ready.had_chance)
         };
-        let mut rivals = equals.iter().filter(had_chance).count() as u64;
-        let mut chosen = present;
-        for id in equals {
+        let mut rivals = candidates.iter().filter(had_chance).count() as u64;
+        let mut chosen = current;
+        for id in candidates {
             let ready = self.ready_mut(*id).filter(|ready| !ready.had_chance);
             let Some(ready) = ready.filter(|ready| ready.round_trips.latency().is_some()) else {
                 continue;
@@ -104,13 +106,13 @@ impl Session {
     }
 
     /// Whether any connection is ready and not silent.
-    pub(super) fn is_served(&self) -> bool {
+    pub(super) fn has_responsive_link(&self) -> bool {
         self.ready_links().any(|(_, ready)| !ready.health.is_silent())
     }
 
     /// Whether the connection is ready and healthy.
-    pub(super) fn serves_well(&self, link: LinkId) -> bool {
-        self.links.get(&link).is_some_and(|link| link.serves_well(self.now))
+    pub(super) fn is_link_healthy(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|link| link.is_healthy(self.now))
     }
 }
 

@@ -70,7 +70,7 @@ impl Session {
             let is_pending = self.links.iter().any(|(_, link)| !link.awaits_token());
             return (is_pending && self.config.servers.len() == 1).then_some(Need::First);
         }
-        let need = match self.links.iter().filter(|(_, link)| link.serves_well(self.now)).count() {
+        let need = match self.links.iter().filter(|(_, link)| link.is_healthy(self.now)).count() {
             0 => Need::Replacement,
             1 => Need::Standby,
             _ => return None,

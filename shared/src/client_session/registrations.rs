@@ -62,11 +62,11 @@ pub(super) enum Outcome {
 }
 
 impl Entry {
-    fn note(&mut self, outcome: Outcome) {
+    fn apply_outcome(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Connected { registration, wanted, outdated } => {
-                let stands = wanted && !outdated;
-                self.actual = if stands { Actual::Wanted } else { Actual::Unwanted };
+                let is_registered = wanted && !outdated;
+                self.actual = if is_registered { Actual::Wanted } else { Actual::Unwanted };
                 if wanted {
                     self.wanted = Some(registration);
                 }
@@ -134,7 +134,7 @@ impl Registrations {
     ) -> Option<CallId> {
         let entry = self.entries.get_mut(key)?;
         if entry.waiting.remove(&call).is_some() {
-            entry.note(outcome);
+            entry.apply_outcome(outcome);
             return None;
         }
         self.finish_write(key, outcome)
@@ -143,16 +143,16 @@ impl Registrations {
     /// Completes the pending write for `key`. Returns the next call that may start, if any.
     pub(super) fn finish_write(&mut self, key: &Key, outcome: Outcome) -> Option<CallId> {
         let entry = self.entries.get_mut(key)?;
-        entry.note(outcome);
+        entry.apply_outcome(outcome);
         entry.restoring = false;
         let next = entry.waiting.pop_first().map(|(call, ())| call);
         entry.busy = next.is_some();
-        self.compare(key);
+        self.mark_dirty(key);
         next
     }
 
     /// Marks `key` for reconciliation, or removes its entry if nothing is left to track.
-    fn compare(&mut self, key: &Key) {
+    fn mark_dirty(&mut self, key: &Key) {
         match self.entries.get(key) {
             Some(Entry { busy: false, wanted: None, actual: Actual::Nothing, .. }) => {
                 self.entries.remove(key);
@@ -172,8 +172,8 @@ impl Registrations {
         let mut holds = None;
         for ((name, _), entry) in self.entries.iter() {
             if name == username && (entry.wanted.is_some() || entry.busy) {
-                let stands = entry.wanted.is_some() && entry.actual == Actual::Wanted;
-                holds = holds.max(Some(stands));
+                let is_registered = entry.wanted.is_some() && entry.actual == Actual::Wanted;
+                holds = holds.max(Some(is_registered));
             }
         }
         holds
@@ -206,18 +206,19 @@ impl Registrations {
         now: Instant,
     ) -> bool {
         self.echoes.retain(|(_, _, until)| now < *until);
-        let echo = self.echoes.iter().position(|(from, about, _)| *from == link && about == key);
+        let echo =
+            self.echoes.iter().position(|(from, echo_key, _)| *from == link && echo_key == key);
         if let Some(at) = echo {
             self.echoes.swap_remove(at);
             return false;
         }
         for other in links.iter().filter(|other| **other != link) {
-            self.echoes.push((*other, key.clone(), now + ECHO));
+            self.echoes.push((*other, key.clone(), now + ECHO_TIMEOUT));
         }
         if let Some(entry) = self.entries.get_mut(key) {
             entry.wanted = None;
             entry.actual = Actual::Nothing;
-            self.compare(key);
+            self.mark_dirty(key);
         }
         true
     }
@@ -241,7 +242,7 @@ impl Registrations {
     pub(super) fn release_all(&mut self) {
         for (key, entry) in self.entries.iter_mut() {
             entry.waiting = Table::default();
-            entry.note(Outcome::Released);
+            entry.apply_outcome(Outcome::Released);
             self.dirty.insert(key.clone(), ());
         }
     }
@@ -278,7 +279,7 @@ impl Registrations {
 }
 
 /// How long a duplicate `SessionReplaced` push is expected on another connection.
-const ECHO: Duration = Duration::from_secs(30);
+const ECHO_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
@@ -398,7 +399,7 @@ mod tests {
         registrations.begin_write(ann(), CallId(1));
         registrations.finish_write(&ann(), connected(7, true, false));
         let links = [LinkId(1), LinkId(2), LinkId(3)];
-        let told = |registrations: &mut Registrations, link, second: u64| {
+        let push_replaced = |registrations: &mut Registrations, link, second: u64| {
             registrations.handle_replaced(
                 &ann(),
                 LinkId(link),
@@ -406,15 +407,15 @@ mod tests {
                 Instant::from_millis(second * 1000),
             )
         };
-        assert!(told(&mut registrations, 2, 0));
+        assert!(push_replaced(&mut registrations, 2, 0));
         // The device is registered again before the other connections deliver their duplicates.
         registrations.begin_write(ann(), CallId(2));
         registrations.finish_write(&ann(), connected(7, true, false));
-        assert!(!told(&mut registrations, 1, 1));
+        assert!(!push_replaced(&mut registrations, 1, 1));
         assert!(registrations.wants(&ann(), &registration(7)));
-        assert!(told(&mut registrations, 1, 2), "a second time is another takeover");
+        assert!(push_replaced(&mut registrations, 1, 2), "a second time is another takeover");
         registrations.handle_link_lost(LinkId(2));
-        assert!(told(&mut registrations, 2, 3), "what it owed went with it");
-        assert!(told(&mut registrations, 3, 60), "nobody waits that long for an echo");
+        assert!(push_replaced(&mut registrations, 2, 3), "what it owed went with it");
+        assert!(push_replaced(&mut registrations, 3, 60), "nobody waits that long for an echo");
     }
 }

@@ -1,7 +1,7 @@
 //! Replaces the token of open connections with another `Hello`: before the token expires, or on demand.
 
 use super::calls::Stage;
-use super::link::{Limit, Link, Phase, Renewal, Step};
+use super::link::{Link, Phase, Renewal, Step, StepDeadline};
 use super::tokens::callback_error;
 use super::{CallId, Error, LinkId, Output, Session, Token, round_trips};
 use crate::id::RequestId;
@@ -63,14 +63,14 @@ impl Session {
     }
 
     pub(super) fn handle_refreshed_token(&mut self, token: Result<Option<String>, String>) {
-        self.refresh = Refresh::Renewing(self.now + round_trips::LONGEST);
+        self.refresh = Refresh::Renewing(self.now + round_trips::MAX_TIMEOUT);
         match token {
             Ok(token) => {
                 for id in self.link_ids() {
                     self.set_token(id, token.clone());
                 }
             }
-            Err(why) => self.fail_renewal(callback_error(&why)),
+            Err(cause) => self.fail_renewal(callback_error(&cause)),
         }
     }
 
@@ -88,7 +88,8 @@ impl Session {
         (link.token, link.token_fetched_at, link.wants_token) = (token, self.now, false);
         match link.phase {
             Phase::Starting { step: Step::Token, .. } => {
-                link.phase = Phase::Starting { step: Step::Opening, limit: Limit::new(self.now) };
+                link.phase =
+                    Phase::Starting { step: Step::Opening, limit: StepDeadline::new(self.now) };
                 let url = link.url.clone();
                 self.output(Output::Open { link: id, url });
             }

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use super::answers::NOT_OWNER;
 use super::calls::Stage;
 use super::event::{CallId, Code, Error, Event, LinkId, Output, WatchId};
 use super::in_flight::{Owner, Pending, is_stored_message, is_transient};
 use super::link::Link;
 use super::registrations::{self, Key, Outcome};
 use super::renewal::Refresh;
+use super::responses::NOT_OWNER;
 use super::tokens::{TIMED_OUT, callback_error};
 use super::{Lifecycle, Session, round_trips};
 use crate::envelope::add_field;
@@ -24,7 +24,7 @@ impl Session {
         // An upper bound on the names' JSON size. All other request fields are small.
         let bytes: usize = usernames.iter().map(|name| 2 * name.as_str().len() + 3).sum();
         let refusal = match &self.lifecycle {
-            Lifecycle::Closed(why) => why.clone(),
+            Lifecycle::Closed(cause) => cause.clone(),
             Lifecycle::Closing(_) => super::closed_by_application(),
             Lifecycle::Running if self.calls.is_full() => {
                 let message = "too many pending calls (limit 1024); await earlier calls first";
@@ -45,7 +45,7 @@ impl Session {
     pub(super) fn send_requests(&mut self) {
         let mut may_have_more = true;
         while std::mem::take(&mut may_have_more) {
-            self.take_up_requests();
+            self.start_requests();
             for (id, ()) in self.in_flight.take_to_send().iter() {
                 self.send(*id);
                 // A dropped or unsupported request frees capacity for others.
@@ -56,36 +56,36 @@ impl Session {
 
     /// Starts the requests that can be sent now: first registration repairs, then subscriptions, then calls in
     /// order.
-    fn take_up_requests(&mut self) {
+    fn start_requests(&mut self) {
         let Some(primary) = self.primary else {
             // `GetStatus` needs no `Welcome`, and may explain why no server has sent one.
             if self.links.iter().any(|(_, link)| link.hello().is_some()) {
                 while let Some((call, status)) = self.calls.next_status() {
-                    self.take_up(status, Owner::Call(call), None);
+                    self.start_request(status, Owner::Call(call), None);
                 }
             }
             return;
         };
-        while self.in_flight.has_room()
+        while self.in_flight.has_capacity()
             && let Some(request) = self.registrations.next_write()
         {
-            self.take_up(request, Owner::Session, None);
+            self.start_request(request, Owner::Session, None);
         }
         let (links, now) = (&self.links, self.now);
-        let serves = |id| links.get(&id).is_some_and(|link| link.serves_well(now));
+        let is_healthy = |id| links.get(&id).is_some_and(|link| link.is_healthy(now));
         let is_busy =
             |id| links.get(&id).and_then(Link::ready).is_some_and(|it| it.flow.is_busy(now));
         let registrations = &self.registrations;
         let holds = |name: &Username| registrations.holds(name);
-        for (watch, subscribe) in self.watches.take_misplaced(primary, serves, is_busy, holds) {
-            self.take_up(Request::Subscribe(subscribe), Owner::Watch(watch), Some(primary));
+        for (watch, subscribe) in self.watches.take_misplaced(primary, is_healthy, is_busy, holds) {
+            self.start_request(Request::Subscribe(subscribe), Owner::Watch(watch), Some(primary));
         }
         let paused = self.in_flight.has_paused_message();
         while let Some((call, request)) = self
             .calls
-            .next_ready(self.in_flight.has_room(), |call, it| self.may_start(call, it, paused))
+            .next_ready(self.in_flight.has_capacity(), |call, it| self.may_start(call, it, paused))
         {
-            self.take_up(request, Owner::Call(call), None);
+            self.start_request(request, Owner::Call(call), None);
         }
     }
 
@@ -106,7 +106,7 @@ impl Session {
     }
 
     /// Assigns a request id and puts the request in flight. If `link` is set, it is valid only on that connection.
-    pub(super) fn take_up(&mut self, request: Request, owner: Owner, link: Option<LinkId>) {
+    pub(super) fn start_request(&mut self, request: Request, owner: Owner, link: Option<LinkId>) {
         let id = self.next_request_id();
         self.in_flight.insert(id, request, owner, link);
         if let Owner::Call(call) = owner {
@@ -123,7 +123,7 @@ impl Session {
         }
         let timeout = |link| {
             let ready = self.links.get(&link).and_then(Link::ready);
-            ready.map_or(round_trips::LONGEST, |ready| ready.round_trips.answer_timeout())
+            ready.map_or(round_trips::MAX_TIMEOUT, |ready| ready.round_trips.response_timeout())
         };
         let Some(link) = self.link_for(pending) else {
             // No usable connection is left: keep waiting for a response or a new connection.
@@ -211,8 +211,8 @@ impl Session {
         let Some(ready) = self.ready_mut(link) else { return };
         if ready.health.handle_late(now) {
             self.ping(link);
-            self.hurry_if_unserved();
-            if self.is_served() {
+            self.reconnect_soon_if_unhealthy();
+            if self.has_responsive_link() {
                 self.in_flight.handle_link_silent(link);
             }
         } else if !ready.health.is_silent() {
@@ -229,11 +229,11 @@ impl Session {
         after: Duration,
     ) {
         let no_quorum = error.code == Code::Refused(ErrorCode::NoQuorum);
-        let (now, served_well) = (self.now, self.serves_well(link));
+        let (now, was_healthy) = (self.now, self.is_link_healthy(link));
         if no_quorum && let Some(ready) = self.ready_mut(link) {
             ready.health.handle_no_quorum(now);
-            if served_well {
-                self.hurry_if_unserved();
+            if was_healthy {
+                self.reconnect_soon_if_unhealthy();
             }
         }
         let Some(pending) = self.in_flight.get_mut(id) else {
@@ -241,12 +241,12 @@ impl Session {
         };
         if is_transient(&pending.request) {
             if error.code == Code::Refused(ErrorCode::RateLimited) {
-                self.rate_limited_until = now + after.min(LONGEST_WAIT);
+                self.rate_limited_until = now + after.min(MAX_RETRY_AFTER);
             }
             return self.drop_transient(id);
         }
         pending.uncertain |= error.code == Code::Refused(ErrorCode::OutcomeUnknown);
-        if !pending.forget_copy(link) {
+        if !pending.forget_attempt(link) {
             return;
         }
         if no_quorum {
@@ -258,7 +258,7 @@ impl Session {
         if no_quorum && self.in_flight.get(id).is_some_and(|it| self.link_for(it).is_some()) {
             self.in_flight.send(id); // another server may have a quorum
         } else {
-            self.pause(id, error, after.min(LONGEST_WAIT));
+            self.pause(id, error, after.min(MAX_RETRY_AFTER));
         }
     }
 
@@ -354,25 +354,25 @@ impl Session {
             if self.with_grace(deadline) > self.now {
                 return;
             }
-            let error = self.give_up(call);
+            let error = self.cancel_call(call);
             self.finish_call(call, Err(error));
         }
     }
 
     /// Fails all pending calls and ends all subscriptions.
-    pub(super) fn fail_all(&mut self, why: &Error) {
+    pub(super) fn fail_all(&mut self, cause: &Error) {
         while let Some((call, _)) = self.calls.first() {
-            self.give_up(call);
-            self.finish_call(call, Err(why.clone()));
+            self.cancel_call(call);
+            self.finish_call(call, Err(cause.clone()));
         }
         for watch in self.watches.clear() {
-            let error = why.clone();
+            let error = cause.clone();
             self.event(Event::WatchEnded { watch, error });
         }
     }
 
     /// Stops waiting for a call, although its request may stay in flight. Returns the error to report.
-    fn give_up(&mut self, call: CallId) -> Error {
+    fn cancel_call(&mut self, call: CallId) -> Error {
         match self.calls.stage(call) {
             Some(Stage::Sent(id)) => {
                 let id = *id;
@@ -410,7 +410,7 @@ impl Session {
         let Some(pending) = self.in_flight.get_mut(id) else {
             return Error::new(Code::Timeout, "request timed out");
         };
-        pending.owner = Owner::Nobody;
+        pending.owner = Owner::Detached;
         let is_write = pending.request.kind().is_write();
         let refusal = pending.refusal.clone().filter(|_| !is_write || !pending.uncertain);
         // Do not keep retrying a message: a late delivery would be unexpected, and a duplicate if the application
@@ -443,4 +443,4 @@ impl Session {
 }
 
 /// The upper bound on a retry delay that a server requests.
-pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(60);
+pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);

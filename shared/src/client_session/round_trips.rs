@@ -18,7 +18,7 @@ pub(super) struct RoundTrips {
     /// The unanswered requests with their send times, oldest first.
     awaited: Vec<(RequestId, Instant)>,
     /// The latest `Ping` round trips, which measure the network latency alone.
-    pings: [Option<Duration>; PINGS],
+    pings: [Option<Duration>; PING_SAMPLES],
     /// The total number of `Ping` samples.
     measured: usize,
 }
@@ -26,7 +26,7 @@ pub(super) struct RoundTrips {
 impl RoundTrips {
     /// Records the send time of a request.
     pub(super) fn sent(&mut self, id: RequestId, now: Instant) {
-        if self.awaited.len() == AWAITED {
+        if self.awaited.len() == MAX_AWAITED {
             self.awaited.remove(0);
         }
         self.awaited.push((id, now));
@@ -50,7 +50,7 @@ impl RoundTrips {
 
     /// Records the round-trip time of a `Ping`.
     pub(super) fn measured(&mut self, took: Duration) {
-        self.pings[self.measured % PINGS] = Some(took);
+        self.pings[self.measured % PING_SAMPLES] = Some(took);
         self.measured += 1;
     }
 
@@ -61,23 +61,25 @@ impl RoundTrips {
     }
 
     /// How long to wait for a response before also trying another server.
-    pub(super) fn answer_timeout(&self) -> Duration {
+    pub(super) fn response_timeout(&self) -> Duration {
         match self.smoothed {
-            Some(mean) => Duration::from_micros(mean + self.deviation * 4).clamp(SHORTEST, LONGEST),
-            None => LONGEST,
+            Some(mean) => {
+                Duration::from_micros(mean + self.deviation * 4).clamp(MIN_TIMEOUT, MAX_TIMEOUT)
+            }
+            None => MAX_TIMEOUT,
         }
     }
 }
 
 /// The minimum wait before another server is tried. A leader change takes less than this.
-pub(super) const SHORTEST: Duration = Duration::from_millis(250);
+pub(super) const MIN_TIMEOUT: Duration = Duration::from_millis(250);
 /// The maximum wait before another server is tried. It lets a call try all of three servers within the default
 /// timeout.
-pub(super) const LONGEST: Duration = Duration::from_secs(1);
+pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of `Ping` samples kept.
-const PINGS: usize = 3;
+const PING_SAMPLES: usize = 3;
 /// Maximum number of unanswered requests whose send times are kept.
-const AWAITED: usize = 256;
+const MAX_AWAITED: usize = 256;
 
 #[cfg(test)]
 mod tests {
@@ -95,26 +97,26 @@ mod tests {
 
     #[test]
     fn response_timeout_is_clamped() {
-        assert_eq!(round_trips(&[]).answer_timeout(), LONGEST, "nothing is known yet");
-        assert_eq!(round_trips(&[1, 1, 1]).answer_timeout(), SHORTEST);
-        assert_eq!(round_trips(&[9000; 9]).answer_timeout(), LONGEST);
+        assert_eq!(round_trips(&[]).response_timeout(), MAX_TIMEOUT, "nothing is known yet");
+        assert_eq!(round_trips(&[1, 1, 1]).response_timeout(), MIN_TIMEOUT);
+        assert_eq!(round_trips(&[9000; 9]).response_timeout(), MAX_TIMEOUT);
     }
 
     #[test]
     fn response_timeout_adapts_to_slow_responses() {
         let slow = round_trips(&[400; 30]);
-        assert!(slow.answer_timeout() >= Duration::from_millis(400));
-        assert!(slow.answer_timeout() < Duration::from_millis(450), "{slow:?}");
+        assert!(slow.response_timeout() >= Duration::from_millis(400));
+        assert!(slow.response_timeout() < Duration::from_millis(450), "{slow:?}");
         let changed = round_trips(&[[1; 10].as_slice(), &[400; 60]].concat());
-        assert!(changed.answer_timeout() < Duration::from_millis(450), "{changed:?}");
+        assert!(changed.response_timeout() < Duration::from_millis(450), "{changed:?}");
         let varied = round_trips(&[100, 400, 100, 400, 100, 400, 100, 400]);
-        assert!(varied.answer_timeout() > Duration::from_millis(600), "{varied:?}");
+        assert!(varied.response_timeout() > Duration::from_millis(600), "{varied:?}");
     }
 
     #[test]
     fn evicted_and_duplicate_responses_are_not_sampled() {
         let mut round_trips = RoundTrips::default();
-        for id in 0..=AWAITED as u64 {
+        for id in 0..=MAX_AWAITED as u64 {
             round_trips.sent(RequestId(id), Instant::from_millis(0));
         }
         round_trips.answered(RequestId(0), Instant::from_millis(5));

@@ -81,7 +81,7 @@ impl Server {
         if self.has_url(url) {
             return;
         }
-        if self.urls.len() >= MOST_URLS + self.seeds.len() {
+        if self.urls.len() >= MAX_URLS + self.seeds.len() {
             let is_seed = |url: &Arc<str>| self.seeds.contains(url);
             if let Some(at) = self.urls.iter().rposition(|url| !is_seed(url)) {
                 self.urls.remove(at);
@@ -198,7 +198,7 @@ impl Servers {
     }
 
     /// Defers reconnecting to a connection's server until `until`, at that server's request.
-    pub(super) fn keep_away(&mut self, link: LinkId, until: Instant) {
+    pub(super) fn defer_reconnect(&mut self, link: LinkId, until: Instant) {
         if let Some(server) = self.server_of(link) {
             server.away_until = until;
         }
@@ -235,7 +235,7 @@ impl Servers {
         primary: Option<LinkId>,
         in_use: impl Fn(LinkId) -> bool,
     ) -> Vec<LinkId> {
-        let members = &members[..members.len().min(MOST_MEMBERS)];
+        let members = &members[..members.len().min(MAX_MEMBERS)];
         // Each gateway lists itself and its next two. Following every list would walk around the ring forever.
         let listed = std::mem::replace(&mut self.listed, members.len());
         let is_partial =
@@ -243,9 +243,10 @@ impl Servers {
         let is_member = |node| is_partial || members.iter().any(|member| member.node == node);
         let mut unwanted = Vec::new();
         if let Some(at) = self.all.iter().position(|it| it.link == Some(link)) {
-            let meant = self.all[at].node.filter(|meant| *meant != node && is_member(*meant));
+            let intended =
+                self.all[at].node.filter(|intended| *intended != node && is_member(*intended));
             match self.all.iter().position(|it| it.node == Some(node)) {
-                Some(other) if meant.is_some() => {
+                Some(other) if intended.is_some() => {
                     // The URL led to another member, as behind a load balancer. Delay the retry, which would
                     // probably do the same.
                     self.all[at].link = None;
@@ -273,7 +274,7 @@ impl Servers {
                     let mut server = Server::new(&member.url, false);
                     server.node = Some(member.node);
                     self.learned = self.learned.saturating_add(1);
-                    if self.learned > MOST_LEARNED {
+                    if self.learned > MAX_LEARNED {
                         server.retry_at = later; // Throttle a server that keeps listing new members.
                     }
                     self.all.push(server);
@@ -331,11 +332,11 @@ const LISTED_GATEWAYS: usize = 3;
 /// Maximum number of pending probes.
 const MAX_PROBES: usize = 3;
 /// The number of members that a session may discover before connections to further ones are delayed.
-const MOST_LEARNED: u32 = 32;
+const MAX_LEARNED: u32 = 32;
 /// Maximum number of members read from a `Welcome`. A cluster has at most seven.
-const MOST_MEMBERS: usize = 8;
+const MAX_MEMBERS: usize = 8;
 /// Maximum number of discovered URLs remembered per server.
-const MOST_URLS: usize = 8;
+const MAX_URLS: usize = 8;
 
 #[cfg(test)]
 mod tests {
@@ -367,10 +368,10 @@ mod tests {
     /// primary.
     fn learn(servers: &mut Servers, link: u64, node: u32, named: &[(u32, &str)]) -> Vec<u64> {
         let primary = Some(LinkId(1));
-        let serves = |it: LinkId| it.0 <= link;
+        let is_ready = |it: LinkId| it.0 <= link;
         let later = at(5000);
         let unwanted =
-            servers.learn(LinkId(link), NodeId(node), &members(named), later, primary, serves);
+            servers.learn(LinkId(link), NodeId(node), &members(named), later, primary, is_ready);
         unwanted.into_iter().map(|link| link.0).collect()
     }
 
@@ -413,7 +414,7 @@ mod tests {
         open(&mut servers, 1, 0, false);
         learn(&mut servers, 1, 1, &[(1, "a"), (2, "b")]);
         open(&mut servers, 2, 0, true);
-        servers.keep_away(LinkId(2), at(60_000));
+        servers.defer_reconnect(LinkId(2), at(60_000));
         lose(&mut servers, 2, true, 100);
         assert_eq!(open(&mut servers, 3, 59_999, true), None);
         servers.retry_all(at(200));
@@ -562,7 +563,7 @@ mod tests {
         for round in 0..100 {
             let names: Vec<_> = (0..1000).map(|at| (2 + at + round * 7, "x")).collect();
             learn(&mut servers, 1, 1, &names);
-            assert!(servers.all.len() <= MOST_MEMBERS + 1);
+            assert!(servers.all.len() <= MAX_MEMBERS + 1);
         }
     }
 }

@@ -37,7 +37,7 @@ impl Session {
             if let Some(ready) = self.ready_mut(link).filter(|it| it.role == Role::Standby) {
                 ready.role = Role::Activating(id);
                 ready.liveness.set_period(None);
-                ready.liveness.handle_asked(now);
+                ready.liveness.handle_ping_sent(now);
                 self.ping(link);
                 // The standby connection may have died unnoticed, so one more late response is enough to leave it.
                 self.handle_late(link);

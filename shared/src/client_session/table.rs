@@ -81,8 +81,8 @@ impl<K: Ord, V> Table<K, V> {
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.find(&key) {
             Ok((chunk, at)) => Some(std::mem::replace(&mut self.chunks[chunk][at].1, value)),
-            Err(place) => {
-                self.put(place, (key, value));
+            Err(position) => {
+                self.put(position, (key, value));
                 None
             }
         }
@@ -91,8 +91,8 @@ impl<K: Ord, V> Table<K, V> {
     /// Returns the value for a key, after inserting `make()` if the key is absent.
     pub fn get_or_insert(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
         let (chunk, at) = match self.find(&key) {
-            Ok(place) => place,
-            Err(place) => self.put(place, (key, make())),
+            Ok(position) => position,
+            Err(position) => self.put(position, (key, make())),
         };
         &mut self.chunks[chunk][at].1
     }
@@ -182,8 +182,8 @@ fn locate(
         // Search the last chunk that starts before the key.
         Err(after) => {
             let chunk = after - 1;
-            let place = search(CHUNK, &|at| order(chunk, at));
-            place.map(|at| (chunk, at)).map_err(|at| (chunk, at))
+            let position = search(CHUNK, &|at| order(chunk, at));
+            position.map(|at| (chunk, at)).map_err(|at| (chunk, at))
         }
     }
 }

@@ -17,7 +17,7 @@ mod servers;
 mod standby;
 mod tokens;
 mod watches;
-mod worst;
+mod worst_cases;
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ use crate::wire::{
 struct Rig {
     session: Session,
     now_ms: u64,
-    said: Vec<Output>,
+    outputs: Vec<Output>,
     /// The request ids of the hidden pings.
     left_out: Vec<u64>,
     keep_pings: bool,
@@ -70,8 +70,8 @@ impl Rig {
         };
         let client = ClientId::new("me").unwrap();
         let session = Session::new(config, client, seed, 0, Instant::from_millis(0));
-        let (said, left_out, hellos) = Default::default();
-        Self { session, now_ms: 0, said, left_out, keep_pings: false, size: 0, hellos }
+        let (outputs, left_out, hellos) = Default::default();
+        Self { session, now_ms: 0, outputs, left_out, keep_pings: false, size: 0, hellos }
     }
 
     /// Creates a session that is connected on connection 1.
@@ -130,8 +130,8 @@ impl Rig {
     }
 
     /// Delivers a response, using the renumbered request id: `reply(1, 5, "Pong", "{}")`.
-    fn reply(&mut self, link: u64, shown: u64, tag: &str, payload: &str) {
-        let mut id = shown;
+    fn reply(&mut self, link: u64, visible_id: u64, tag: &str, payload: &str) {
+        let mut id = visible_id;
         for left_out in &self.left_out {
             id += u64::from(*left_out <= id);
         }
@@ -171,20 +171,20 @@ impl Rig {
             _ => None,
         };
         if !self.keep_pings
-            && let Some(at) = self.said.iter().rposition(|output| is_ping(output).is_some())
+            && let Some(at) = self.outputs.iter().rposition(|output| is_ping(output).is_some())
         {
-            let id = is_ping(&self.said.remove(at)).unwrap();
+            let id = is_ping(&self.outputs.remove(at)).unwrap();
             self.left_out.push(id);
             self.reply_to(link, id, "Pong", "{}");
         }
     }
 
     fn poll(&mut self) {
-        self.said.extend(std::iter::from_fn(|| self.session.poll()));
+        self.outputs.extend(std::iter::from_fn(|| self.session.poll()));
     }
 
     /// Advances the clock, firing every deadline on time.
-    fn pass(&mut self, ms: u64) {
+    fn advance(&mut self, ms: u64) {
         let end = self.now_ms + ms;
         while let Some(due) = self.session.poll_timeout() {
             let due_ms = due.as_micros().div_ceil(1000).max(self.now_ms);
@@ -251,9 +251,12 @@ impl Rig {
     /// Returns the outputs since the last call, in the short notation.
     fn drain(&mut self) -> Vec<String> {
         self.poll();
-        let shown =
+        let visible_id =
             |id: u64| id - self.left_out.iter().filter(|left_out| **left_out < id).count() as u64;
-        std::mem::take(&mut self.said).iter().map(|output| describe(output, &shown)).collect()
+        std::mem::take(&mut self.outputs)
+            .iter()
+            .map(|output| describe(output, &visible_id))
+            .collect()
     }
 
     #[track_caller]
@@ -273,7 +276,7 @@ fn members(nodes: impl IntoIterator<Item = u64>) -> String {
     nodes.into_iter().map(member).collect::<Vec<_>>().join(",")
 }
 
-fn describe(output: &Output, shown: &dyn Fn(u64) -> u64) -> String {
+fn describe(output: &Output, visible_id: &dyn Fn(u64) -> u64) -> String {
     match output {
         Output::Token { link } => format!("token {}", link.0),
         Output::Rename => "rename".to_owned(),
@@ -282,7 +285,7 @@ fn describe(output: &Output, shown: &dyn Fn(u64) -> u64) -> String {
         Output::Send { link, text } => {
             let message: serde_json::Value = serde_json::from_str(text).unwrap();
             let (tag, id) = (message["type"].as_str().unwrap(), message["id"].as_u64().unwrap());
-            let id = shown(id);
+            let id = visible_id(id);
             format!("{}< {tag}#{id} {}", link.0, message["payload"])
         }
         Output::Event(event) => describe_event(event),

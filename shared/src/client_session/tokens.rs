@@ -15,15 +15,15 @@ impl Session {
     }
 
     /// The token callback failed, or did not return in time.
-    pub(super) fn handle_token_failure(&mut self, id: LinkId, why: &str) {
+    pub(super) fn handle_token_failure(&mut self, id: LinkId, cause: &str) {
         let Some(link) = self.links.get(&id).filter(|link| link.wants_token) else {
             return;
         };
-        let error = callback_error(why);
+        let error = callback_error(cause);
         // An established connection lasts until its current token expires.
         if link.ready().is_none() {
             self.refused_by = self.servers.position(id);
-            self.lose(id, why);
+            self.handle_link_lost(id, cause);
             self.refusal = self.primary.is_none().then(|| error.clone());
         }
         self.error = Some(error);
@@ -38,8 +38,8 @@ impl Session {
     }
 }
 
-pub(super) fn callback_error(why: &str) -> Error {
-    Error::new(UNAUTHENTICATED, &["token callback failed: ", why].concat())
+pub(super) fn callback_error(cause: &str) -> Error {
+    Error::new(UNAUTHENTICATED, &["token callback failed: ", cause].concat())
 }
 
 pub(super) const UNAUTHENTICATED: Code = Code::Refused(ErrorCode::Unauthenticated);

@@ -24,7 +24,7 @@ impl Session {
     /// Whether a transient message has lost its connection, or the session has failed over from it.
     /// Waiting for its response would block the write window.
     pub(super) fn is_stranded(&self, pending: &Pending) -> bool {
-        let is_left = |link: &_| self.primary != Some(*link) && !self.serves_well(*link);
+        let is_left = |link: &_| self.primary != Some(*link) && !self.is_link_healthy(*link);
         is_transient(&pending.request)
             && (pending.uncertain
                 || self.primary.is_none()

@@ -91,7 +91,7 @@ impl View {
             };
             let old = old.map_or(&none, |(_, addresses)| addresses);
             let now = now.map_or(&none, |(_, addresses)| addresses);
-            merge(old, now, |kind, address| {
+            diff_addresses(old, now, |kind, address| {
                 let is_gone = kind == ChangeKind::Disconnected;
                 let list = if is_gone { &mut gone } else { &mut changes };
                 let (presence, revision) = if is_gone {
@@ -111,7 +111,11 @@ impl View {
 type Changes = Vec<(ChangeKind, Change)>;
 
 /// Compares two address lists that are sorted by device, and reports each difference.
-fn merge(old: &[Address], new: &[Address], mut tell: impl FnMut(ChangeKind, &Address)) {
+fn diff_addresses(
+    old: &[Address],
+    new: &[Address],
+    mut on_difference: impl FnMut(ChangeKind, &Address),
+) {
     let (mut old, mut new) = (old.iter().peekable(), new.iter().peekable());
     loop {
         let order = match (old.peek(), new.peek()) {
@@ -123,9 +127,11 @@ fn merge(old: &[Address], new: &[Address], mut tell: impl FnMut(ChangeKind, &Add
         let before = if order.is_le() { old.next() } else { None };
         let after = if order.is_ge() { new.next() } else { None };
         match (before, after) {
-            (Some(before), None) => tell(ChangeKind::Disconnected, before),
-            (None, Some(after)) => tell(ChangeKind::Connected, after),
-            (Some(before), Some(after)) if before != after => tell(ChangeKind::Updated, after),
+            (Some(before), None) => on_difference(ChangeKind::Disconnected, before),
+            (None, Some(after)) => on_difference(ChangeKind::Connected, after),
+            (Some(before), Some(after)) if before != after => {
+                on_difference(ChangeKind::Updated, after)
+            }
             _ => {}
         }
     }
@@ -170,7 +176,7 @@ mod tests {
         let (mut old, new) = (view(old), view(new));
         let (mut changes, gone) = old.changes_to(&new, Revision(99));
         changes.extend(gone);
-        let told: Vec<_> = changes
+        let described: Vec<_> = changes
             .iter()
             .map(|(kind, change)| {
                 let sign = match kind {
@@ -183,7 +189,7 @@ mod tests {
                 format!("{sign}{}:{}@{}{online}", change.username, change.device, change.revision)
             })
             .collect();
-        assert_eq!(told.join(" "), expected);
+        assert_eq!(described.join(" "), expected);
         for (kind, change) in &changes {
             old.apply(*kind, change);
         }

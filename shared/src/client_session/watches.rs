@@ -17,7 +17,7 @@ use crate::meta::Data;
 use crate::wire::{Change, Filter, MessageDeleted, Part, Subscribe};
 
 /// Identifies a server-side subscription. Its number is unique only within its connection.
-pub(super) type Number = (LinkId, SubscriptionId);
+pub(super) type SubscriptionKey = (LinkId, SubscriptionId);
 
 /// All watches of the session.
 #[derive(Debug, Default)]
@@ -31,13 +31,13 @@ pub(super) struct Watches {
 #[derive(Debug)]
 struct Watch {
     /// The application's subscription request.
-    wanted: Subscribe,
+    request: Subscribe,
     /// The call that waits for the first snapshot.
     call: Option<CallId>,
     /// The server-side subscription that currently feeds this watch.
-    number: Option<Number>,
+    number: Option<SubscriptionKey>,
     /// The connection on which a `Subscribe` request is pending.
-    asked: Option<LinkId>,
+    requested_on: Option<LinkId>,
     /// A connection whose server could not replay the events after this revision, while the current subscription
     /// still delivers them.
     cannot_resume: Option<(LinkId, Revision)>,
@@ -58,7 +58,7 @@ pub(super) struct Subscribed {
     /// The application's call to complete, if this was the first response.
     pub(super) call: Option<CallId>,
     /// The previous server-side subscription, which can be ended.
-    pub(super) before: Option<Number>,
+    pub(super) before: Option<SubscriptionKey>,
 }
 
 /// A watch's position in the event stream.
@@ -98,7 +98,7 @@ impl Watch {
     fn is_misplaced(
         &self,
         primary: LinkId,
-        serves_well: &impl Fn(LinkId) -> bool,
+        is_healthy: &impl Fn(LinkId) -> bool,
         is_busy: &impl Fn(LinkId) -> bool,
     ) -> bool {
         let link = self.number.map(|number| number.0);
@@ -107,15 +107,15 @@ impl Watch {
         // Moving during a snapshot or a replay would download it twice.
         let replays =
             self.since() < Some(self.baseline.snapshot.revision) && link.is_some_and(is_busy);
-        let stays =
-            (loses || replays || link.is_none()) && link.or(self.asked).is_some_and(serves_well);
-        (link != Some(primary) || self.renews) && self.asked != Some(primary) && !stays
+        let stays = (loses || replays || link.is_none())
+            && link.or(self.requested_on).is_some_and(is_healthy);
+        (link != Some(primary) || self.renews) && self.requested_on != Some(primary) && !stays
     }
 
     /// The `Subscribe` request to send now, or `None` while the inbox's name is still being registered. `holds`
     /// reports the registration state of a name.
     fn subscribe(&self, holds: impl Fn(&Username) -> Option<bool>) -> Option<Subscribe> {
-        let mut subscribe = Subscribe { since: self.since(), ..self.wanted.clone() };
+        let mut subscribe = Subscribe { since: self.since(), ..self.request.clone() };
         match subscribe.inbox.as_ref().map(holds) {
             Some(Some(false)) => return None,
             // The inbox's registration has ended, so continue without it. A first request keeps the inbox, and the
@@ -155,30 +155,30 @@ impl Watch {
         &mut self,
         id: WatchId,
         snapshot: Cursor,
-        answer: Part,
+        response: Part,
         origin: &Arc<str>,
     ) -> Vec<Output> {
         let revision = snapshot.revision;
         let mut view = View::default();
-        view.extend(answer.users);
+        view.extend(response.users);
         let (mut events, mut changes, mut gone) = (Vec::new(), Vec::new(), Vec::new());
         if self.call.is_none() {
             events.push(Output::Event(Event::Resync { watch: id }));
             (changes, gone) = self.view.changes_to(&view, revision);
         }
-        self.lost |= answer.messages_lost || matches!(self.progress, Progress::Outdated(_));
+        self.lost |= response.messages_lost || matches!(self.progress, Progress::Outdated(_));
         // A restored cluster still has messages that the application has received.
         let received = self.revision().filter(|it| *it <= revision).unwrap_or_default();
         let start = events.len();
         // Joins come first and leaves last, so that the sender of a message is present.
         for (kind, change) in changes {
-            events.push(self.tell(id, kind, change, origin));
+            events.push(self.make_event(id, kind, change, origin));
         }
-        for message in answer.messages.into_iter().filter(|it| it.revision > received) {
-            events.push(self.tell(id, ChangeKind::Message, message, origin));
+        for message in response.messages.into_iter().filter(|it| it.revision > received) {
+            events.push(self.make_event(id, ChangeKind::Message, message, origin));
         }
         for (kind, change) in gone {
-            events.push(self.tell(id, kind, change, origin));
+            events.push(self.make_event(id, kind, change, origin));
         }
         self.baseline.snapshot = snapshot;
         self.baseline.gap = (self.progress != Progress::New).then_some(events.len() - start);
@@ -188,7 +188,7 @@ impl Watch {
     }
 
     /// Converts a change from a server into an event for the application.
-    fn tell(
+    fn make_event(
         &mut self,
         watch: WatchId,
         kind: ChangeKind,
@@ -196,13 +196,13 @@ impl Watch {
         origin: &Arc<str>,
     ) -> Output {
         change.subscription = Some(SubscriptionId(watch.0));
-        let said = kind == ChangeKind::Message;
-        if said {
+        let is_message = kind == ChangeKind::Message;
+        if is_message {
             change.online = true;
             change.data.get_or_insert_with(|| Data::trusted("null"));
         }
-        let history = said && self.progress == Progress::New;
-        let lost = said && change.store != Some(false) && std::mem::take(&mut self.lost);
+        let history = is_message && self.progress == Progress::New;
+        let lost = is_message && change.store != Some(false) && std::mem::take(&mut self.lost);
         let change = WatchChange { kind, change, origin: Arc::clone(origin), history, lost };
         Output::Event(Event::Change { watch, change: WatchEvent::Change(change) })
     }
@@ -211,26 +211,27 @@ impl Watch {
 impl Watches {
     /// Whether a subscription is on this connection, or is requested there.
     pub(super) fn uses(&self, link: LinkId) -> bool {
-        let is_on = |it: &Watch| it.asked == Some(link) || it.number.is_some_and(|it| it.0 == link);
+        let is_on =
+            |it: &Watch| it.requested_on == Some(link) || it.number.is_some_and(|it| it.0 == link);
         self.watches.iter().any(|(_, watch)| is_on(watch))
     }
 
     pub(super) fn insert(
         &mut self,
-        mut wanted: Subscribe,
+        mut request: Subscribe,
         since: Option<Cursor>,
         call: CallId,
     ) -> WatchId {
-        if matches!(wanted.filter, Filter::User(_)) {
-            wanted.messages.get_or_insert(0);
+        if matches!(request.filter, Filter::User(_)) {
+            request.messages.get_or_insert(0);
         }
         self.last += 1;
         let id = WatchId(self.last);
         let mut watch = Watch {
-            wanted,
+            request,
             call: Some(call),
             number: None,
-            asked: None,
+            requested_on: None,
             cannot_resume: None,
             view: View::default(),
             progress: since.as_ref().map_or(Progress::New, |it| Progress::Resuming(it.revision)),
@@ -246,7 +247,10 @@ impl Watches {
     }
 
     /// Removes a watch. Returns its server-side subscription and its pending call, if any.
-    pub(super) fn remove(&mut self, id: WatchId) -> Option<(Option<Number>, Option<CallId>)> {
+    pub(super) fn remove(
+        &mut self,
+        id: WatchId,
+    ) -> Option<(Option<SubscriptionKey>, Option<CallId>)> {
         let watch = self.watches.remove(&id)?;
         Some((watch.number, watch.call))
     }
@@ -262,16 +266,16 @@ impl Watches {
     pub(super) fn take_misplaced(
         &mut self,
         primary: LinkId,
-        serves_well: impl Fn(LinkId) -> bool,
+        is_healthy: impl Fn(LinkId) -> bool,
         is_busy: impl Fn(LinkId) -> bool,
         holds: impl Fn(&Username) -> Option<bool>,
     ) -> Vec<(WatchId, Subscribe)> {
         let watches = self.watches.iter_mut();
         let misplaced =
-            watches.filter(|(_, watch)| watch.is_misplaced(primary, &serves_well, &is_busy));
+            watches.filter(|(_, watch)| watch.is_misplaced(primary, &is_healthy, &is_busy));
         let subscribe = misplaced.filter_map(|(id, watch)| {
             let subscribe = watch.subscribe(&holds)?;
-            watch.asked = Some(primary);
+            watch.requested_on = Some(primary);
             watch.renews = false;
             Some((*id, subscribe))
         });
@@ -281,7 +285,7 @@ impl Watches {
     /// Forgets the subscriptions and pending requests of a lost connection.
     pub(super) fn handle_link_lost(&mut self, link: LinkId) {
         for (_, watch) in self.watches.iter_mut() {
-            watch.asked.take_if(|asked| *asked == link);
+            watch.requested_on.take_if(|requested| *requested == link);
             watch.number.take_if(|number| number.0 == link);
         }
     }
@@ -297,7 +301,7 @@ impl Watches {
     /// Records that the watch's `Subscribe` on `link` was answered or abandoned.
     pub(super) fn handle_answered(&mut self, id: WatchId, link: LinkId) {
         if let Some(watch) = self.watches.get_mut(&id) {
-            watch.asked.take_if(|asked| *asked == link);
+            watch.requested_on.take_if(|requested| *requested == link);
         }
     }
 
@@ -306,28 +310,30 @@ impl Watches {
     }
 
     /// The connection on which a watch is subscribed.
-    pub(super) fn place(&self, id: WatchId) -> Option<LinkId> {
+    pub(super) fn link_of(&self, id: WatchId) -> Option<LinkId> {
         self.watches.get(&id)?.number.map(|number| number.0)
     }
 
     /// Whether this request only fetched the snapshot for a watch that resumes from a cursor.
-    pub(super) fn is_snapshot_only(&self, id: WatchId, asked: &Subscribe) -> bool {
+    pub(super) fn is_snapshot_only(&self, id: WatchId, requested: &Subscribe) -> bool {
         self.watches.get(&id).is_some_and(|watch| match watch.progress {
             Progress::New => false,
             Progress::Resuming(_) => true,
             // The request was repeated on another connection, which answered first.
-            Progress::At(_) => watch.baseline.since.is_some() && asked.since.is_none(),
-            Progress::Outdated(_) => asked.messages.is_some() != watch.wanted.messages.is_some(),
+            Progress::At(_) => watch.baseline.since.is_some() && requested.since.is_none(),
+            Progress::Outdated(_) => {
+                requested.messages.is_some() != watch.request.messages.is_some()
+            }
         })
     }
 
     /// Stores the snapshot for a watch that resumes from a cursor.
-    pub(super) fn handle_snapshot(&mut self, id: WatchId, answer: Part) {
+    pub(super) fn handle_snapshot(&mut self, id: WatchId, response: Part) {
         if let Some(watch) = self.watches.get_mut(&id)
             && let Progress::Resuming(since) = watch.progress
         {
-            let revision = answer.revision.unwrap_or_default();
-            watch.view.extend(answer.users);
+            let revision = response.revision.unwrap_or_default();
+            watch.view.extend(response.users);
             watch.baseline.snapshot = Cursor { cluster: Arc::clone(&self.cluster), revision };
             watch.progress =
                 if since <= revision { Progress::At(since) } else { Progress::Outdated(since) };
@@ -350,26 +356,27 @@ impl Watches {
     pub(super) fn handle_subscribed(
         &mut self,
         id: WatchId,
-        (link, number): Number,
-        answer: Part,
+        (link, number): SubscriptionKey,
+        response: Part,
         origin: &Arc<str>,
         stays: Option<Revision>,
     ) -> Option<Subscribed> {
         let watch = self.watches.get_mut(&id)?;
-        let revision = answer.revision.unwrap_or_default();
-        let goes_on = match watch.progress {
+        let revision = response.revision.unwrap_or_default();
+        let continues = match watch.progress {
             // If the previous subscription was ahead, the duplicate events are dropped later.
-            Progress::At(done) => answer.recovered == Some(true) || done >= revision,
+            Progress::At(done) => response.recovered == Some(true) || done >= revision,
             Progress::New | Progress::Resuming(_) | Progress::Outdated(_) => false,
         };
-        if !goes_on && stays.is_some() && matches!(watch.progress, Progress::At(_)) {
+        if !continues && stays.is_some() && matches!(watch.progress, Progress::At(_)) {
             // The server cannot resume, for example after a restart. It will be able to after the next change.
             watch.cannot_resume = stays.map(|since| (link, since));
             return None;
         }
         let before = watch.number.replace((link, number));
         let snapshot = Cursor { cluster: Arc::clone(&self.cluster), revision };
-        let events = if goes_on { Vec::new() } else { watch.restart(id, snapshot, answer, origin) };
+        let events =
+            if continues { Vec::new() } else { watch.restart(id, snapshot, response, origin) };
         Some(Subscribed { events, call: watch.call.take(), before })
     }
 
@@ -385,12 +392,12 @@ impl Watches {
         if change.revision > watch.baseline.snapshot.revision {
             watch.view.apply(kind, &change);
         }
-        Some(watch.tell(id, kind, change, origin))
+        Some(watch.make_event(id, kind, change, origin))
     }
 
     pub(super) fn handle_deletion(
         &mut self,
-        number: Number,
+        number: SubscriptionKey,
         deletion: MessageDeleted,
     ) -> Option<Output> {
         let (id, _) = self.advance(number, deletion.revision)?;
@@ -398,7 +405,11 @@ impl Watches {
     }
 
     /// Moves a subscription's watch to `revision`, unless the push is a duplicate or from an earlier incarnation.
-    fn advance(&mut self, number: Number, revision: Revision) -> Option<(WatchId, &mut Watch)> {
+    fn advance(
+        &mut self,
+        number: SubscriptionKey,
+        revision: Revision,
+    ) -> Option<(WatchId, &mut Watch)> {
         // A linear search: there are few watches, and an index would cost more than it saves.
         let (id, watch) =
             self.watches.iter_mut().find(|(_, watch)| watch.number == Some(number))?;
@@ -413,7 +424,8 @@ impl Watches {
     /// messages.
     pub(super) fn handle_registered(&mut self, username: &Username) {
         for (_, watch) in self.watches.iter_mut() {
-            watch.renews |= watch.number.is_some() && watch.wanted.inbox.as_ref() == Some(username);
+            watch.renews |=
+                watch.number.is_some() && watch.request.inbox.as_ref() == Some(username);
         }
     }
 

@@ -12,7 +12,7 @@ pub(super) struct Window(VecDeque<(RequestId, bool)>);
 
 impl Window {
     /// Whether another write may be sent without making the cluster evict the result of an unanswered one.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.0.len() < limits::WINDOW
     }
 
@@ -45,17 +45,17 @@ mod tests {
     fn window_advances_only_past_the_oldest_unanswered_write() {
         let mut window = Window::default();
         for id in 0..64 {
-            assert!(window.has_room());
+            assert!(window.has_capacity());
             window.open(RequestId(10 * id));
         }
-        assert!(!window.has_room());
+        assert!(!window.has_capacity());
         for id in 1..64 {
             window.complete(RequestId(10 * id));
         }
-        assert!(!window.has_room(), "the oldest is still unanswered");
+        assert!(!window.has_capacity(), "the oldest is still unanswered");
         window.complete(RequestId(5));
-        assert!(!window.has_room(), "an unknown id completes nothing");
+        assert!(!window.has_capacity(), "an unknown id completes nothing");
         window.complete(RequestId(0));
-        assert!(window.has_room() && window.0.is_empty());
+        assert!(window.has_capacity() && window.0.is_empty());
     }
 }

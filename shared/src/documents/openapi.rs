@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{ABOUT, VERSION};
+use super::{DESCRIPTION, VERSION};
 use crate::id::{Prefix, Revision, RoomName, Subject, Username};
 use crate::limits;
 use crate::schema::{Known, Schema};
@@ -26,7 +26,7 @@ pub(super) fn document() -> Value {
     });
     json!({
         "openapi": "3.1.0",
-        "info": { "title": "Rollcall", "version": VERSION, "description": ABOUT },
+        "info": { "title": "Rollcall", "version": VERSION, "description": DESCRIPTION },
         "servers": [{ "url": "http://127.0.0.1:7101" }],
         "security": [{}, { "token": [] }],
         "paths": paths,
@@ -46,14 +46,14 @@ fn publish(known: &mut Known) -> Value {
     let result = json!({ "oneOf": [Published::schema(known), PublishedBatch::schema(known)] });
     let key =
         json!({ "type": "string", "minLength": 1, "maxLength": limits::IDEMPOTENCY_KEY_BYTES });
-    let about = "For 10 minutes, a repeat with this key and body returns the first result.";
+    let description = "For 10 minutes, a repeat with this key and body returns the first result.";
     Operation::new(
         known,
         "publish",
         "Publish a message, or a batch in order and all or none.",
         &result,
     )
-    .parameter("header", "Idempotency-Key", about, &key)
+    .parameter("header", "Idempotency-Key", description, &key)
     .body(&body, true)
     .error::<HttpError>("409", "The idempotency key was used with a different body.")
     .value
@@ -152,12 +152,12 @@ fn user(known: &mut Known) -> Value {
 }
 
 fn status(known: &mut Known) -> Value {
-    let checkup = Checkup::schema(known);
-    let about = "The status, returned even if the cluster is unavailable.";
+    let status_schema = Checkup::schema(known);
+    let description = "The status, returned even if the cluster is unavailable.";
     json!({
         "operationId": "getStatus",
         "summary": "Get this server's view of the cluster.",
-        "responses": { "200": content(about, &checkup) },
+        "responses": { "200": content(description, &status_schema) },
     })
 }
 
@@ -184,8 +184,8 @@ impl<'a> Operation<'a> {
         Self::new(known, id, summary, &result)
     }
 
-    fn error<T: Schema>(mut self, status: &str, about: &str) -> Self {
-        self.value["responses"][status] = content(about, &T::schema(self.known));
+    fn error<T: Schema>(mut self, status: &str, description: &str) -> Self {
+        self.value["responses"][status] = content(description, &T::schema(self.known));
         self
     }
 
@@ -197,20 +197,21 @@ impl<'a> Operation<'a> {
             .error::<Error>("415", "The body is not uncompressed `application/json`.")
     }
 
-    fn parameter(mut self, place: &str, name: &str, about: &str, schema: &Value) -> Self {
-        self.parameters()
-            .push(json!({ "in": place, "name": name, "description": about, "schema": schema }));
+    fn parameter(mut self, location: &str, name: &str, description: &str, schema: &Value) -> Self {
+        self.parameters().push(
+            json!({ "in": location, "name": name, "description": description, "schema": schema }),
+        );
         self
     }
 
-    fn query<T: Schema>(self, name: &str, about: &str) -> Self {
+    fn query<T: Schema>(self, name: &str, description: &str) -> Self {
         let schema = T::schema(self.known);
-        self.parameter("query", name, about, &schema)
+        self.parameter("query", name, description, &schema)
     }
 
-    fn required<T: Schema>(mut self, place: &str, name: &str, about: &str) -> Self {
+    fn required<T: Schema>(mut self, location: &str, name: &str, description: &str) -> Self {
         let schema = T::schema(self.known);
-        self = self.parameter(place, name, about, &schema);
+        self = self.parameter(location, name, description, &schema);
         self.parameters().last_mut().expect("one was added")["required"] = json!(true);
         self
     }
@@ -220,9 +221,8 @@ impl<'a> Operation<'a> {
     }
 
     fn limit(self) -> Self {
-        let (most, default) = (limits::PAGE_ITEMS, limits::DEFAULT_PAGE_ITEMS);
-        let schema =
-            json!({ "type": "integer", "minimum": 1, "maximum": most, "default": default });
+        let (max, default) = (limits::PAGE_ITEMS, limits::DEFAULT_PAGE_ITEMS);
+        let schema = json!({ "type": "integer", "minimum": 1, "maximum": max, "default": default });
         self.parameter("query", "limit", "The page size.", &schema)
     }
 
@@ -239,6 +239,6 @@ fn strict<T: Schema>(known: &mut Known) -> Value {
     reference
 }
 
-fn content(about: &str, schema: &Value) -> Value {
-    json!({ "description": about, "content": { "application/json": { "schema": schema } } })
+fn content(description: &str, schema: &Value) -> Value {
+    json!({ "description": description, "content": { "application/json": { "schema": schema } } })
 }

@@ -61,6 +61,6 @@ fn object(schema: &Value, indent: &str) -> String {
 
 /// A schema's description as a JSDoc line, or an empty string if it has none.
 fn comment(schema: &Value, indent: &str) -> String {
-    let about = schema["description"].as_str();
-    about.map_or_else(String::new, |about| format!("{indent}/** {about} */\n"))
+    let description = schema["description"].as_str();
+    description.map_or_else(String::new, |description| format!("{indent}/** {description} */\n"))
 }

@@ -101,10 +101,10 @@ fn deep_nesting_does_not_overflow_the_stack() {
 
 #[test]
 fn error_includes_the_path_of_the_invalid_value() {
-    let said = |text: &str| {
+    let error_text = |text: &str| {
         let object = Object::read(text).unwrap();
         Vec::<u16>::find(&object, "list").unwrap_err().into_parts().1
     };
-    assert_eq!(said(r#"{"list":[1,70000]}"#), "list[1] is too large");
-    assert_eq!(said(r#"{"list":5}"#), "list is not a list");
+    assert_eq!(error_text(r#"{"list":[1,70000]}"#), "list[1] is too large");
+    assert_eq!(error_text(r#"{"list":5}"#), "list is not a list");
 }

@@ -16,32 +16,32 @@ struct Rig {
     now: Instant,
 }
 
-const PATIENCE: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Rig {
     fn new(begin: Option<u64>) -> Self {
-        Self::with(Config { begin, patience: PATIENCE, ..Config::default() })
+        Self::with(Config { begin, patience: TIMEOUT, ..Config::default() })
     }
 
     fn with(config: Config) -> Self {
         Self { order: Order::new(config), now: Instant::from_millis(1000) }
     }
 
-    fn act(&mut self, what: &str) -> Result<(), Refused> {
+    fn act(&mut self, input: &str) -> Result<(), Refused> {
         let number = |text: &str| text.parse::<u64>().expect("a number");
-        match what {
-            "wait" => self.now = self.now + PATIENCE,
-            "wait-" => self.now = self.now + (PATIENCE - Duration::from_micros(1)),
+        match input {
+            "wait" => self.now = self.now + TIMEOUT,
+            "wait-" => self.now = self.now + (TIMEOUT - Duration::from_micros(1)),
             "end" => self.order.end(),
-            _ if what.starts_with('+') => self.order.join(&what[1..]),
-            _ if what.starts_with('-') => self.order.leave(&what[1..]),
+            _ if input.starts_with('+') => self.order.join(&input[1..]),
+            _ if input.starts_with('-') => self.order.leave(&input[1..]),
             _ => {
-                let (from, rest) = what.split_at(1);
+                let (from, rest) = input.split_at(1);
                 let (text, previous) = rest.split_once('<').unwrap_or((rest, "0"));
                 let tag = |text| Tag { from, previous: number(previous), number: number(text) };
                 return match text.strip_prefix('~') {
                     Some(text) => self.order.note(self.now, tag(text)),
-                    None => self.order.push(self.now, tag(text), what.to_owned()),
+                    None => self.order.push(self.now, tag(text), input.to_owned()),
                 };
             }
         }
@@ -49,9 +49,9 @@ impl Rig {
     }
 
     fn events(&mut self) -> String {
-        let mut said = Vec::new();
+        let mut events_seen = Vec::new();
         while let Some(event) = self.order.poll(self.now) {
-            said.push(match event {
+            events_seen.push(match event {
                 Event::Message { number, from, message } => {
                     assert!(message.starts_with(&format!("{from}{number}")), "{message}");
                     format!("{from}{number}")
@@ -65,7 +65,7 @@ impl Rig {
         if let Some(due) = self.order.poll_timeout() {
             assert!(due > self.now, "a timer that is due already would fire for ever");
         }
-        said.join(", ")
+        events_seen.join(", ")
     }
 }
 
@@ -78,7 +78,7 @@ fn check_with(mut rig: Rig, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (acts, expected) = line.split_once("=>").expect("acts => events");
         for act in acts.split_whitespace() {
-            rig.act(act).unwrap_or_else(|why| panic!("{line}: {act} was refused: {why:?}"));
+            rig.act(act).unwrap_or_else(|error| panic!("{line}: {act} was refused: {error:?}"));
         }
         assert_eq!(rig.events(), expected.trim(), "{line}\n{:?}", rig.order);
     }
@@ -207,7 +207,7 @@ fn number_of_tracked_senders_is_bounded() {
         rig.order.leave(&from);
         rig.events();
     }
-    assert_eq!(rig.order.chains.len(), SENDERS);
+    assert_eq!(rig.order.chains.len(), MAX_SENDERS);
     // When an evicted sender returns, its earlier messages are not reported missing.
     rig.act("a9000").unwrap();
     let again = Tag { from: "sender 1", previous: 1, number: 9001 };
@@ -218,7 +218,7 @@ fn number_of_tracked_senders_is_bounded() {
 #[test]
 fn invalid_tags_are_refused() {
     let mut rig = Rig::new(None);
-    for (act, why) in [
+    for (act, error) in [
         ("a0", Refused::Number),
         ("a9007199254740992", Refused::Number),
         ("a5<5", Refused::Previous),
@@ -226,7 +226,7 @@ fn invalid_tags_are_refused() {
         ("a~9007199254740992", Refused::Number),
         ("a~5<6", Refused::Previous),
     ] {
-        assert_eq!(rig.act(act), Err(why), "{act}");
+        assert_eq!(rig.act(act), Err(error), "{act}");
     }
     assert!(rig.order.chains.is_empty() && rig.order.is_empty());
 }

@@ -66,15 +66,15 @@ impl<'a> Incoming<'a> {
         text: &'a str,
         kind_of: impl Fn(&str) -> Option<RequestKind>,
     ) -> Result<Self, Rejected> {
-        let malformed = |why: &str| {
-            let message = format!("a message must be one JSON object: {}", shortened(why));
+        let malformed = |problem: &str| {
+            let message = format!("a message must be one JSON object: {}", shortened(problem));
             Rejected { id: None, kind: None, error: Error::new(ErrorCode::Malformed, message) }
         };
-        let message = Object::validate(text).map_err(|why| malformed(&why))?;
+        let message = Object::validate(text).map_err(|problem| malformed(&problem))?;
         let id = message.text("id").and_then(|id| u64::read(id).ok());
         let id = id.filter(|id| (1..=limits::REQUEST_ID).contains(id)).map(RequestId);
         let tag = String::find(&message, "type")
-            .map_err(|why| Rejected { id, ..malformed(&why.into_parts().1) })?;
+            .map_err(|problem| Rejected { id, ..malformed(&problem.into_parts().1) })?;
         let Some(kind) = kind_of(&tag) else {
             let message = format!("unknown request type {:?}", shortened(&tag));
             return Err(Rejected {
@@ -89,7 +89,7 @@ impl<'a> Incoming<'a> {
             return Err(reject(Error::new(ErrorCode::Malformed, message)));
         };
         let origin = message.text("origin").map(client_of).transpose();
-        let origin = origin.map_err(|why| reject(why.within("origin").into()))?;
+        let origin = origin.map_err(|problem| reject(problem.within("origin").into()))?;
         let option = |applies: bool, name, range| {
             let text = if applies { message.text(name) } else { None };
             text.map(|text| integer(name, text, &range).map_err(reject)).transpose()
@@ -122,15 +122,15 @@ pub fn normalize(mut request: Request) -> Result<Request, Error> {
         messages.get_or_insert(0);
     }
     if let Request::ConnectUser(ConnectUser { meta: Some(meta), .. }) = &mut request {
-        *meta = meta.clone().checked().map_err(|why| bad_json("meta", why))?;
+        *meta = meta.clone().checked().map_err(|problem| bad_json("meta", problem))?;
     }
     if let Request::SendMessage(SendMessage { data, .. }) | Request::Publish(Publish { data, .. }) =
         &mut request
     {
-        *data = data.clone().checked().map_err(|why| bad_json("data", why))?;
+        *data = data.clone().checked().map_err(|problem| bad_json("data", problem))?;
     }
     if let Request::Subscribe(Subscribe { filter, messages, inbox, .. }) = &request {
-        if messages.is_some_and(|most| most > limits::MESSAGES) {
+        if messages.is_some_and(|count| count > limits::MESSAGES) {
             return Err(Error::in_field("messages", "messages must be from 0 to 1000"));
         }
         let names = if let Filter::Usernames(names) = filter { names.len() } else { 0 };
@@ -165,9 +165,9 @@ fn boolean(field: &str, text: &str) -> Result<bool, Error> {
     })
 }
 
-fn bad_json(field: &str, why: InvalidMeta) -> Error {
-    let error = Error::in_field(field, format!("{field} {why}"));
-    match why {
+fn bad_json(field: &str, problem: InvalidMeta) -> Error {
+    let error = Error::in_field(field, format!("{field} {problem}"));
+    match problem {
         InvalidMeta::TooLarge(_) => Error { code: ErrorCode::TooLarge, ..error },
         _ => error,
     }
@@ -177,18 +177,18 @@ fn client_of(origin: &str) -> Result<ClientId, Fault> {
     let origin = String::read(origin)?;
     let id =
         origin.strip_prefix("client/").ok_or_else(|| Fault::new("must be client/<client id>"))?;
-    ClientId::new(id).map_err(|why| Fault::new(&format!("has a client id that {why}")))
+    ClientId::new(id).map_err(|problem| Fault::new(&format!("has a client id that {problem}")))
 }
 
 /// Truncates client input for quoting in an error message.
 fn shortened(text: &str) -> String {
-    match text.char_indices().nth(TOLD_CHARS) {
+    match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
 }
 
-const TOLD_CHARS: usize = 160;
+const MAX_QUOTED_CHARS: usize = 160;
 
 #[cfg(test)]
 mod tests;

@@ -29,8 +29,8 @@ impl Request {
     /// # Errors
     /// `invalid_argument` or `too_large`, with the invalid field.
     pub fn checked(self) -> Result<Self, Error> {
-        let is_list = |names: &[Username]| (1..=limits::USERNAMES).contains(&names.len());
-        let (field, what) = match &self {
+        let has_valid_length = |names: &[Username]| (1..=limits::USERNAMES).contains(&names.len());
+        let (field, problem) = match &self {
             Self::Hello(Hello { token: Some(token), .. }) if token.len() > limits::TOKEN_BYTES => {
                 ("token", "is too long")
             }
@@ -61,7 +61,7 @@ impl Request {
                 filter: Filter::Usernames(usernames),
                 inbox: None,
                 ..
-            }) if !is_list(usernames) => ("usernames", "must have 1 to 1000 names"),
+            }) if !has_valid_length(usernames) => ("usernames", "must have 1 to 1000 names"),
             Self::GetSequenceNumber(GetSequenceNumber { count: Some(count) })
                 if !(1..=limits::SEQUENCE_COUNT).contains(count) =>
             {
@@ -74,12 +74,12 @@ impl Request {
             }
             _ => return Ok(self),
         };
-        Err(Fault::new(what).within(field).into())
+        Err(Fault::new(problem).within(field).into())
     }
 }
 
-fn too_large(field: &str, what: &str) -> Error {
-    Error { code: ErrorCode::TooLarge, ..Error::in_field(field, what) }
+fn too_large(field: &str, problem: &str) -> Error {
+    Error { code: ErrorCode::TooLarge, ..Error::in_field(field, problem) }
 }
 
 /// The page size for `limit`, or the default if it is absent.

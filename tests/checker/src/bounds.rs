@@ -113,7 +113,7 @@ impl Bounds {
 
     /// Describes the bounds for the help text.
     #[must_use]
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let some = |count: u32, what: &str| match count {
             0 => String::new(),
             1 => format!(", 1 {what}"),

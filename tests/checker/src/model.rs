@@ -28,7 +28,7 @@ pub struct State {
     wires: BTreeMap<(u32, u32), VecDeque<(u64, Message)>>,
     links: BTreeMap<(u32, u32), PeerLink>,
     truth: Truth,
-    left: Left,
+    left: Budget,
     next_write: u64,
     /// The invariant violated in this state, if any.
     pub violation: Option<String>,
@@ -36,7 +36,7 @@ pub struct State {
 
 /// The remaining budget of writes, faults and membership changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Left {
+struct Budget {
     writes: u32,
     breaks: u32,
     crashes: u32,
@@ -58,7 +58,7 @@ pub enum Action {
     /// Replaces the connection between two servers, losing the messages in flight.
     Break { one: u32, other: u32 },
     /// A server crashes and restarts.
-    Crash { server: u32, kept: usize, lose_disk: bool },
+    Crash { server: u32, persisted: usize, lose_disk: bool },
     /// A server's pending records become durable.
     Sync { server: u32 },
 }
@@ -96,7 +96,7 @@ impl Model for Cluster {
 
     fn init_states(&self) -> Vec<State> {
         self.plant();
-        vec![State::begun(&self.bounds)]
+        vec![State::initial(&self.bounds)]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -172,11 +172,11 @@ impl Cluster {
             actions.push(Action::Sync { server: id });
         }
         if state.left.crashes > 0 {
-            for kept in 0..=server.waiting() {
-                actions.push(Action::Crash { server: id, kept, lose_disk: false });
+            for persisted in 0..=server.waiting() {
+                actions.push(Action::Crash { server: id, persisted, lose_disk: false });
             }
             if state.left.lost_disks > 0 {
-                actions.push(Action::Crash { server: id, kept: 0, lose_disk: true });
+                actions.push(Action::Crash { server: id, persisted: 0, lose_disk: true });
             }
         }
     }
@@ -186,7 +186,7 @@ impl State {
     /// The initial state: a bootstrapped cluster with one committed write, in which all members are voters, the
     /// highest id leads epoch 0 and no message is in flight. A joining server has copied the log. A restored
     /// cluster starts earlier, as soon as the highest id, which holds the backup, leads epoch 0.
-    fn begun(bounds: &Bounds) -> Self {
+    fn initial(bounds: &Bounds) -> Self {
         let first = bounds.members - u32::from(bounds.change == Some(Change::Joins));
         let new = |id: u32| Server::new(id, id.max(first), bounds.restored && id == first);
         let servers = (1..=bounds.members).map(|id| Arc::new(new(id)));
@@ -198,7 +198,7 @@ impl State {
             wires: BTreeMap::new(),
             links: BTreeMap::new(),
             truth: Truth::default(),
-            left: Left { writes: writes + 1, breaks, crashes, lost_disks, changes },
+            left: Budget { writes: writes + 1, breaks, crashes, lost_disks, changes },
             next_write: 1,
             violation: None,
         };
@@ -287,10 +287,10 @@ impl State {
                 self.link(one, other);
                 true
             }
-            Action::Crash { server, kept, lose_disk } => {
+            Action::Crash { server, persisted, lose_disk } => {
                 self.left.crashes -= 1;
                 self.left.lost_disks -= u32::from(lose_disk);
-                self.with(server, |server| server.crash(kept, lose_disk));
+                self.with(server, |server| server.crash(persisted, lose_disk));
                 for other in (1..=bounds.members).filter(|other| *other != server) {
                     self.link(server.min(other), server.max(other));
                 }
@@ -331,15 +331,15 @@ impl State {
         let at = id as usize - 1;
         let server = Arc::make_mut(&mut self.servers[at]);
         let result = what(server);
-        let (said, closed) = (server.said(), server.closed());
+        let (sent, closed) = (server.sent(), server.closed());
         self.digests[at] = server.digest();
-        for (to, message) in said {
+        for (to, message) in sent {
             let mut hasher = AHasher::default();
             message.hash(&mut hasher);
             self.wires.entry((id, to)).or_default().push_back((hasher.finish(), message));
         }
         let server = Arc::clone(&self.servers[at]);
-        if let Err(what) = self.truth.look(&server, &self.servers) {
+        if let Err(what) = self.truth.check(&server, &self.servers) {
             self.violation.get_or_insert(what);
         }
         for (other, why) in closed {

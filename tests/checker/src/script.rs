@@ -62,7 +62,7 @@ pub fn promise_of_a_replaced_server(model: &Cluster) -> Script<'_> {
     let mut script = Script::new(model);
     script.act(Action::Campaign { server: 3, epoch: 1 });
     script.exchange(3, 1);
-    script.act(Action::Crash { server: 1, kept: 0, lose_disk: true });
+    script.act(Action::Crash { server: 1, persisted: 0, lose_disk: true });
     script.exchange(4, 1);
     script.exchange(4, 2);
     script.exchange(4, 1);

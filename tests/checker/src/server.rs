@@ -26,7 +26,7 @@ pub struct Server {
     /// The consensus state machine of the current process.
     pub core: Consensus,
     /// The highest server id in the configured member list.
-    told: u32,
+    configured: u32,
     /// The last applied index. Only membership changes have an effect in this model.
     applied: Index,
     /// Counts process starts, as `boot` counts disks.
@@ -41,22 +41,22 @@ pub struct Server {
     slow: bool,
     now: Instant,
     /// Outgoing messages and their recipients, in order, until the model collects them.
-    said: Vec<(u32, Message)>,
+    sent: Vec<(u32, Message)>,
     /// Connections that the server closed, until the model collects them.
     closed: Vec<(u32, CloseReason)>,
 }
 
 impl Server {
-    /// Starts server `me` for the first time, with members 1 to `told` and, if `restored`, a backup on its disk.
+    /// Starts server `me` for the first time, with members 1 to `configured` and, if `restored`, a backup on its disk.
     #[must_use]
-    pub fn new(me: u32, told: u32, restored: bool) -> Self {
+    pub fn new(me: u32, configured: u32, restored: bool) -> Self {
         let backup = || Directory::new(Revision(1), DirectoryBounds::default());
         let durable = Stored { restored: restored.then(backup), ..Stored::empty(NodeId(me)) };
         let now = Instant::from_millis(1);
-        let core = Consensus::new(now, config(me, told, 1, 1), durable.clone());
+        let core = Consensus::new(now, config(me, configured, 1, 1), durable.clone());
         let mut server = Self {
             core,
-            told,
+            configured,
             applied: Index(0),
             process: 1,
             boot: 1,
@@ -66,7 +66,7 @@ impl Server {
             synced: 0,
             slow: false,
             now,
-            said: Vec::new(),
+            sent: Vec::new(),
             closed: Vec::new(),
         };
         server.drain();
@@ -135,10 +135,10 @@ impl Server {
         self.drain();
     }
 
-    /// Crashes and restarts the server. The first `kept` pending records survive, unless the disk is lost.
-    pub fn crash(&mut self, kept: usize, lose_disk: bool) {
+    /// Crashes and restarts the server. The first `persisted` pending records survive, unless the disk is lost.
+    pub fn crash(&mut self, persisted: usize, lose_disk: bool) {
         let me = self.core.me().0;
-        for record in std::mem::take(&mut self.waiting).into_iter().take(kept) {
+        for record in std::mem::take(&mut self.waiting).into_iter().take(persisted) {
             self.durable.apply(&record);
         }
         if lose_disk {
@@ -148,16 +148,16 @@ impl Server {
         self.process += 1;
         self.synced = 0;
         let now = self.later();
-        let config = config(me, self.told, self.process, self.boot);
+        let config = config(me, self.configured, self.process, self.boot);
         self.applied = self.durable.log.snapshot_index();
         self.core = Consensus::new(now, config, self.durable.clone());
-        (self.said, self.closed) = Default::default();
+        (self.sent, self.closed) = Default::default();
         self.drain();
     }
 
     /// Takes the messages sent since the last call.
-    pub fn said(&mut self) -> Vec<(u32, Message)> {
-        std::mem::take(&mut self.said)
+    pub fn sent(&mut self) -> Vec<(u32, Message)> {
+        std::mem::take(&mut self.sent)
     }
 
     /// Takes the connections closed since the last call.
@@ -169,8 +169,8 @@ impl Server {
         loop {
             while let Some(output) = self.core.poll_output() {
                 match output {
-                    Output::Send { peer, frame, .. } if matters(&frame.message) => {
-                        self.said.push((peer.0, frame.message));
+                    Output::Send { peer, frame, .. } if is_relevant(&frame.message) => {
+                        self.sent.push((peer.0, frame.message));
                     }
                     Output::Close { peer, why, .. } => self.closed.push((peer.0, why)),
                     Output::Store(record) => self.store(record),
@@ -195,7 +195,7 @@ impl Server {
             let entry = self.core.entry(self.applied).map(|entry| &entry.op);
             if let Some(Op::Command(Command::Members(members))) = entry {
                 let members = members.clone();
-                self.core.go_over(self.now, self.applied, members);
+                self.core.switch_members(self.now, self.applied, members);
             }
         }
     }
@@ -214,7 +214,7 @@ impl Server {
 
 /// Whether a message is relevant to a model without time. Any server may campaign at any time and leases have zero
 /// length, so failure detection, pre-votes, reads and sessions are left out.
-const fn matters(message: &Message) -> bool {
+const fn is_relevant(message: &Message) -> bool {
     !matches!(
         message,
         Message::Alive
@@ -235,8 +235,8 @@ pub fn url(id: u32) -> String {
     format!("ws://{id}")
 }
 
-fn config(me: u32, told: u32, process: u64, boot: u64) -> Config {
-    let servers = (1..=told).map(|id| (NodeId(id), url(id)));
+fn config(me: u32, configured: u32, process: u64, boot: u64) -> Config {
+    let servers = (1..=configured).map(|id| (NodeId(id), url(id)));
     let unique = |number: u64| number * 100 + u64::from(me);
     Config {
         me: NodeId(me),

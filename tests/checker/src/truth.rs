@@ -40,14 +40,14 @@ impl Truth {
     ///
     /// # Errors
     /// Describes the violated invariant.
-    pub fn look(&mut self, server: &Server, all: &[Arc<Server>]) -> Result<(), String> {
+    pub fn check(&mut self, server: &Server, all: &[Arc<Server>]) -> Result<(), String> {
         let core = &server.core;
         if core.role() == RoleKind::Leader {
             let leader = (core.me().0, server.process);
             if *self.led.entry(core.epoch()).or_insert(leader) != leader {
                 return Err(format!("3: two processes lead epoch {}", core.epoch()));
             }
-            self.has_all(core)?;
+            self.check_completeness(core)?;
         }
         promises(core)?;
         self.agree(core)?;
@@ -73,7 +73,7 @@ impl Truth {
 
     /// Invariant 2: a leader has every entry committed in lower epochs. A leader that was replaced without noticing
     /// may lack later entries.
-    fn has_all(&self, core: &Consensus) -> Result<(), String> {
+    fn check_completeness(&self, core: &Consensus) -> Result<(), String> {
         if self.led.keys().any(|epoch| *epoch > core.epoch()) {
             return Ok(());
         }

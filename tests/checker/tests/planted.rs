@@ -19,8 +19,8 @@ use stateright::{Checker, HasDiscoveries, Model};
 /// Faults found by exhaustive exploration, each with its model.
 const EXPLORED: [(Fault, &str); 17] = [
     (ElectWithoutQuorum, "pair"),
-    (OldEpochsObeyed, "three"),
-    (TieByBelief, "pair"),
+    (OldEpochsAccepted, "three"),
+    (TieByPresumedLeader, "pair"),
     (PromisesForgotten, "pair-crash"),
     (TieByKnown, "pair"),
     (TieByEstablished, "pair"),
@@ -32,7 +32,7 @@ const EXPLORED: [(Fault, &str); 17] = [
     (LogByLastEntry, "pair"),
     (RestartResumesEpoch, "pair-crash"),
     (BlankVotes, "pair-disk"),
-    (ClosedLogGoesOn, "three-less-one"),
+    (ClosedLogContinues, "three-less-one"),
     (VoteWithoutLog, "three-less-one"),
     (RemovedCounts, "three-less-one-twice"),
 ];
@@ -54,7 +54,7 @@ fn explore(fault: Fault, name: &str) -> Option<(usize, String)> {
 }
 
 /// Returns the number of walks needed and the violation found, if any.
-fn wander(fault: Fault, name: &str, walks: u64) -> Option<(u64, String)> {
+fn run_walks(fault: Fault, name: &str, walks: u64) -> Option<(u64, String)> {
     let model = model(fault, name);
     let first = model.init_states().pop()?;
     let (next, found) = (AtomicU64::new(0), Mutex::new(None));
@@ -99,7 +99,7 @@ fn planted_faults_are_found() {
             report(fault, name, found.map(|(states, what)| format!("{states} states: {what:.60}")));
         }
         for (fault, name, walks) in WALKED {
-            let found = wander(fault, name, walks);
+            let found = run_walks(fault, name, walks);
             report(fault, name, found.map(|(walks, what)| format!("{walks} walks: {what:.60}")));
         }
     });

@@ -67,8 +67,8 @@ impl Target {
     /// If a seed file cannot be read.
     #[must_use]
     pub fn seeds(&self) -> Vec<Vec<u8>> {
-        let kept = fs::read_dir(here().join("seeds").join(self.name)).into_iter().flatten();
-        let files = kept.map(|file| file.expect("the folder can be read").path());
+        let saved_inputs = fs::read_dir(here().join("seeds").join(self.name)).into_iter().flatten();
+        let files = saved_inputs.map(|file| file.expect("the folder can be read").path());
         let mut seeds: Vec<_> = files.map(|file| fs::read(file).expect("it can be read")).collect();
         match self.name {
             "frames" => seeds.extend(frames_of_format_1()),
@@ -136,30 +136,30 @@ fn snapshot(bytes: &[u8]) {
 /// Fuzzes token verification.
 fn tokens(bytes: &[u8]) {
     static JUDGE: OnceLock<Judge> = OnceLock::new();
-    let judge =
-        JUDGE.get_or_init(|| judge_by(KEYS.as_bytes()).expect("the table and its keys are right"));
+    let judge = JUDGE
+        .get_or_init(|| verifier_for(KEYS.as_bytes()).expect("the table and its keys are right"));
     let Ok(token) = std::str::from_utf8(bytes) else { return };
     assert!(judge.judge(token).is_err(), "{token} was made by nobody");
 }
 
 /// Fuzzes the parser for key files.
 fn keys(bytes: &[u8]) {
-    let _ = judge_by(bytes);
+    let _ = verifier_for(bytes);
 }
 
 /// Fuzzes the parser for the `[auth]` table of the configuration file.
 fn auth(bytes: &[u8]) {
-    let _ = Judge::open(&written("settings.toml", bytes));
+    let _ = Judge::open(&write_temp_file("settings.toml", bytes));
 }
 
-fn judge_by(keys: &[u8]) -> Result<Judge, AuthError> {
-    let keys = written("keys.json", keys).display().to_string();
+fn verifier_for(keys: &[u8]) -> Result<Judge, AuthError> {
+    let keys = write_temp_file("keys.json", keys).display().to_string();
     let table = format!("[auth]\nkeys = {keys:?}\naudience = \"rollcall\"\n");
-    Judge::open(&written("auth.toml", table.as_bytes()))
+    Judge::open(&write_temp_file("auth.toml", table.as_bytes()))
 }
 
 /// Writes `bytes` to a temporary file and returns its path.
-fn written(name: &str, bytes: &[u8]) -> PathBuf {
+fn write_temp_file(name: &str, bytes: &[u8]) -> PathBuf {
     static FOLDER: OnceLock<TempDir> = OnceLock::new();
     let folder = FOLDER.get_or_init(|| TempDir::new().expect("the temporary folder is writable"));
     let file = folder.path().join(name);

@@ -32,7 +32,7 @@ fn every_request_is_among_the_seeds() {
     let seeds: Vec<_> =
         seeds.into_iter().map(|seed| String::from_utf8_lossy(&seed).into_owned()).collect();
     for request in requests() {
-        let said = format!("\"{request}\"");
-        assert!(seeds.iter().any(|seed| seed.contains(&said)), "{request} is missing");
+        let needle = format!("\"{request}\"");
+        assert!(seeds.iter().any(|seed| seed.contains(&needle)), "{request} is missing");
     }
 }

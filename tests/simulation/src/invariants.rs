@@ -33,8 +33,8 @@ use rollcall_replica::{Change, Directory, LinkId, Output, Refused, Replica};
 use rollcall_shared::id::{ClientId, RequestId, Revision, SessionNumber};
 use rollcall_storage::OpenError;
 
-use crate::sim::{Answer, Operation, Trial};
-pub use storage::{Given, same};
+use crate::sim::{Operation, Response, Trial};
+pub use storage::{SubmittedData, same};
 pub use truth::{Truth, fingerprint, online};
 
 /// An event that the simulator reports to the invariants.
@@ -44,10 +44,10 @@ pub enum Event<'a> {
     /// A server submitted a record to its journal.
     Record { node: u32, record: &'a Record },
     /// Recovery ran on a server's data directory, after a crash or at startup.
-    Found {
+    Recovered {
         node: u32,
         /// The data that the server had submitted to storage.
-        given: Given<'a>,
+        given: SubmittedData<'a>,
         /// The result of recovery.
         found: Result<&'a Stored, &'a OpenError>,
     },
@@ -76,17 +76,17 @@ pub enum Event<'a> {
     /// A server's lease lets it answer reads from the state after entry `point`.
     ReadPoint { node: u32, point: Index },
     /// A server's replica produced an output for its clients or shards.
-    Said { node: u32, output: &'a Output, replica: &'a Replica },
+    Output { node: u32, output: &'a Output, replica: &'a Replica },
     /// A server published a whole state, at startup or after installing a snapshot.
-    Shows { node: u32, revision: Revision },
+    Published { node: u32, revision: Revision },
     /// A server applied a change to its directory.
     Changes { node: u32, change: &'a Change },
     /// A client sent or resent a write.
     Sent { client: &'a ClientId, request: RequestId, link: LinkId },
     /// A client started an operation or repeated a completed one. Retries after a timeout are not reported.
-    Asked { operation: &'a Operation },
+    Requested { operation: &'a Operation },
     /// A client received the response to an operation.
-    Answered { operation: &'a Operation, answer: &'a Answer },
+    Answered { operation: &'a Operation, answer: &'a Response },
     /// A server completed a call.
     Called { id: CallId, result: Result<Called, Refused> },
     /// The webhook receiver got a request.
@@ -118,17 +118,17 @@ pub enum Event<'a> {
         by: u64,
     },
     /// A client connected to a healthy server holds a session number other than that of its live session.
-    ToldOther {
+    WrongSession {
         client: &'a str,
         /// The session number that the client received.
-        told: SessionNumber,
+        reported: SessionNumber,
         /// The client's live session in the committed state.
         live: Option<SessionNumber>,
     },
     /// A partition trial started: some servers of a healthy cluster were cut off.
     TrialBegins { trial: &'a Trial },
     /// The partition trial's settling time is over, and responses count from here on.
-    TrialCounts,
+    TrialSettled,
     /// The trial's partition healed.
     TrialEnds,
 }

@@ -2,7 +2,6 @@
 //!
 //! Client behavior is in `crowd` and `watch`. A `World` provides the servers.
 
-mod attendance;
 mod backend;
 mod chaos;
 mod client;
@@ -11,14 +10,15 @@ mod counts;
 mod crowd;
 mod disk;
 mod gateways;
-mod keeper;
+mod incarnations;
 mod links;
-mod lives;
 mod network;
 mod outputs;
 mod plan;
 mod progress;
 mod server;
+mod session_checks;
+mod snapshot_thread;
 mod storing;
 mod trace;
 mod trial;
@@ -37,11 +37,11 @@ use rollcall_replica::{ClientInput, Directory};
 use crate::invariants::{Event, Invariant, Truth, observe};
 use crate::random::Random;
 use client::Client;
-pub use client::{Answer, Ask, Operation};
+pub use client::{Operation, Request, Response};
 use cluster::{Cluster, Next};
 pub use counts::{Count, Counts};
 use gateways::Gateways;
-pub use plan::{Kind, LogSettings, Plan, Troubles};
+pub use plan::{FaultIntervals, Kind, LogSettings, Plan};
 use trace::Trace;
 pub use trial::{Cut, Trial};
 use watch::{Front, Watcher};
@@ -109,10 +109,10 @@ pub(crate) trait World: Sized {
     fn watcher(watcher: usize) -> Self::Next;
 
     /// Schedules the initial events.
-    fn set_out(sim: &mut Sim<Self>);
+    fn schedule_start(sim: &mut Sim<Self>);
 
     /// Schedules the faults.
-    fn plan_troubles(sim: &mut Sim<Self>);
+    fn schedule_faults(sim: &mut Sim<Self>);
 
     fn handle(sim: &mut Sim<Self>, next: Self::Next) -> Outcome;
 
@@ -120,10 +120,10 @@ pub(crate) trait World: Sized {
     fn finish(sim: &mut Sim<Self>) -> Outcome;
 
     /// Passes a client input to a server and processes the resulting outputs.
-    fn tell(sim: &mut Sim<Self>, node: u32, input: ClientInput) -> Outcome;
+    fn submit(sim: &mut Sim<Self>, node: u32, input: ClientInput) -> Outcome;
 
     /// Passes a client input to a server, leaving the outputs for the server's next step.
-    fn tell_later(sim: &mut Sim<Self>, node: u32, input: ClientInput);
+    fn submit_deferred(sim: &mut Sim<Self>, node: u32, input: ClientInput);
 
     /// Starts a call (a write without a session) on a server that is not paused.
     fn call(
@@ -147,12 +147,12 @@ pub(crate) trait World: Sized {
     fn directory(&self, node: u32) -> Option<&Directory>;
 
     /// Whether clients may use every kind of request.
-    fn says_all(&self) -> bool {
+    fn supports_all_requests(&self) -> bool {
         true
     }
 
     /// Whether a server may answer reads from its published state, without asking for a read point.
-    fn shows(&self, _node: u32, _now: u64) -> bool {
+    fn is_readable(&self, _node: u32, _now: u64) -> bool {
         false
     }
 }
@@ -171,7 +171,7 @@ pub(crate) struct Sim<W: World = Cluster> {
     fronts: BTreeMap<u32, Front>,
     truth: Truth,
     invariants: Vec<Box<dyn Invariant>>,
-    breaking: bool,
+    injecting_faults: bool,
     /// Whether the run has ended early because nothing is left to check.
     is_over: bool,
     last_client_link: u64,
@@ -202,7 +202,7 @@ impl<W: World> Sim<W> {
             now: 0,
             queue: BinaryHeap::new(),
             scheduled: 0,
-            breaking: true,
+            injecting_faults: true,
             is_over: false,
             last_client_link: 0,
             last_read: 0,
@@ -213,12 +213,12 @@ impl<W: World> Sim<W> {
             log: logged.then(Vec::new),
             plan,
         };
-        sim.set_out();
+        sim.schedule_start();
         sim
     }
 
-    fn set_out(&mut self) {
-        W::set_out(self);
+    fn schedule_start(&mut self) {
+        W::schedule_start(self);
         for client in 0..self.clients.len() {
             let at = self.random.between(100_000, 600_000);
             self.at(at, W::client(client));
@@ -227,7 +227,7 @@ impl<W: World> Sim<W> {
             let at = self.random.between(100_000, 600_000);
             self.at(at, W::watcher(watcher));
         }
-        W::plan_troubles(self);
+        W::schedule_faults(self);
     }
 
     fn run(mut self) -> Run {
@@ -242,7 +242,7 @@ impl<W: World> Sim<W> {
     }
 
     fn run_to_end(&mut self) -> Outcome {
-        let end = self.plan.break_for;
+        let end = self.plan.fault_duration;
         self.run_until(end)?;
         W::finish(self)
     }
@@ -262,7 +262,7 @@ impl<W: World> Sim<W> {
     }
 
     /// Schedules `next` after a random delay that averages `mean` milliseconds. Does nothing if `mean` is 0.
-    fn some_time(&mut self, mean: u64, next: W::Next) {
+    fn schedule_randomly(&mut self, mean: u64, next: W::Next) {
         if mean > 0 {
             let at = self.now + self.random.between(1, 2 * mean * 1_000);
             self.at(at, next);

@@ -8,10 +8,10 @@ use rollcall_tests::{etcd::Etcd, postgres::Postgres};
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
-    let keeper = arguments.next().unwrap_or_default();
+    let store = arguments.next().unwrap_or_default();
     let Some(program) = arguments.next() else { return usage() };
     let (etcd, postgres);
-    let address = match keeper.to_str() {
+    let address = match store.to_str() {
         Some("etcd") => {
             etcd = Etcd::start(1).await;
             format!("etcd://{}", etcd.members())

@@ -61,7 +61,7 @@ impl Browser {
     }
 
     /// Makes the browser accept any TLS certificate.
-    pub async fn trust_everybody(&self) {
+    pub async fn ignore_certificate_errors(&self) {
         self.devtools("Security.setIgnoreCertificateErrors", json!({ "ignore": true })).await;
     }
 

@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{PATIENCE, process::is_alive, server::send_signal};
+use crate::{TEST_TIMEOUT, process::is_alive, server::send_signal};
 
 /// Installation advice for when the browser is missing.
 pub(super) const HOW_TO_INSTALL: &str = "the browser tests need `chromium` and `chromedriver` on \
@@ -71,7 +71,7 @@ impl Driver {
                 }
             }
         });
-        let port = port.recv_timeout(PATIENCE);
+        let port = port.recv_timeout(TEST_TIMEOUT);
         // Construct the driver first, so that an early return kills the process.
         let mut driver = Self { child, port: 0, folder };
         driver.port = port.ok()?;
@@ -172,7 +172,7 @@ const STARTS: usize = 5;
 
 /// Default chromedriver switches that disable background throttling and the back/forward cache. Without them, even
 /// a headless Chromium behaves like a user's browser.
-pub(super) const COMFORTS: [&str; 4] = [
+pub(super) const BACKGROUND_SWITCHES: [&str; 4] = [
     "disable-background-timer-throttling",
     "disable-renderer-backgrounding",
     "disable-backgrounding-occluded-windows",

@@ -12,7 +12,7 @@ use crate::wire::within;
 pub type Directory = BTreeMap<String, Vec<Address>>;
 
 /// The prefix of users that may go offline. All others must stay online once registered.
-pub const FLEETING: &str = "temp-";
+pub const TEMPORARY_PREFIX: &str = "temp-";
 
 /// The prefix of counter users, which have one device whose port increases by one with each change.
 pub const COUNTING: &str = "user-";
@@ -63,11 +63,11 @@ impl Follower {
 
     /// Waits for the last change that matches the filter, and returns the observations. Records a fault if the view
     /// differs from the directory `there`.
-    pub(super) async fn until_it_shows(self, there: &Directory, revision: u64) -> Followed {
+    pub(super) async fn wait_for_view(self, there: &Directory, revision: u64) -> Followed {
         let wanted = match &self.filter {
             Filter::Prefix(prefix) => {
-                let whom = |name: &String| name.starts_with(prefix.as_str());
-                there.iter().filter(|(name, _)| whom(name)).map(cloned).collect()
+                let has_prefix = |name: &String| name.starts_with(prefix.as_str());
+                there.iter().filter(|(name, _)| has_prefix(name)).map(cloned).collect()
             }
             _ => there.clone(),
         };
@@ -120,20 +120,20 @@ async fn follow(
 impl Followed {
     fn take(&mut self, change: &Change, seen: u64, sees_all: bool) {
         self.changes += 1;
-        let told = change.change.revision.0;
+        let revision = change.change.revision.0;
         let name = change.change.username.to_string();
         // The changes that a client derives from a resync skip updates and may share a revision.
         let whole = self.resyncs == 0;
         let follows = match (whole, sees_all) {
-            (true, true) => told == seen + 1,
-            (true, false) => told > seen,
-            (false, _) => told >= seen,
+            (true, true) => revision == seen + 1,
+            (true, false) => revision > seen,
+            (false, _) => revision >= seen,
         };
         if !follows {
             self.faults
-                .push(format!("after revision {seen} came {told}: {:?} {name}", change.kind));
+                .push(format!("after revision {seen} came {revision}: {:?} {name}", change.kind));
         }
-        if change.kind == ChangeKind::Disconnected && !name.starts_with(FLEETING) {
+        if change.kind == ChangeKind::Disconnected && !name.starts_with(TEMPORARY_PREFIX) {
             self.faults.push(format!("{name} was told to be gone: {:?}", change.change));
         }
         if let Some(port) = change.change.port.filter(|_| name.starts_with(COUNTING)) {
@@ -164,7 +164,7 @@ fn newest(directory: &Directory) -> u64 {
 pub fn difference(found: &Directory, wanted: &Directory) -> String {
     let names = found.keys().chain(wanted.keys().filter(|name| !found.contains_key(*name)));
     let differing = names.filter(|name| found.get(*name) != wanted.get(*name)).take(5);
-    let shown = differing
+    let listed = differing
         .map(|name| format!("{name}: {:?} instead of {:?}", found.get(name), wanted.get(name)));
-    format!("sees {}", shown.collect::<Vec<_>>().join("; "))
+    format!("sees {}", listed.collect::<Vec<_>>().join("; "))
 }

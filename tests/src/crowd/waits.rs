@@ -60,8 +60,8 @@ impl Waits {
             let longest = [50, 99, 100].map(|share| percentile(&row.longest, share));
             let times = calls.into_iter().chain(longest);
             let times: String = times.map(|time| format!("{:>9.1}", millis(time))).collect();
-            let who = format!("{name}, {kind}");
-            writeln!(table, "{who:<26}{:>9}{times}", row.calls.len()).expect(NEVER_FAILS);
+            let label = format!("{name}, {kind}");
+            writeln!(table, "{label:<26}{:>9}{times}", row.calls.len()).expect(NEVER_FAILS);
         }
         table
     }

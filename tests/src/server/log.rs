@@ -48,10 +48,10 @@ impl Log {
     }
 
     /// Appends the marker that separates the output of two process starts.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn mark_restart(&mut self) {
         self.finish();
         let mut lines = self.lines.lock().expect("no holder of the log panics");
-        lines.push_back(ANEW.trim_end().to_owned());
+        lines.push_back(RESTART_MARKER.trim_end().to_owned());
     }
 
     pub(super) fn text(&self) -> String {
@@ -62,4 +62,4 @@ impl Log {
 
 const LOG_LINES_MAX: usize = 400;
 /// The line that marks a server restart in its captured log.
-pub(super) const ANEW: &str = "--- started again ---\n";
+pub(super) const RESTART_MARKER: &str = "--- started again ---\n";

@@ -23,9 +23,9 @@ pub struct Ledger {
     /// The highest revision in any response or push.
     revision: u64,
     /// The registration history of each username.
-    people: BTreeMap<String, Series>,
+    registrations: BTreeMap<String, Series>,
     /// The message history of each username.
-    speakers: BTreeMap<String, Series>,
+    senders: BTreeMap<String, Series>,
     /// The write at each observed revision.
     steps: BTreeMap<u64, Step>,
     /// The `sent_at_ms` of each observed message, by revision.
@@ -34,15 +34,15 @@ pub struct Ledger {
 
 /// The kind of a write: a registration or a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Act {
-    Registers,
-    Says,
+enum WriteKind {
+    Registration,
+    Message,
 }
 
 /// One write: a username was registered with a value, or sent it as a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Step {
-    act: Act,
+    act: WriteKind,
     name: String,
     value: u64,
 }
@@ -80,10 +80,10 @@ pub struct Feed {
     /// The revision up to which the subscriber is current.
     pub since: u64,
     /// The revisions received as individual events.
-    told: BTreeSet<u64>,
+    received: BTreeSet<u64>,
     /// For each kind of write, the revision ranges that the subscriber was allowed to skip, such as those covered
     /// by a snapshot.
-    gaps: Vec<(Act, Range<u64>)>,
+    gaps: Vec<(WriteKind, Range<u64>)>,
 }
 
 /// The result of a check, with a description of any violation.
@@ -91,13 +91,13 @@ pub type Verdict = Result<(), String>;
 
 impl Ledger {
     /// The highest sequence number issued so far. Any later request must get a higher one.
-    pub fn ask_number(&self) -> u64 {
+    pub fn highest_number(&self) -> u64 {
         self.numbers.last().copied().unwrap_or(0)
     }
 
-    /// Checks a `SequenceNumber` reply. `after` is the result of [`Self::ask_number`] before the request's first
+    /// Checks a `SequenceNumber` reply. `after` is the result of [`Self::highest_number`] before the request's first
     /// attempt.
-    pub fn take_numbers(&mut self, after: u64, payload: &Value) -> Verdict {
+    pub fn check_numbers(&mut self, after: u64, payload: &Value) -> Verdict {
         let (first, count) = (number(payload, "first")?, number(payload, "count")?);
         for number in first..first + count {
             check(number > after, || format!("number {number}, asked for when {after} was out"))?;
@@ -108,7 +108,7 @@ impl Ledger {
 
     /// Starts the next registration of a username.
     pub fn write(&mut self, name: &str) -> Write {
-        self.next_write(Act::Registers, name)
+        self.next_write(WriteKind::Registration, name)
     }
 
     /// Checks the reply to a write. Call it for every reply, including those to retries.
@@ -125,18 +125,18 @@ impl Ledger {
 
     /// Starts a lookup of all usernames written so far.
     pub fn lookup(&self) -> Lookup {
-        let known = self.people.iter().map(|(name, person)| (name.clone(), person.known));
+        let known = self.registrations.iter().map(|(name, person)| (name.clone(), person.known));
         Lookup { after: self.revision, known: known.collect() }
     }
 
     /// Checks a `UserAddress` reply.
-    pub fn answer(&mut self, lookup: &Lookup, payload: &Value) -> Verdict {
+    pub fn check_lookup(&mut self, lookup: &Lookup, payload: &Value) -> Verdict {
         let revision = number(payload, "revision")?;
         check(revision >= lookup.after, || {
             format!("a lookup at revision {revision}, sent when {} was known", lookup.after)
         })?;
-        let shown = shown_values(payload)?;
-        self.show(lookup, &shown, revision)?;
+        let values = parse_values(payload)?;
+        self.check_values(lookup, &values, revision)?;
         self.revision = self.revision.max(revision);
         Ok(())
     }
@@ -156,11 +156,11 @@ impl Ledger {
         check(revision >= lookup.after.max(feed.since), || {
             format!("a picture at {revision} for who has seen {} of {}", feed.since, lookup.after)
         })?;
-        let shown = shown_values(payload)?;
-        self.show(lookup, &shown, revision)?;
+        let values = parse_values(payload)?;
+        self.check_values(lookup, &values, revision)?;
         self.revision = self.revision.max(revision);
         self.replay(feed, payload)?;
-        feed.gaps.push((Act::Registers, feed.since + 1..revision + 1));
+        feed.gaps.push((WriteKind::Registration, feed.since + 1..revision + 1));
         feed.since = revision;
         Ok(())
     }
@@ -172,7 +172,7 @@ impl Ledger {
             format!("a push at {revision} after one at {}: {message}", feed.since)
         })?;
         if message["type"] == "Message" {
-            self.hear(&message["payload"])?;
+            self.check_message(&message["payload"])?;
         } else {
             self.see_change(message, revision)?;
         }
@@ -180,7 +180,7 @@ impl Ledger {
         let skipped = self.steps.range(feed.since + 1..revision).next();
         check(skipped.is_none(), || format!("{message} was pushed before {skipped:?}"))?;
         feed.since = revision;
-        feed.told.insert(revision);
+        feed.received.insert(revision);
         Ok(revision)
     }
 
@@ -196,7 +196,7 @@ impl Ledger {
 
     /// Number of acknowledged registrations.
     pub fn writes(&self) -> usize {
-        self.people.values().map(|series| series.acknowledged.len()).sum()
+        self.registrations.values().map(|series| series.acknowledged.len()).sum()
     }
 
     /// Number of sequence numbers issued.
@@ -207,17 +207,16 @@ impl Ledger {
     /// Checks that a subscriber received every write, once all are acknowledged. Duplicate and unexpected events
     /// were already checked on arrival.
     pub fn compare(&self, feed: &Feed) -> Verdict {
-        let excused = |act: Act, revision: &u64| {
+        let excused = |act: WriteKind, revision: &u64| {
             feed.gaps.iter().any(|(of, gap)| *of == act && gap.contains(revision))
         };
-        let missed = self
-            .steps
-            .iter()
-            .find(|(revision, step)| !feed.told.contains(revision) && !excused(step.act, revision));
+        let missed = self.steps.iter().find(|(revision, step)| {
+            !feed.received.contains(revision) && !excused(step.act, revision)
+        });
         check(missed.is_none(), || format!("a subscriber was not told of {missed:?}"))
     }
 
-    fn next_write(&mut self, act: Act, name: &str) -> Write {
+    fn next_write(&mut self, act: WriteKind, name: &str) -> Write {
         let series = self.all(act).entry(name.to_owned()).or_default();
         series.sent += 1;
         let step = Step { act, name: name.to_owned(), value: series.sent };
@@ -225,15 +224,18 @@ impl Ledger {
     }
 
     /// Checks the values of all usernames in a lookup or snapshot at `revision`.
-    fn show(&mut self, lookup: &Lookup, shown: &Shown, revision: u64) -> Verdict {
+    fn check_values(&mut self, lookup: &Lookup, values: &Values, revision: u64) -> Verdict {
         for (name, known) in &lookup.known {
-            let (value, written) = shown.get(name).copied().unwrap_or((0, 0));
+            let (value, written) = values.get(name).copied().unwrap_or((0, 0));
             check(value >= *known, || {
                 format!("{name} = {value} at {revision}, sent when {known} was known")
             })?;
             check(written <= revision, || format!("{name} of {written} in a state of {revision}"))?;
             if value > 0 {
-                self.see(&Step { act: Act::Registers, name: name.clone(), value }, written)?;
+                self.see(
+                    &Step { act: WriteKind::Registration, name: name.clone(), value },
+                    written,
+                )?;
             }
         }
         Ok(())
@@ -245,7 +247,7 @@ impl Ledger {
         check(changes, || format!("nobody left, and yet: {message}"))?;
         let (name, value) = (name_in(payload), value_at(payload)?);
         check((value == 1) == (message["type"] == "UserConnected"), || format!("odd: {message}"))?;
-        self.see(&Step { act: Act::Registers, name, value }, revision)
+        self.see(&Step { act: WriteKind::Registration, name, value }, revision)
     }
 
     /// Records that a client observed `step` at `revision`, and checks it against earlier observations.
@@ -258,8 +260,8 @@ impl Ledger {
         let in_order = before.is_none_or(|(_, earlier)| *earlier < revision)
             && after.is_none_or(|(_, later)| revision < *later);
         check(in_order, || format!("{step} at {revision}, between {before:?} and {after:?}"))?;
-        let told = *series.revisions.entry(value).or_insert(revision);
-        check(told == revision, || format!("{step} at {revision} and at {told}"))?;
+        let recorded = *series.revisions.entry(value).or_insert(revision);
+        check(recorded == revision, || format!("{step} at {revision} and at {recorded}"))?;
         series.known = series.known.max(value);
         let other = self.steps.entry(revision).or_insert_with(|| step.clone());
         check(other == step, || format!("both {step} and {other} at {revision}"))?;
@@ -272,10 +274,10 @@ impl Ledger {
         series.ok_or_else(|| format!("{step}, and nobody has that name"))
     }
 
-    const fn all(&mut self, act: Act) -> &mut BTreeMap<String, Series> {
+    const fn all(&mut self, act: WriteKind) -> &mut BTreeMap<String, Series> {
         match act {
-            Act::Registers => &mut self.people,
-            Act::Says => &mut self.speakers,
+            WriteKind::Registration => &mut self.registrations,
+            WriteKind::Message => &mut self.senders,
         }
     }
 }
@@ -284,25 +286,25 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { act, name, value } = self;
         match act {
-            Act::Registers => write!(f, "{name} = {value}"),
-            Act::Says => write!(f, "{name} said {value}"),
+            WriteKind::Registration => write!(f, "{name} = {value}"),
+            WriteKind::Message => write!(f, "{name} said {value}"),
         }
     }
 }
 
 /// For each username in a response, its value and the revision at which it was written.
-type Shown = BTreeMap<String, (u64, u64)>;
+type Values = BTreeMap<String, (u64, u64)>;
 
 impl Write {
     /// The request payload for this write.
     pub fn payload(&self) -> Value {
         let Step { act, name, value } = &self.step;
         match act {
-            Act::Registers => {
+            WriteKind::Registration => {
                 let (ip, port) = address_of(*value);
                 json!({ "username": name, "ip": ip, "port": port })
             }
-            Act::Says => json!({ "username": name, "data": messages::data_of(*value) }),
+            WriteKind::Message => json!({ "username": name, "data": messages::data_of(*value) }),
         }
     }
 }
@@ -337,18 +339,18 @@ fn value_at(object: &Value) -> Result<u64, String> {
     }
 }
 
-fn shown_values(payload: &Value) -> Result<Shown, String> {
-    let mut shown = Shown::new();
+fn parse_values(payload: &Value) -> Result<Values, String> {
+    let mut values = Values::new();
     for user in payload["users"].as_array().ok_or_else(|| format!("no users in {payload}"))? {
         let name = name_in(user);
         let [address] = user["addresses"].as_array().map_or(&[][..], Vec::as_slice) else {
             return Err(format!("not one address: {user}"));
         };
         let entry = (value_at(address)?, number(address, "revision")?);
-        let twice = shown.insert(name, entry);
+        let twice = values.insert(name, entry);
         check(twice.is_none(), || format!("{user} is listed twice: {payload}"))?;
     }
-    Ok(shown)
+    Ok(values)
 }
 
 fn name_in(object: &Value) -> String {

@@ -10,11 +10,11 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Shared, Stage,
-    ledger::{Feed, Verdict, Write, messages::KEPT},
+    ledger::{Feed, Verdict, Write, messages::RETAINED},
 };
 use crate::{
-    PATIENCE,
-    roaming::{ATTEMPT, Heard, Link, PAUSE, Place, Roaming, Trouble, refusal},
+    TEST_TIMEOUT,
+    roaming::{ATTEMPT, FailoverReason, Link, PAUSE, Received, Roaming, ServerEndpoint, refusal},
 };
 
 /// Identifies a client: writers and subscribers by index, and readers by server id.
@@ -30,37 +30,41 @@ pub(super) enum Worker {
 pub(super) async fn write(
     shared: Arc<Shared>,
     number: usize,
-    places: Vec<Place>,
+    endpoints: Vec<ServerEndpoint>,
 ) -> Result<Roaming, String> {
     let name = format!("{PREFIX}{number}");
-    let mut client = Roaming::new(places, shared.notes.clone());
-    let mut last_said = None;
-    let mut talked_in = 0;
+    let mut client = Roaming::new(endpoints, shared.notes.clone());
+    let mut last_message = None;
+    let mut last_message_phase = 0;
     for round in 1_u64.. {
         let Some(phase) = shared.phase() else { break };
         if round.is_multiple_of(ROUNDS_AT_A_SERVER) {
-            client.move_on();
+            client.switch_server();
             // Resend the last message as if its reply had been lost. It must still be applied only once.
-            if let Some((id, message)) = &last_said {
-                say(&shared, &mut client, Some(*id), message).await?;
+            if let Some((id, message)) = &last_message {
+                send_message(&shared, &mut client, Some(*id), message).await?;
             }
         }
         let write = shared.ledger().write(&name);
-        let reply = client.insist("ConnectUser", &write.payload()).await?;
+        let reply = client.request_with_retries("ConnectUser", &write.payload()).await?;
         expect("Connected", &reply)?;
         shared.ledger().acknowledge(&write, &reply["payload"])?;
         shared.progress().wrote(number);
 
-        let after = shared.ledger().ask_number();
-        let reply = client.insist("GetSequenceNumber", &json!({ "count": 1 + round % 3 })).await?;
+        let after = shared.ledger().highest_number();
+        let reply = client
+            .request_with_retries("GetSequenceNumber", &json!({ "count": 1 + round % 3 }))
+            .await?;
         expect("SequenceNumber", &reply)?;
-        shared.ledger().take_numbers(after, &reply["payload"])?;
+        shared.ledger().check_numbers(after, &reply["payload"])?;
 
-        if shared.talks && (phase > talked_in || round.is_multiple_of(ROUNDS_A_MESSAGE)) {
-            talked_in = phase;
-            let message = shared.ledger().say(&name);
-            let id = say(&shared, &mut client, None, &message).await?;
-            last_said = Some((id, message));
+        if shared.sends_messages
+            && (phase > last_message_phase || round.is_multiple_of(ROUNDS_A_MESSAGE))
+        {
+            last_message_phase = phase;
+            let message = shared.ledger().send_message(&name);
+            let id = send_message(&shared, &mut client, None, &message).await?;
+            last_message = Some((id, message));
         }
 
         shared.progress().serve(Worker::Writer(number), phase);
@@ -73,7 +77,7 @@ pub(super) async fn write(
 ///
 /// Any error reply is a violation, even `not_owner`: the same session registered the username, and [`Roaming`]
 /// reports a lost session when it reconnects.
-async fn say(
+async fn send_message(
     shared: &Shared,
     client: &mut Roaming,
     id: Option<u64>,
@@ -81,7 +85,7 @@ async fn say(
 ) -> Result<u64, String> {
     let payload = message.payload();
     let reply = match id {
-        None => client.insist("SendMessage", &payload).await?,
+        None => client.request_with_retries("SendMessage", &payload).await?,
         Some(id) => client.repeat(id, "SendMessage", &payload).await?,
     };
     expect("Sent", &reply)?;
@@ -90,19 +94,19 @@ async fn say(
 }
 
 /// Runs a reader, which repeatedly looks up all usernames on one server.
-pub(super) async fn read(shared: Arc<Shared>, place: Place) -> Verdict {
-    let worker = Worker::Reader(place.id);
+pub(super) async fn read(shared: Arc<Shared>, endpoint: ServerEndpoint) -> Verdict {
+    let worker = Worker::Reader(endpoint.id);
     let mut link = None;
     for id in 1.. {
         let Some(phase) = shared.phase() else { break };
-        match read_at(&shared, place, &mut link, id).await? {
+        match read_at(&shared, endpoint, &mut link, id).await? {
             Ok(()) => {
                 let mut progress = shared.progress();
                 progress.reads += 1;
                 progress.serve(worker, phase);
             }
-            Err(trouble) => {
-                shared.notes.add(format_args!("lookup at server {}: {trouble:?}", place.id));
+            Err(reason) => {
+                shared.notes.add(format_args!("lookup at server {}: {reason:?}", endpoint.id));
                 shared.progress().refused += 1;
                 sleep(PAUSE).await;
             }
@@ -113,56 +117,59 @@ pub(super) async fn read(shared: Arc<Shared>, place: Place) -> Verdict {
 }
 
 /// Checks one server's whole state: all usernames and the recent messages.
-pub(super) async fn read_once(shared: &Shared, place: Place) -> Verdict {
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(trouble) = read_all(shared, place).await? {
+pub(super) async fn read_once(shared: &Shared, endpoint: ServerEndpoint) -> Verdict {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while let Err(reason) = read_all(shared, endpoint).await? {
         if Instant::now() > deadline {
-            return Err(format!("server {} does not tell what it knows: {trouble:?}", place.id));
+            return Err(format!("server {} does not tell what it knows: {reason:?}", endpoint.id));
         }
         sleep(PAUSE).await;
     }
     Ok(())
 }
 
-async fn read_all(shared: &Shared, place: Place) -> Result<Result<(), Trouble>, String> {
-    if let Err(trouble) = read_at(shared, place, &mut None, 1).await? {
-        return Ok(Err(trouble));
+async fn read_all(
+    shared: &Shared,
+    endpoint: ServerEndpoint,
+) -> Result<Result<(), FailoverReason>, String> {
+    if let Err(reason) = read_at(shared, endpoint, &mut None, 1).await? {
+        return Ok(Err(reason));
     }
-    let Some(mut link) = Link::open(place, None).await else {
-        return Ok(Err(Trouble::Unreachable));
+    let Some(mut link) = Link::open(endpoint, None).await else {
+        return Ok(Err(FailoverReason::Unreachable));
     };
-    let told = subscribe(shared, &mut link, &mut Feed::default()).await;
-    told.map_err(|fault| format!("server {}: {fault}", place.id))
+    let result = subscribe(shared, &mut link, &mut Feed::default()).await;
+    result.map_err(|fault| format!("server {}: {fault}", endpoint.id))
 }
 
 async fn read_at(
     shared: &Shared,
-    place: Place,
+    endpoint: ServerEndpoint,
     link: &mut Option<Link>,
     id: u64,
-) -> Result<Result<(), Trouble>, String> {
+) -> Result<Result<(), FailoverReason>, String> {
     if link.is_none() {
         // Connect without a client id, so that a partitioned server keeps this read-only connection open.
-        *link = Link::open(place, None).await;
+        *link = Link::open(endpoint, None).await;
     }
-    let Some(open) = link else { return Ok(Err(Trouble::Unreachable)) };
+    let Some(open) = link else { return Ok(Err(FailoverReason::Unreachable)) };
     let lookup = shared.ledger().lookup();
     if lookup.is_empty() {
-        return Ok(Err(Trouble::Refused("there is nobody yet".to_owned())));
+        return Ok(Err(FailoverReason::Refused("there is nobody yet".to_owned())));
     }
-    let reply = match open.ask(id, "GetUserAddress", &lookup.payload()).await {
+    let reply = match open.request(id, "GetUserAddress", &lookup.payload()).await {
         Ok(reply) => reply,
-        Err(trouble) => {
+        Err(reason) => {
             *link = None;
-            return Ok(Err(trouble));
+            return Ok(Err(reason));
         }
     };
-    if let Some(trouble) = refusal(&reply) {
-        return Ok(Err(trouble));
+    if let Some(reason) = refusal(&reply) {
+        return Ok(Err(reason));
     }
     expect("UserAddress", &reply)?;
-    let answer = shared.ledger().answer(&lookup, &reply["payload"]);
-    answer.map(Ok).map_err(|fault| format!("server {}: {fault}", place.id))
+    let answer = shared.ledger().check_lookup(&lookup, &reply["payload"]);
+    answer.map(Ok).map_err(|fault| format!("server {}: {fault}", endpoint.id))
 }
 
 /// Runs a subscriber, which follows all changes and messages of the workload and resumes on the next server after a
@@ -170,18 +177,18 @@ async fn read_at(
 pub(super) async fn follow(
     shared: Arc<Shared>,
     number: usize,
-    places: Vec<Place>,
+    endpoints: Vec<ServerEndpoint>,
 ) -> Result<Feed, String> {
     let mut feed = Feed::default();
-    for place in places.iter().cycle() {
-        let fault = |fault| format!("subscriber {number} at server {}: {fault}", place.id);
-        match follow_at(&shared, number, *place, &mut feed).await.map_err(fault)? {
+    for endpoint in endpoints.iter().cycle() {
+        let fault = |fault| format!("subscriber {number} at server {}: {fault}", endpoint.id);
+        match follow_at(&shared, number, *endpoint, &mut feed).await.map_err(fault)? {
             None => break,
-            Some(trouble) => {
-                let server = place.id;
+            Some(reason) => {
+                let server = endpoint.id;
                 shared
                     .notes
-                    .add(format_args!("subscriber {number} at server {server}: {trouble:?}"));
+                    .add(format_args!("subscriber {number} at server {server}: {reason:?}"));
                 sleep(PAUSE).await;
             }
         }
@@ -193,24 +200,24 @@ pub(super) async fn follow(
 async fn follow_at(
     shared: &Shared,
     number: usize,
-    place: Place,
+    endpoint: ServerEndpoint,
     feed: &mut Feed,
-) -> Result<Option<Trouble>, String> {
-    let Some(mut link) = Link::open(place, None).await else {
-        return Ok(Some(Trouble::Unreachable));
+) -> Result<Option<FailoverReason>, String> {
+    let Some(mut link) = Link::open(endpoint, None).await else {
+        return Ok(Some(FailoverReason::Unreachable));
     };
-    if let Err(trouble) = subscribe(shared, &mut link, feed).await? {
-        return Ok(Some(trouble));
+    if let Err(reason) = subscribe(shared, &mut link, feed).await? {
+        return Ok(Some(reason));
     }
     let mut pings = 0;
     let mut awaits_pong = false;
     while !has_ended(shared, feed) {
-        match link.hear(Instant::now() + ATTEMPT).await {
-            Heard::Message(message) if message["type"] == "Pong" => awaits_pong = false,
-            Heard::Message(message) if message["type"] == "GoingAway" => {
-                return Ok(Some(Trouble::Refused("GoingAway".to_owned())));
+        match link.receive(Instant::now() + ATTEMPT).await {
+            Received::Message(message) if message["type"] == "Pong" => awaits_pong = false,
+            Received::Message(message) if message["type"] == "GoingAway" => {
+                return Ok(Some(FailoverReason::Refused("GoingAway".to_owned())));
             }
-            Heard::Message(message) => {
+            Received::Message(message) => {
                 let revision = shared.ledger().push(feed, &message)?;
                 let mut progress = shared.progress();
                 progress.pushes += 1;
@@ -219,9 +226,9 @@ async fn follow_at(
                     progress.serve(Worker::Follower(number), phase);
                 }
             }
-            Heard::Closed(code) => return Ok(Some(Trouble::Closed(code))),
-            Heard::Nothing if awaits_pong => return Ok(Some(Trouble::Silent)),
-            Heard::Nothing => {
+            Received::Closed(code) => return Ok(Some(FailoverReason::Closed(code))),
+            Received::TimedOut if awaits_pong => return Ok(Some(FailoverReason::Silent)),
+            Received::TimedOut => {
                 pings += 1;
                 awaits_pong = true;
                 link.send(1 + pings, "Ping", &json!({})).await;
@@ -235,24 +242,24 @@ async fn subscribe(
     shared: &Shared,
     link: &mut Link,
     feed: &mut Feed,
-) -> Result<Result<(), Trouble>, String> {
-    let mut payload = json!({ "prefix": PREFIX, "messages": KEPT });
+) -> Result<Result<(), FailoverReason>, String> {
+    let mut payload = json!({ "prefix": PREFIX, "messages": RETAINED });
     if feed.since > 0 {
         payload["since"] = json!(feed.since);
     }
     let lookup = shared.ledger().lookup();
-    let reply = match link.ask(1, "Subscribe", &payload).await {
+    let reply = match link.request(1, "Subscribe", &payload).await {
         Ok(reply) => reply,
-        Err(trouble) => return Ok(Err(trouble)),
+        Err(reason) => return Ok(Err(reason)),
     };
-    if let Some(trouble) = refusal(&reply) {
-        return Ok(Err(trouble));
+    if let Some(reason) = refusal(&reply) {
+        return Ok(Err(reason));
     }
     expect("Subscribed", &reply)?;
     let resumes = feed.since > 0;
     shared.ledger().subscribed(feed, &lookup, &reply["payload"])?;
     if resumes && reply["payload"]["recovered"] != true {
-        shared.progress().pictures += 1;
+        shared.progress().snapshots += 1;
     }
     Ok(Ok(()))
 }

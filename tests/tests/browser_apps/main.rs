@@ -62,7 +62,7 @@ async fn shows(page: &Browser, css: &str, expected: &str) {
 
 /// Fails on browser console errors, except failed WebSocket connections and errors that contain an expected text.
 async fn assert_no_errors(page: &Browser, expected: &[&str]) {
-    let mut errors = page.complaints().await;
+    let mut errors = page.console_errors().await;
     errors.retain(|error| !error.contains("WebSocket connection to"));
     errors.retain(|error| !expected.iter().any(|text| error.contains(text)));
     assert_eq!(errors, Vec::<String>::new());

@@ -12,7 +12,7 @@ use crate::{Program, assert_no_errors, shows, target};
 
 #[tokio::test]
 async fn components_share_one_join_through_hydration_strict_mode_and_hot_reload() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let (project, _vite, page) = open("react-lifecycle", &server).await;
     shows(&page, "output", "connecting [] []|connecting [] []").await;
     assert_eq!(Metrics::of(&server).await.value("rollcall_directory_users"), 0.0);
@@ -53,7 +53,7 @@ async fn components_share_one_join_through_hydration_strict_mode_and_hot_reload(
     page.value("root.unmount()").await;
     assert_eq!(bob.expect_push("UserDisconnected").await["reason"], "left");
     page.wait_true("closed sockets", "return [...sockets].every(it => it.readyState === 3)").await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 #[tokio::test]

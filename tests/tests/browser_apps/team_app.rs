@@ -63,7 +63,7 @@ async fn the_archive_has_each_message_once_after_the_leader_is_killed() {
     bob.fill(".login [name=name]", "ann").await;
     bob.fill("[name=password]", "password of bob\u{e007}").await;
     shows(bob, "[role=alert]", "Wrong password for ann.").await;
-    bob.picture(&target("team-app/login.png")).await;
+    bob.screenshot(&target("team-app/login.png")).await;
     assert_no_errors(ann, &[]).await;
     assert_no_errors(bob, &["status of 401", "status of 403"]).await;
     app.terminate();
@@ -128,7 +128,7 @@ async fn invite_and_chat(ann: &Browser, bob: &Browser) -> Vec<String> {
     )
     .await;
     shows(ann, ".typing", "bob is typing…").await;
-    ann.picture(&target("team-app/room.png")).await;
+    ann.screenshot(&target("team-app/room.png")).await;
     bob.value("clearInterval(typing)").await;
     shows(ann, ".typing", "").await;
     messages

@@ -12,7 +12,7 @@ use rollcall_tests::{
     cluster::Cluster,
     command::{Finished, Running, run, run_with},
     http::{self, Metrics},
-    server::{Keeps, Server, new_directory, parse_line_of},
+    server::{Server, StorageMode, new_directory, parse_line_of},
     wire::{Client, eventually, revision},
 };
 use serde_json::{Value, json};
@@ -23,17 +23,17 @@ use tokio::{
 };
 
 /// Runs a command that must succeed, and returns its standard output.
-async fn done(folder: &Path, arguments: &[&str]) -> String {
+async fn run_ok(folder: &Path, arguments: &[&str]) -> String {
     let finished = run_with(arguments, &[], folder).await;
     assert_eq!(finished.code, Some(0), "{arguments:?}: {}", finished.stderr);
     finished.stdout
 }
 
 /// Runs a command that must fail with this exit code and print all these texts to standard error.
-async fn refused(folder: &Path, arguments: &[&str], code: i32, says: &[&str]) -> Finished {
+async fn refused(folder: &Path, arguments: &[&str], code: i32, expected_text: &[&str]) -> Finished {
     let finished = run_with(arguments, &[], folder).await;
     assert_eq!(finished.code, Some(code), "{arguments:?}: {}", finished.stderr);
-    for part in says {
+    for part in expected_text {
         assert!(
             finished.stderr.contains(part),
             "{arguments:?}: no {part:?} in {}",
@@ -46,8 +46,8 @@ async fn refused(folder: &Path, arguments: &[&str], code: i32, says: &[&str]) ->
 /// Backs up the server into `folder` and returns the command's JSON summary.
 async fn back_up(server: &Server, folder: &Path, file: &str) -> Value {
     let url = server.url();
-    let said = done(folder, &["backup", file, "--server", &url, "--json"]).await;
-    serde_json::from_str(&said).expect("one JSON object")
+    let output = run_ok(folder, &["backup", file, "--server", &url, "--json"]).await;
+    serde_json::from_str(&output).expect("one JSON object")
 }
 
 /// Starts a server on the restored directory `data`, and connects a client.
@@ -79,8 +79,8 @@ async fn restore_starts_a_new_cluster_with_the_backed_up_state() {
     let mut highest = later["first"].as_u64().expect("a number") + 499;
     drop(server);
 
-    let said = done(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
-    assert!(said.contains("1 user"), "{said}");
+    let output = run_ok(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
+    assert!(output.contains("1 user"), "{output}");
     // The restored state also survives a restart.
     for _ in 0..2 {
         let (server, mut client) = start_restored(folder.path()).await;
@@ -113,7 +113,7 @@ async fn backup_of_100_users() -> tempfile::TempDir {
 async fn cluster_of_three_restores_only_from_its_highest_server() {
     let folder = backup_of_100_users().await;
     let to = |id| format!("data/{id}");
-    done(folder.path(), &["restore", "state.backup", "--id", "3", "--data-dir", &to(3)]).await;
+    run_ok(folder.path(), &["restore", "state.backup", "--id", "3", "--data-dir", &to(3)]).await;
     let dev = ["dev", "--base-port", "0", "--data-dir", "data"];
     let mut cluster = Running::start_in(folder.path(), &dev, &[]);
     let mut ports = Vec::new();
@@ -132,7 +132,7 @@ async fn cluster_of_three_restores_only_from_its_highest_server() {
     assert_eq!(cluster.finished().await.code, Some(0));
     // A backup restored on a server without the highest id is refused, since the cluster would start without its
     // data.
-    done(folder.path(), &["restore", "state.backup", "--id", "2", "--data-dir", "other"]).await;
+    run_ok(folder.path(), &["restore", "state.backup", "--id", "2", "--data-dir", "other"]).await;
     let second = ["serve", "--id", "2", "--data-dir", "other", "--listen", "127.0.0.1:0"];
     let member = ["--member", "3=ws://127.0.0.1:1/peer"];
     refused(folder.path(), &[&second[..], &member].concat(), 2, &["highest id, 3"]).await;
@@ -146,9 +146,9 @@ async fn restored_cluster_starts_despite_a_failure_of_its_first_leader() {
     for restarts in [false, true] {
         let data = folder.path().join(format!("restarts-{restarts}"));
         let to = data.display().to_string();
-        done(folder.path(), &["restore", "state.backup", "--id", "3", "--data-dir", &to]).await;
-        let keeps = |id| if id == 3 { Keeps::In(data.clone()) } else { Keeps::OnDisk };
-        let mut cluster = Cluster::begin_keeping(3, &[], keeps).await;
+        run_ok(folder.path(), &["restore", "state.backup", "--id", "3", "--data-dir", &to]).await;
+        let keeps = |id| if id == 3 { StorageMode::In(data.clone()) } else { StorageMode::OnDisk };
+        let mut cluster = Cluster::begin_with_storage(3, &[], keeps).await;
         eventually("server 3 leads", async || match cluster.log(3) {
             log if log.contains("this server leads") => Ok(()),
             log => Err(log),
@@ -179,7 +179,7 @@ async fn restored_cluster_starts_despite_a_failure_of_its_first_leader() {
 /// directory.
 #[tokio::test]
 async fn rescue_recovers_the_state_after_a_majority_is_lost() {
-    let (mut cluster, folder) = (Cluster::direct(3, Keeps::OnDisk).await, new_directory());
+    let (mut cluster, folder) = (Cluster::direct(3, StorageMode::OnDisk).await, new_directory());
     let leader = cluster.leader().await;
     let left = cluster.others(leader)[0];
     let mut client = Client::new(cluster.server(leader)).await;
@@ -198,11 +198,12 @@ async fn rescue_recovers_the_state_after_a_majority_is_lost() {
     let both = format!("--lost={},{}", others[0], others[1]);
     let urls = [others[0], others[1]];
     let urls = urls.map(|id| format!("--member={id}=ws://{}/peer", cluster.address(id)));
-    let asked = [&rescue[..], &[&both, &urls[0], &urls[1]]].concat();
-    refused(folder.path(), &asked, 1, &["in use by another process"]).await;
+    let request_input = [&rescue[..], &[&both, &urls[0], &urls[1]]].concat();
+    refused(folder.path(), &request_input, 1, &["in use by another process"]).await;
     cluster.terminate(left);
     assert!(cluster.exited(left).await.success());
-    refused(folder.path(), &asked, 1, &["the cluster is available", "rollcall backup"]).await;
+    refused(folder.path(), &request_input, 1, &["the cluster is available", "rollcall backup"])
+        .await;
     cluster.kill9(others[0]);
     eventually("the last one has lost the others", async || {
         match cluster.status(others[1]).await {
@@ -211,15 +212,16 @@ async fn rescue_recovers_the_state_after_a_majority_is_lost() {
         }
     })
     .await;
-    refused(folder.path(), &asked, 1, &[&format!("server {} is not lost", others[1])]).await;
+    refused(folder.path(), &request_input, 1, &[&format!("server {} is not lost", others[1])])
+        .await;
     cluster.kill9(others[1]);
     let one = format!("--lost={}", others[0]);
     refused(folder.path(), &[&rescue[..], &[&one]].concat(), 1, &["form a quorum"]).await;
     assert!(!folder.path().join("state.backup").exists());
 
-    let said = done(folder.path(), &asked).await;
-    assert!(said.contains("1 user") && said.contains("epoch "), "{said}");
-    done(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
+    let output = run_ok(folder.path(), &request_input).await;
+    assert!(output.contains("1 user") && output.contains("epoch "), "{output}");
+    run_ok(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
     let (_server, mut client) = start_restored(folder.path()).await;
     let users = client.lookup(&["ann"]).await;
     assert_eq!(users["users"][0]["addresses"][0]["port"], 4711, "{users}");
@@ -247,10 +249,10 @@ async fn backup_is_a_consistent_snapshot() {
     let backup = back_up(cluster.server(2), folder.path(), "state.backup");
     let (taken, ()) = tokio::join!(backup, writes);
     drop(cluster);
-    done(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
+    run_ok(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
     let (_server, mut client) = start_restored(folder.path()).await;
-    let asked: Vec<&str> = names.iter().map(String::as_str).collect();
-    let unknown = client.lookup(&asked).await["unknown"].clone();
+    let request_input: Vec<&str> = names.iter().map(String::as_str).collect();
+    let unknown = client.lookup(&request_input).await["unknown"].clone();
     let unknown: Vec<_> = unknown.as_array().expect("a list").iter().collect();
     let there = names.len() - unknown.len();
     assert!(there >= half.len(), "{there} of those before it");
@@ -270,8 +272,8 @@ async fn restore_refuses_a_damaged_or_foreign_file() {
     flipped[last] ^= 4;
     for (name, content) in [("flipped", &flipped[..]), ("short", &good[..good.len() - 8])] {
         fs::write(folder.path().join(name), content).expect("it can be written");
-        let says = [name, "is damaged at byte"];
-        refused(folder.path(), &restore(name), 1, &says).await;
+        let expected_text = [name, "is damaged at byte"];
+        refused(folder.path(), &restore(name), 1, &expected_text).await;
     }
     fs::write(folder.path().join("text"), "no backup at all, but long enough to be one")
         .expect("it can be written");
@@ -280,7 +282,7 @@ async fn restore_refuses_a_damaged_or_foreign_file() {
     assert!(!folder.path().join("data").exists(), "nothing was begun");
 
     refused(folder.path(), &[&restore("good")[..], &["--next-number", "0"]].concat(), 2, &[]).await;
-    done(folder.path(), &restore("good")).await;
+    run_ok(folder.path(), &restore("good")).await;
     refused(folder.path(), &restore("good"), 1, &["data already contains server data"]).await;
 }
 
@@ -291,7 +293,7 @@ async fn next_number_can_advance_the_sequence_but_not_rewind_it() {
     back_up(&server, folder.path(), "state").await;
     let restore = |number| ["restore", "state", "--data-dir", "data", "--next-number", number];
     refused(folder.path(), &restore("99"), 1, &["cannot go back", "100"]).await;
-    done(folder.path(), &restore("1234")).await;
+    run_ok(folder.path(), &restore("1234")).await;
     let (_server, mut client) = start_restored(folder.path()).await;
     assert_eq!(client.call("GetSequenceNumber", json!({})).await["first"], 1234);
 }
@@ -301,12 +303,12 @@ async fn backup_without_a_leader_fails_and_keeps_the_old_file() {
     let alone = Server::with(&["--member", "2=ws://127.0.0.1:1/peer"]);
     let (url, folder) = (alone.url(), new_directory());
     fs::write(folder.path().join("state"), "yesterday's").expect("it can be written");
-    let ask = ["backup", "state", "--server", &url, "--timeout", "5s"];
-    refused(folder.path(), &ask, 1, &["no_quorum"]).await;
-    let nobody = ["backup", "state", "--server", "ws://127.0.0.1:1/ws"];
-    refused(folder.path(), &nobody, 3, &[]).await;
-    let kept = fs::read_to_string(folder.path().join("state")).expect("it is there");
-    assert_eq!(kept, "yesterday's");
+    let command = ["backup", "state", "--server", &url, "--timeout", "5s"];
+    refused(folder.path(), &command, 1, &["no_quorum"]).await;
+    let unreachable_args = ["backup", "state", "--server", "ws://127.0.0.1:1/ws"];
+    refused(folder.path(), &unreachable_args, 3, &[]).await;
+    let preserved = fs::read_to_string(folder.path().join("state")).expect("it is there");
+    assert_eq!(preserved, "yesterday's");
     assert_eq!(
         fs::read_dir(folder.path()).expect("it is there").count(),
         1,
@@ -340,8 +342,8 @@ async fn backup_requires_read_access_to_the_operator_key() {
     let server = Server::on_disk(&[]);
     let file = server.data_dir().join("operator-key").display().to_string();
     fs::remove_file(&file).expect("it is ours");
-    let ask = ["backup", "state", "--server", &server.url()];
-    refused(folder.path(), &ask, 1, &["as the server's user", &file]).await;
+    let command = ["backup", "state", "--server", &server.url()];
+    refused(folder.path(), &command, 1, &["as the server's user", &file]).await;
 }
 
 /// Any local user can listen on a free port and relay a real server's challenge for the operator key.
@@ -355,22 +357,23 @@ async fn operator_key_is_not_sent_to_an_impostor() {
             let (mut stream, _) = listener.accept().await.expect("it listens");
             let mut part = [0; 4096];
             let read = stream.read(&mut part).await.expect("a request comes");
-            let asked = String::from_utf8_lossy(&part[..read]).to_lowercase();
-            assert!(!asked.contains("authorization"), "{asked}");
-            let question = asked.lines().find(|line| line.starts_with("rollcall-key-question"));
+            let request_input = String::from_utf8_lossy(&part[..read]).to_lowercase();
+            assert!(!request_input.contains("authorization"), "{request_input}");
+            let question =
+                request_input.lines().find(|line| line.starts_with("rollcall-key-question"));
             let question = question.map_or_else(String::new, |line| format!("{line}\r\n"));
-            let told = http::request(&server, "GET", "/backup", &question).await;
+            let challenge = http::request(&server, "GET", "/backup", &question).await;
             let mut answer = "HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n".to_owned();
             for name in ["rollcall-key-file", "rollcall-key-proof"] {
-                answer += &format!("{name}: {}\r\n", told.header(name).unwrap_or_default());
+                answer += &format!("{name}: {}\r\n", challenge.header(name).unwrap_or_default());
             }
             stream.write_all((answer + "\r\n").as_bytes()).await.expect("somebody listens");
         }
     };
-    let ask = ["backup", "state", "--server", &url];
+    let command = ["backup", "state", "--server", &url];
     tokio::select! {
         () = impostor => {}
-        _ = refused(folder.path(), &ask, 1, &["401"]) => {}
+        _ = refused(folder.path(), &command, 1, &["401"]) => {}
     }
 }
 
@@ -379,10 +382,10 @@ async fn backup_skips_a_hung_server_and_removes_a_partial_file() {
     let (server, folder) = (Server::start(), new_directory());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let hangs = format!("ws://{}/ws", listener.local_addr().expect("it listens"));
-    done(folder.path(), &["backup", "a", "--server", &hangs, "--server", &server.url()]).await;
+    run_ok(folder.path(), &["backup", "a", "--server", &hangs, "--server", &server.url()]).await;
     // The fake server starts sending a backup and then stalls.
-    let ask = ["backup", "b", "--timeout", "60s", "--token", "t", "--server", &hangs];
-    let backup = Running::start_in(folder.path(), &ask, &[]);
+    let command = ["backup", "b", "--timeout", "60s", "--token", "t", "--server", &hangs];
+    let backup = Running::start_in(folder.path(), &command, &[]);
     let files = || fs::read_dir(folder.path()).expect("it is there").count();
     let mut links = Vec::new();
     while files() < 2 {
@@ -413,7 +416,7 @@ async fn concurrent_backups_to_one_file_do_not_interfere() {
     assert!(taken.await.iter().all(|taken| taken["users"] == 1));
     let left: Vec<_> = fs::read_dir(folder.path()).expect("it is there").collect();
     assert_eq!(left.len(), 1, "{left:?}");
-    done(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
+    run_ok(folder.path(), &["restore", "state.backup", "--data-dir", "data"]).await;
 }
 
 /// A single server that lost its data cannot know which sequence numbers it issued.
@@ -431,10 +434,10 @@ async fn readmitted_single_server_refuses_to_start_without_a_restore() {
     bytes[50] ^= 1;
     fs::write(&journal, bytes).expect("it can be written");
     let data = data.display().to_string();
-    done(folder.path(), &["readmit", "--data-dir", &data]).await;
+    run_ok(folder.path(), &["readmit", "--data-dir", &data]).await;
     let serve = ["serve", "--listen", "127.0.0.1:0", "--data-dir", &data];
     refused(folder.path(), &serve, 1, &["no other server to copy the state", "restore"]).await;
-    done(folder.path(), &["restore", "state", "--data-dir", &data]).await;
+    run_ok(folder.path(), &["restore", "state", "--data-dir", &data]).await;
     let mut restored = Running::start_in(folder.path(), &serve, &[]);
     let (_, port) = parse_line_of(1, &restored.line().await).expect("it listens");
     let mut client = Client::at(([127, 0, 0, 1], port).into(), 1).await;

@@ -13,7 +13,7 @@ use rollcall_tests::{
 };
 
 /// Writes a self-signed certificate that expires at the start of the year `until`, and its key.
-fn certify(folder: &Path, name: &str, until: i32) {
+fn write_certificate(folder: &Path, name: &str, until: i32) {
     let key = KeyPair::generate().expect("there is randomness");
     let mut wanted = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
     wanted.not_after = date_time_ymd(until, 1, 1);
@@ -23,22 +23,23 @@ fn certify(folder: &Path, name: &str, until: i32) {
 }
 
 #[track_caller]
-fn check(finished: &Finished, faults: &[&str]) {
-    let said: Vec<_> = finished.stderr.lines().filter(|line| line.starts_with("error: ")).collect();
-    for part in faults {
-        let found = said.iter().filter(|line| line.contains(part)).count();
+fn check(finished: &Finished, errors: &[&str]) {
+    let reported: Vec<_> =
+        finished.stderr.lines().filter(|line| line.starts_with("error: ")).collect();
+    for part in errors {
+        let found = reported.iter().filter(|line| line.contains(part)).count();
         assert_eq!(found, 1, "{part}: {}", finished.stderr);
     }
-    assert_eq!(said.len(), faults.len(), "{}", finished.stderr);
-    assert_eq!(finished.code, Some(if faults.is_empty() { 0 } else { 2 }), "{}", finished.stderr);
+    assert_eq!(reported.len(), errors.len(), "{}", finished.stderr);
+    assert_eq!(finished.code, Some(if errors.is_empty() { 0 } else { 2 }), "{}", finished.stderr);
 }
 
 #[tokio::test]
 async fn all_errors_are_reported_at_once_with_their_location() {
     let directory = new_directory();
     let folder = directory.path();
-    certify(folder, "one", 4000);
-    certify(folder, "two", 4000);
+    write_certificate(folder, "one", 4000);
+    write_certificate(folder, "two", 4000);
     fs::write(folder.join("short.secret"), "hush\n").expect("it is written");
     let text = "listen = \"127.0.0.1:0\"\nmembers = { 1 = \"ws://127.0.0.1:7102/peer\" }\nthread = 1\n\
                 cluster_secret = \"short.secret\"\ntls_cert = \"one.pem\"\ntls_key = \"two-key.pem\"\n\
@@ -48,7 +49,7 @@ async fn all_errors_are_reported_at_once_with_their_location() {
     let environment = [("ROLLCALL_HEARTBEAT_MS", "soon")];
     let arguments = ["check-config", "rollcall.toml", "--open-to-all"];
     let finished = run_with(&arguments, &environment, folder).await;
-    let faults = [
+    let errors = [
         "environment variable ROLLCALL_HEARTBEAT_MS",
         "rollcall.toml:3: unknown key \"thread\"",
         "rollcall.toml:12: client.timeout_ms",
@@ -59,11 +60,11 @@ async fn all_errors_are_reported_at_once_with_their_location() {
         "nowhere.json",
         "rollcall.toml: [auth] line 10: the token of \"ops\" must be listed as its SHA-256",
     ];
-    check(&finished, &faults);
+    check(&finished, &errors);
     assert!(!finished.stderr.contains("hush"), "{}", finished.stderr);
     // `serve` reports the same errors.
     let arguments = ["serve", "--config", "rollcall.toml", "--open-to-all"];
-    check(&run_with(&arguments, &environment, folder).await, &faults);
+    check(&run_with(&arguments, &environment, folder).await, &errors);
 }
 
 #[tokio::test]
@@ -73,9 +74,9 @@ async fn gateway_configuration_is_checked_as_a_gateway_reads_it() {
     let file = folder.join("rollcall.toml");
     let text = "id = 3\n[gateway]\nlog = \"etcds://127.0.0.1:1\"\nlog_user = \"me\"\n";
     let wrong = "log_password_file = \"nowhere\"\n";
-    for (more, faults) in [("", &[][..]), (wrong, &["store_password_file nowhere: No such file"])] {
+    for (more, errors) in [("", &[][..]), (wrong, &["store_password_file nowhere: No such file"])] {
         fs::write(&file, format!("{text}{more}")).expect("it is written");
-        check(&run_with(&["check-config", "rollcall.toml"], &[], folder).await, faults);
+        check(&run_with(&["check-config", "rollcall.toml"], &[], folder).await, errors);
     }
 }
 
@@ -85,30 +86,33 @@ async fn startup_errors_are_found_without_changing_any_file() {
     let data = server.data_dir().display().to_string();
     let directory = new_directory();
     let folder = directory.path();
-    let ask =
+    let check_with =
         async |flags: &[&str]| run_with(&[&["check-config"], flags].concat(), &[], folder).await;
-    let good = ask(&[]).await;
+    let good = check_with(&[]).await;
     check(&good, &[]);
     assert_eq!(good.stdout, "ok\n");
-    check(&ask(&["--data-dir", &data]).await, &[]);
+    check(&check_with(&["--data-dir", &data]).await, &[]);
     assert_eq!(fs::read_dir(folder).expect("it is there").count(), 0, "something was made");
 
     server.kill9();
-    check(&ask(&["--data-dir", &data]).await, &[]);
-    check(&ask(&["--data-dir", &data, "--id", "2"]).await, &[&data]);
+    check(&check_with(&["--data-dir", &data]).await, &[]);
+    check(&check_with(&["--data-dir", &data, "--id", "2"]).await, &[&data]);
     let others = ["--data-dir", &data, "--member", "2=ws://127.0.0.1:7102/peer"];
-    let hinted = ask(&others).await;
+    let hinted = check_with(&others).await;
     check(&hinted, &[]);
     assert!(hinted.stderr.contains("differs from the stored member list (1)"), "{}", hinted.stderr);
     fs::write(folder.join("file"), "").expect("it is written");
-    check(&ask(&["--data-dir", "file/data"]).await, &["cannot use the data directory file/data"]);
+    check(
+        &check_with(&["--data-dir", "file/data"]).await,
+        &["cannot use the data directory file/data"],
+    );
 
-    certify(folder, "old", 2001);
+    write_certificate(folder, "old", 2001);
     let [cert, key] = ["old.pem", "old-key.pem"].map(|it| folder.join(it).display().to_string());
     let flags = ["--tls-cert", &cert, "--tls-key", &key];
-    check(&ask(&flags).await, &["old.pem: certificate expired"]);
+    check(&check_with(&flags).await, &["old.pem: certificate expired"]);
     // A server starts despite the expired certificate, because its cluster still needs it.
-    Server::with(&flags).says("clients will reject the TLS certificate").await;
+    Server::with(&flags).wait_for_log("clients will reject the TLS certificate").await;
 }
 
 #[tokio::test]
@@ -116,7 +120,7 @@ async fn as_root_files_unreadable_by_the_server_user_are_errors() {
     const NOBODY: u32 = 65_534;
     let directory = new_directory();
     let folder = directory.path();
-    certify(folder, "own", 4000);
+    write_certificate(folder, "own", 4000);
     fs::create_dir(folder.join("data")).expect("it is made");
     let key = folder.join("own-key.pem");
     fs::set_permissions(folder, Permissions::from_mode(0o755)).expect("it is ours");

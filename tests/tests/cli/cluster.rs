@@ -44,11 +44,11 @@ async fn dev_runs_its_server_as_a_child_and_ctrl_c_stops_both() {
     let finished = dev.finished().await;
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
     // `dev` prints the console's URL and the environment variable for client commands.
-    for said in [
+    for text in [
         format!("console: http://127.0.0.1:{port}/"),
         format!("export ROLLCALL_SERVER=ws://127.0.0.1:{port}/ws\n"),
     ] {
-        assert!(finished.stderr.contains(&said), "no {said} in {}", finished.stderr);
+        assert!(finished.stderr.contains(&text), "no {text} in {}", finished.stderr);
     }
     wait_until_gone(pid).await;
 }
@@ -125,8 +125,8 @@ async fn dev_restarts_no_server_and_exits_when_all_have_exited() {
     let finished = dev.finished().await;
     assert_eq!(finished.code, Some(1), "{}", finished.stderr);
     assert!(finished.stdout.is_empty(), "{}", finished.stdout);
-    for said in ["server 1 exited", "will not be restarted", "all servers have exited"] {
-        assert!(finished.stderr.contains(said), "no {said:?} in {}", finished.stderr);
+    for text in ["server 1 exited", "will not be restarted", "all servers have exited"] {
+        assert!(finished.stderr.contains(text), "no {text:?} in {}", finished.stderr);
     }
     let again = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await;
     assert!(again.is_err(), "port {port} is served again");
@@ -146,27 +146,27 @@ async fn dev_on_all_interfaces_prints_its_lan_url_and_allows_that_origin() {
     let mut dev = Running::start(&arguments);
     let line = dev.line().await;
     let url = line.rsplit(' ').next().expect("a URL");
-    let place = url.strip_prefix("ws://").and_then(|rest| rest.strip_suffix("/ws"));
-    let place: SocketAddr = place.and_then(|place| place.parse().ok()).expect("an address");
+    let address = url.strip_prefix("ws://").and_then(|rest| rest.strip_suffix("/ws"));
+    let address: SocketAddr = address.and_then(|address| address.parse().ok()).expect("an address");
     assert_eq!(dev.line().await, "ready");
-    let ip = place.ip();
+    let ip = address.ip();
     for (origin, status) in [
         (format!("http://{ip}:5173"), "101"),
         ("http://localhost:5173".to_owned(), "101"),
         ("http://203.0.113.99:5173".to_owned(), "403"),
     ] {
         let request = upgrade_request(&format!("Origin: {origin}\r\n"));
-        let mut stream = TcpStream::connect(place).await.expect("it is reached there");
+        let mut stream = TcpStream::connect(address).await.expect("it is reached there");
         stream.write_all(request.as_bytes()).await.expect("it is read");
         let mut answer = [0; 12];
         stream.read_exact(&mut answer).await.expect("it answers");
         assert!(answer.ends_with(status.as_bytes()), "{origin}: {answer:?}");
     }
     dev.interrupt();
-    let said = dev.finished().await.stderr;
+    let text = dev.finished().await.stderr;
     // A machine without a network can only print its loopback address.
-    let who = if ip.is_loopback() { "console" } else { "from a phone or another machine" };
-    assert!(said.contains(&format!("{who}: http://{place}/")), "{said}");
+    let audience = if ip.is_loopback() { "console" } else { "from a phone or another machine" };
+    assert!(text.contains(&format!("{audience}: http://{address}/")), "{text}");
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 /// Runs a client command against this server.
-async fn ask(server: &Server, arguments: &[&str]) -> Finished {
+async fn run_against(server: &Server, arguments: &[&str]) -> Finished {
     let url = server.url();
     run(&[arguments, &["--server", &url]].concat()).await
 }
@@ -33,12 +33,12 @@ async fn lookup_prints_addresses_and_exits_with_1_for_unknown_names() {
     let server = Server::start();
     let mut holder = Client::new(&server).await;
     let written = holder.register("ann", 4711).await;
-    let known = ask(&server, &["lookup", "ann"]).await;
+    let known = run_against(&server, &["lookup", "ann"]).await;
     assert_eq!(known.code, Some(0), "{}", known.stderr);
     for part in ["ann", "192.0.2.1", "4711"] {
         assert!(known.stdout.contains(part), "no {part} in {}", known.stdout);
     }
-    let mixed = ask(&server, &["lookup", "--json", "ann", "bob"]).await;
+    let mixed = run_against(&server, &["lookup", "--json", "ann", "bob"]).await;
     assert_eq!(mixed.code, Some(1), "{}", mixed.stderr);
     let answer = parse(&mixed.stdout);
     let since = &answer["users"][0]["addresses"][0]["connected_at_ms"];
@@ -52,7 +52,7 @@ async fn lookup_prints_addresses_and_exits_with_1_for_unknown_names() {
     });
     assert_eq!(mixed.stdout.lines().count(), 1);
     assert_eq!(answer, expected);
-    let unknown = ask(&server, &["lookup", "bob"]).await;
+    let unknown = run_against(&server, &["lookup", "bob"]).await;
     assert_eq!(unknown.code, Some(1));
     assert_eq!(unknown.stderr, "error: not online: bob\n");
 }
@@ -60,27 +60,27 @@ async fn lookup_prints_addresses_and_exits_with_1_for_unknown_names() {
 #[tokio::test]
 async fn sequence_prints_consecutive_numbers() {
     let server = Server::start();
-    let first = ask(&server, &["sequence"]).await;
+    let first = run_against(&server, &["sequence"]).await;
     assert_eq!((first.code, first.stdout.trim()), (Some(0), "1"), "{}", first.stderr);
-    let more = ask(&server, &["sequence", "--count", "5", "--json"]).await;
+    let more = run_against(&server, &["sequence", "--count", "5", "--json"]).await;
     assert_eq!(parse(&more.stdout), json!({ "first": 2, "count": 5 }));
-    let next = ask(&server, &["sequence", "--json"]).await;
+    let next = run_against(&server, &["sequence", "--json"]).await;
     assert_eq!(parse(&next.stdout), json!({ "first": 7, "count": 1 }));
 }
 
 #[tokio::test]
 async fn status_reports_a_healthy_single_server() {
     let server = Server::start();
-    let text = ask(&server, &["status"]).await;
+    let text = run_against(&server, &["status"]).await;
     assert_eq!(text.code, Some(0), "{}", text.stderr);
-    for said in [
+    for printed in [
         "health    Healthy: 1 of 1, server 1 leads\n",
         "server    1, leader\n",
         "lookups   served locally\n",
     ] {
-        assert!(text.stdout.contains(said), "no {said:?} in {}", text.stdout);
+        assert!(text.stdout.contains(printed), "no {printed:?} in {}", text.stdout);
     }
-    let status = parse(&ask(&server, &["status", "--json"]).await.stdout);
+    let status = parse(&run_against(&server, &["status", "--json"]).await.stdout);
     assert_eq!((&status["node"], &status["leader"]), (&json!(1), &json!(1)));
     let why = "Healthy: 1 of 1, server 1 leads";
     assert_eq!((&status["health"], &status["why"]), (&json!("healthy"), &json!(why)));
@@ -92,7 +92,7 @@ async fn status_reports_a_healthy_single_server() {
 ///
 /// `expected` derives the lines from the JSON status, or returns `None` to keep waiting. The check is repeated if
 /// the leader changes meanwhile.
-async fn status_says(
+async fn wait_for_status(
     cluster: &Cluster,
     id: u64,
     expected: impl Fn(&Value) -> Option<Vec<String>>,
@@ -100,15 +100,15 @@ async fn status_says(
     let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     eventually("the status in words", async || {
         let before = cluster.status(id).await.ok_or("no status")?;
-        let text = ask(cluster.server(id), &["status"]).await;
+        let text = run_against(cluster.server(id), &["status"]).await;
         let after = cluster.status(id).await.ok_or("no status")?;
         if (&before["leader"], &before["epoch"]) != (&after["leader"], &after["epoch"]) {
             return Err(format!("it changes from {before} to {after}"));
         }
         let lines = expected(&before).ok_or_else(|| before.to_string())?;
-        let said: Vec<String> = text.stdout.lines().map(words).collect();
-        let missing: Vec<_> = lines.iter().filter(|line| !said.contains(line)).collect();
-        let serves = said
+        let printed: Vec<String> = text.stdout.lines().map(words).collect();
+        let missing: Vec<_> = lines.iter().filter(|line| !printed.contains(line)).collect();
+        let serves = printed
             .iter()
             .any(|line| line.starts_with("health Healthy") || line.starts_with("health Degraded"));
         let right = text.code == Some(i32::from(!serves)) && missing.is_empty();
@@ -120,10 +120,10 @@ async fn status_says(
 #[tokio::test]
 async fn status_reports_the_leader_members_and_health_through_failures() {
     let mut cluster = Cluster::start(3).await;
-    let asked = cluster.others(cluster.leader().await)[0];
+    let queried = cluster.others(cluster.leader().await)[0];
     let urls = [1, 2, 3].map(|id| cluster.url(id));
     let url = |id: u64| &urls[id as usize - 1];
-    status_says(&cluster, asked, |status| {
+    wait_for_status(&cluster, queried, |status| {
         let (leader, epoch) = (status["leader"].as_u64()?, &status["epoch"]);
         let member = |id: u64| {
             let url = url(id);
@@ -143,9 +143,9 @@ async fn status_reports_the_leader_members_and_health_through_failures() {
 
     // The queried server may have become the leader by now.
     let leader = cluster.leader().await;
-    let first = if leader == asked { cluster.others(asked)[0] } else { leader };
+    let first = if leader == queried { cluster.others(queried)[0] } else { leader };
     cluster.kill9(first);
-    let text = status_says(&cluster, asked, |status| {
+    let text = wait_for_status(&cluster, queried, |status| {
         let leader = status["leader"].as_u64().filter(|leader| *leader != first)?;
         let words = format!("2 of 3, server {leader} leads. Server {first} is down");
         let down = format!("member {first} down {}", url(first));
@@ -154,10 +154,10 @@ async fn status_reports_the_leader_members_and_health_through_failures() {
     .await;
     assert_eq!(text.lines().filter(|line| line.contains(" * ")).count(), 1, "{text}");
 
-    let last = cluster.running_but(&[asked])[0];
+    let last = cluster.running_but(&[queried])[0];
     cluster.kill9(last);
     let lost = format!("Servers {} and {} are down", first.min(last), first.max(last));
-    let text = status_says(&cluster, asked, |_| {
+    let text = wait_for_status(&cluster, queried, |_| {
         let means = "Reads and writes are unavailable until 2 of 3 are connected";
         let health = format!("health No quorum: 1 of 3. {lost}. {means}");
         Some(vec![health, "lookups not served locally".to_owned()])
@@ -168,7 +168,7 @@ async fn status_reports_the_leader_members_and_health_through_failures() {
 
     // The restarted server has lost its state, so it reports an unknown cluster.
     cluster.restart(last).await;
-    let text = status_says(&cluster, last, |_| {
+    let text = wait_for_status(&cluster, last, |_| {
         Some(vec![format!("server {last}, blank"), "cluster unknown".to_owned()])
     })
     .await;
@@ -220,7 +220,7 @@ async fn connect_exits_with_1_if_the_name_is_taken() {
     let server = Server::start();
     let mut holder = Client::new(&server).await;
     holder.register("ann", 1).await;
-    let refused = ask(&server, &["connect", "ann", "203.0.113.7", "4711", "--json"]).await;
+    let refused = run_against(&server, &["connect", "ann", "203.0.113.7", "4711", "--json"]).await;
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     assert!(refused.stderr.contains("username_taken"), "{}", refused.stderr);
     assert!(refused.stdout.is_empty(), "{}", refused.stdout);
@@ -342,7 +342,7 @@ async fn stdout_contains_only_results_even_with_debug_logging() {
     for arguments in
         [&["sequence", "--json"][..], &["status", "--json"], &["lookup", "--json", "x"]]
     {
-        let finished = ask(&server, &[arguments, &["--log", "debug"]].concat()).await;
+        let finished = run_against(&server, &[arguments, &["--log", "debug"]].concat()).await;
         assert_eq!(finished.stdout.lines().count(), 1, "{}", finished.stdout);
         parse(&finished.stdout);
     }

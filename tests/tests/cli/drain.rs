@@ -16,28 +16,28 @@ async fn drain_reports_progress_and_continues_after_ctrl_c() {
     client.call("Ping", json!({})).await;
     let mut first = Running::start(&["drain", "--json", "--over", "10m", "--server", &url]);
     assert!(first.line().await.contains("ends_in_ms"));
-    server.says("drain requested by operator at 127.0.0.1").await;
+    server.wait_for_log("drain requested by operator at 127.0.0.1").await;
     // Ctrl-C stops the command, but the server continues to drain.
     first.interrupt();
     let first = first.finished().await;
     assert_eq!((first.code, first.stdout.as_str()), (Some(0), ""), "{}", first.stderr);
-    for said in
+    for text in
         ["warning: this is the only server", "server 1: 1 connection left", "continues to drain"]
     {
-        assert!(first.stderr.contains(said), "no {said:?} in {}", first.stderr);
+        assert!(first.stderr.contains(text), "no {text:?} in {}", first.stderr);
     }
     assert_eq!(http::get(&server, "/readyz").await.status, 503);
 
     let mut second = Running::start(&["drain", "--server", &url]);
-    let said = second.errors_so_far().await;
-    assert!(said.contains("is already draining"), "{said}");
+    let text = second.errors_so_far().await;
+    assert!(text.contains("is already draining"), "{text}");
     server.terminate();
     client.expect_close(1001).await;
     let second = second.finished().await;
     assert_eq!((second.code, second.stdout.as_str()), (Some(0), "server 1 has stopped\n"));
     assert!(server.exited().await.success());
-    let nobody = run(&["drain", "--server", &url]).await;
-    assert_eq!(nobody.code, Some(3), "{}", nobody.stderr);
+    let unreachable = run(&["drain", "--server", &url]).await;
+    assert_eq!(unreachable.code, Some(3), "{}", unreachable.stderr);
 }
 
 #[tokio::test]

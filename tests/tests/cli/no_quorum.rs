@@ -16,8 +16,8 @@ async fn status_is_reported_without_a_leader() {
     let url = server.url();
     let status = run(&["status", "--server", &url]).await;
     assert_eq!(status.code, Some(1), "{}", status.stderr);
-    for said in ["blank", "leader", "unknown", "down"] {
-        assert!(status.stdout.contains(said), "no {said:?} in {}", status.stdout);
+    for expected_word in ["blank", "leader", "unknown", "down"] {
+        assert!(status.stdout.contains(expected_word), "no {expected_word:?} in {}", status.stdout);
     }
     let status = run(&["status", "--server", &url, "--json"]).await;
     let status: Value = serde_json::from_str(&status.stdout).expect("one JSON object");

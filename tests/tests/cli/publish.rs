@@ -1,7 +1,7 @@
 //! Tests of the `rollcall publish` command.
 
 use rollcall_tests::{
-    command::{run, run_fed},
+    command::{run, run_with_stdin},
     server::Server,
     wire::Client,
 };
@@ -26,7 +26,7 @@ async fn publishes_arguments_and_input_lines_without_presence_events() {
         ("--user ann hi", "", json!({ "user": "ann", "data": text })),
     ] {
         let command = format!("publish {arguments} --json --server {url}");
-        let output = run_fed(&command.split(' ').collect::<Vec<_>>(), input).await;
+        let output = run_with_stdin(&command.split(' ').collect::<Vec<_>>(), input).await;
         assert_eq!(output.code, Some(0), "{}", output.stderr);
         let message = reader.expect_push("Message").await;
         for (field, value) in expected.as_object().expect("an object") {

@@ -1,7 +1,7 @@
 //! Rooms in the terminal and in scripts: `join`, `send` and `watch --messages`.
 
 use rollcall_tests::{
-    command::{Running, run, run_fed},
+    command::{Running, run, run_with_stdin},
     server::Server,
     terminal::Terminal,
 };
@@ -36,12 +36,12 @@ async fn interactive_join_keeps_typed_input_while_messages_arrive() {
     ann.shows("message not sent: hall/bob is not registered").await;
     ann.shows("available commands: `/to NAME TEXT` and `/who`").await;
 
-    let heard =
-        run_fed(&["join", "hall", "eve", "--json", "--server", &url], "from a pipe\n").await;
-    assert_eq!(heard.code, Some(0), "{}", heard.stderr);
-    let said = |name, text| json!({ "type": "message", "name": name, "device": "default", "data": { "text": text }, "history": true });
-    let before = [said("bob", "hello\x1b[2J"), said("ann", "half a line")];
-    assert_eq!(events(&heard.stdout)[..2], before);
+    let received =
+        run_with_stdin(&["join", "hall", "eve", "--json", "--server", &url], "from a pipe\n").await;
+    assert_eq!(received.code, Some(0), "{}", received.stderr);
+    let message_output = |name, text| json!({ "type": "message", "name": name, "device": "default", "data": { "text": text }, "history": true });
+    let before = [message_output("bob", "hello\x1b[2J"), message_output("ann", "half a line")];
+    assert_eq!(events(&received.stdout)[..2], before);
     ann.shows("eve: from a pipe").await;
     ann.press("\x04");
     let (is_as_before, status) = ann.ended().await;
@@ -67,18 +67,24 @@ async fn send_reads_stdin_lines_and_watch_prints_the_messages() {
     let mut watch =
         Running::start(&["watch", "--messages", "--prefix", "builds/", "--json", "--server", &url]);
     assert!(watch.line().await.contains("Subscribed"));
-    let said = run_fed(&["send", "builds/ci", "--json", "--server", &url], "one\ntwo\n").await;
-    assert_eq!((said.code, said.stdout.lines().count()), (Some(0), 2), "{}", said.stderr);
+    let message_output =
+        run_with_stdin(&["send", "builds/ci", "--json", "--server", &url], "one\ntwo\n").await;
+    assert_eq!(
+        (message_output.code, message_output.stdout.lines().count()),
+        (Some(0), 2),
+        "{}",
+        message_output.stderr
+    );
     let raw = run(&["send", "builds/ci", "--data", "[1, null]", "--server", &url]).await;
     assert_eq!(raw.code, Some(0), "{}", raw.stderr);
-    let mut heard = Vec::new();
-    while heard.len() < 3 {
+    let mut received = Vec::new();
+    while received.len() < 3 {
         let message: Value = serde_json::from_str(&watch.line().await).expect("it is JSON");
         if message["type"] == "Message" {
-            heard.push(message["payload"]["data"].clone());
+            received.push(message["payload"]["data"].clone());
         }
     }
-    assert_eq!(heard, [json!({ "text": "one" }), json!({ "text": "two" }), json!([1, null])]);
+    assert_eq!(received, [json!({ "text": "one" }), json!({ "text": "two" }), json!([1, null])]);
 
     let mut watch = Running::start(&["watch", "--messages=2", "--server", &url]);
     assert!(watch.line().await.contains("no users online"));

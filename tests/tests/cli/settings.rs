@@ -34,30 +34,42 @@ async fn precedence_is_flags_then_environment_then_file_then_defaults() {
     let grace = "ROLLCALL_SESSION_GRACE_MS";
     let heartbeat = "ROLLCALL_HEARTBEAT_MS";
 
-    let said = welcome(&["--id", "1", "--in-memory"], &[]).await;
-    assert_eq!((&said["session_grace_ms"], &said["heartbeat_ms"]), (&json!(10_000), &json!(5_000)));
+    let payload = welcome(&["--id", "1", "--in-memory"], &[]).await;
+    assert_eq!(
+        (&payload["session_grace_ms"], &payload["heartbeat_ms"]),
+        (&json!(10_000), &json!(5_000))
+    );
 
-    let said = welcome(&["--config", &file], &[]).await;
-    assert_eq!((&said["session_grace_ms"], &said["heartbeat_ms"]), (&json!(1111), &json!(1112)));
+    let payload = welcome(&["--config", &file], &[]).await;
+    assert_eq!(
+        (&payload["session_grace_ms"], &payload["heartbeat_ms"]),
+        (&json!(1111), &json!(1112))
+    );
 
-    let said = welcome(&["--config", &file], &[(grace, "2222")]).await;
-    assert_eq!((&said["session_grace_ms"], &said["heartbeat_ms"]), (&json!(2222), &json!(1112)));
+    let payload = welcome(&["--config", &file], &[(grace, "2222")]).await;
+    assert_eq!(
+        (&payload["session_grace_ms"], &payload["heartbeat_ms"]),
+        (&json!(2222), &json!(1112))
+    );
 
     let flags = ["--config", &file, "--session-grace-ms", "3333"];
-    let said = welcome(&flags, &[(grace, "2222"), (heartbeat, "2223")]).await;
-    assert_eq!((&said["session_grace_ms"], &said["heartbeat_ms"]), (&json!(3333), &json!(2223)));
+    let payload = welcome(&flags, &[(grace, "2222"), (heartbeat, "2223")]).await;
+    assert_eq!(
+        (&payload["session_grace_ms"], &payload["heartbeat_ms"]),
+        (&json!(3333), &json!(2223))
+    );
 }
 
 #[tokio::test]
 async fn a_server_can_be_set_up_by_its_environment_alone() {
     let environment =
         [("ROLLCALL_ID", "1"), ("ROLLCALL_IN_MEMORY", "true"), ("ROLLCALL_HEARTBEAT_MS", "4321")];
-    let said = welcome(&[], &environment).await;
-    assert_eq!(said["heartbeat_ms"], 4321);
+    let payload = welcome(&[], &environment).await;
+    assert_eq!(payload["heartbeat_ms"], 4321);
     let directory = new_directory();
     let file = write(directory.path(), "rollcall.toml", "id = 1\nin_memory = true\n");
-    let said = welcome(&[], &[("ROLLCALL_CONFIG", &file)]).await;
-    assert_eq!(said["node"], 1);
+    let payload = welcome(&[], &[("ROLLCALL_CONFIG", &file)]).await;
+    assert_eq!(payload["node"], 1);
 }
 
 #[tokio::test]
@@ -113,15 +125,15 @@ async fn all_setting_errors_are_reported_at_once() {
     ];
     let finished = run_with(&["serve", "--id", "1"], &environment, directory.path()).await;
     assert_eq!(finished.code, Some(2), "{}", finished.stderr);
-    let faults: Vec<_> =
+    let errors: Vec<_> =
         finished.stderr.lines().filter(|line| line.starts_with("error: ")).collect();
     let names = environment[1..].iter().map(|(name, _)| *name);
     let of_file = ["toml:3: unknown key \"thread\"", "members must name the other", "nowhere.toml"];
     for part in names.chain(of_file) {
-        let found = faults.iter().filter(|fault| fault.contains(part)).count();
+        let found = errors.iter().filter(|fault| fault.contains(part)).count();
         assert_eq!(found, 1, "{part}: {}", finished.stderr);
     }
-    assert_eq!(faults.len(), 6, "{}", finished.stderr);
+    assert_eq!(errors.len(), 6, "{}", finished.stderr);
 }
 
 #[tokio::test]

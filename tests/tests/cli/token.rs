@@ -16,7 +16,7 @@ async fn token(directory: &Path, arguments: &[&str]) -> Finished {
 }
 
 /// Asserts that the command succeeded and returns its standard output.
-fn said(finished: &Finished) -> &str {
+fn stdout_of(finished: &Finished) -> &str {
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
     finished.stdout.trim_end()
 }
@@ -28,7 +28,7 @@ async fn generated_token_authenticates_and_is_explained() {
     let config = "[auth]\nkeys = \"keys.json\"\nissuer = \"me\"\n";
     std::fs::write(place.join("rollcall.toml"), config).expect("the folder is writable");
     let made = token(place, &["ann", "--issuer", "me"]).await;
-    let ann = said(&made);
+    let ann = stdout_of(&made);
     assert!(made.stderr.contains("keys = \"keys.json\""), "{}", made.stderr);
     let keys = std::fs::read_to_string(place.join("keys.json")).expect("it made the keys");
     assert!(!keys.contains("\"d\""), "a private key is among the public ones: {keys}");
@@ -37,12 +37,12 @@ async fn generated_token_authenticates_and_is_explained() {
         async |it: &str| token(place, &["--auth", "rollcall.toml", "--explain", it]).await;
     let good = explain(ann).await;
     assert!(
-        said(&good).contains("accepted") && said(&good).contains("\"sub\":\"ann\""),
+        stdout_of(&good).contains("accepted") && stdout_of(&good).contains("\"sub\":\"ann\""),
         "{good:?}"
     );
     let other = token(place, &["ann", "--issuer", "you"]).await;
     assert!(other.stderr.is_empty(), "the keys are there already: {}", other.stderr);
-    let bad = explain(said(&other)).await;
+    let bad = explain(stdout_of(&other)).await;
     assert_eq!(bad.code, Some(1), "{bad:?}");
     assert!(
         bad.stderr.contains("not accepted")
@@ -58,7 +58,7 @@ async fn generated_token_authenticates_and_is_explained() {
     let lookup = async |environment: &[(&str, &str)]| {
         run_with(&["lookup", "ann", "--server", &url], environment, place).await
     };
-    assert!(said(&lookup(&[("ROLLCALL_TOKEN", ann)]).await).contains("192.0.2.1"));
+    assert!(stdout_of(&lookup(&[("ROLLCALL_TOKEN", ann)]).await).contains("192.0.2.1"));
     let without = lookup(&[]).await;
     assert_ne!(without.code, Some(0));
     assert!(without.stderr.contains("ROLLCALL_TOKEN"), "it says what to do: {}", without.stderr);
@@ -70,7 +70,7 @@ async fn end_session_requires_the_admin_permission() {
     let lasting = async |subject: &str, rights: &str| {
         let made = token(place.path(), &[subject, "--lasting", "--rights", rights]).await;
         let line = made.stderr.lines().find(|line| line.starts_with('"')).map(str::to_owned);
-        (said(&made).to_owned(), line.expect("the line for the servers' file"))
+        (stdout_of(&made).to_owned(), line.expect("the line for the servers' file"))
     };
     let (ops, ops_line) = lasting("ops", r#"{"admin": true}"#).await;
     let (ann, ann_line) = lasting("ann", r#"{"register": ["*"]}"#).await;
@@ -87,11 +87,12 @@ async fn end_session_requires_the_admin_permission() {
     assert_eq!(refused.code, Some(1), "{refused:?}");
     assert!(refused.stderr.contains("admin"), "{refused:?}");
     assert!(holder.is_online("room/ann").await);
-    assert!(said(&end(&ops, "room/ann").await).contains("room/ann"));
+    assert!(stdout_of(&end(&ops, "room/ann").await).contains("room/ann"));
     holder.expect_close(4101).await;
     assert_eq!(end(&ops, "room/ann").await.code, Some(1), "nobody of that name is left");
-    let log =
-        server.says("ops at 127.0.0.1 requested termination of the session of room/ann").await;
+    let log = server
+        .wait_for_log("ops at 127.0.0.1 requested termination of the session of room/ann")
+        .await;
     assert!(!log.contains(&ops), "{log}");
 }
 
@@ -104,7 +105,7 @@ async fn dev_with_tls_prints_its_ca_certificate_path() {
     let hints = dev.errors_so_far().await;
     let ca = hints.lines().find_map(|line| line.split_once("ROLLCALL_CA=")).map(|(_, file)| file);
     let ca = ca.unwrap_or_else(|| panic!("no certificate is named in {hints}"));
-    said(&run(&["status", "--server", &url, "--ca", ca]).await);
+    stdout_of(&run(&["status", "--server", &url, "--ca", ca]).await);
     let unknown = run(&["status", "--server", &url]).await;
     assert_eq!(unknown.code, Some(3), "{unknown:?}");
     assert!(unknown.stderr.contains("--ca"), "it says what to do: {}", unknown.stderr);
@@ -116,7 +117,7 @@ async fn dev_with_tls_prints_its_ca_certificate_path() {
 async fn public_server_refuses_to_start_without_auth_or_open_to_all() {
     let refused = run(&["serve", "--in-memory", "--listen", "0.0.0.0:0"]).await;
     assert_eq!(refused.code, Some(2), "{refused:?}");
-    for way in ["[auth]", "--open-to-all"] {
-        assert!(refused.stderr.contains(way), "no {way} in {}", refused.stderr);
+    for remedy in ["[auth]", "--open-to-all"] {
+        assert!(refused.stderr.contains(remedy), "no {remedy} in {}", refused.stderr);
     }
 }

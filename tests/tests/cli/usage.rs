@@ -60,19 +60,20 @@ async fn help_names_variable_and_key_of_a_flag() {
 async fn version_and_commit_are_printed_and_exported_as_a_metric() {
     let version = run(&["--version"]).await;
     assert_eq!(version.code, Some(0));
-    let said = version.stdout.trim_end();
+    let printed = version.stdout.trim_end();
     let named = format!("rollcall {}", env!("CARGO_PKG_VERSION"));
-    let rest = said.strip_prefix(&named).unwrap_or_else(|| panic!("no {named} in {said}"));
+    let rest = printed.strip_prefix(&named).unwrap_or_else(|| panic!("no {named} in {printed}"));
     let git = |words: &[&str]| {
-        let said = Command::new("git").args(words).output().ok().filter(|it| it.status.success());
-        said.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned())
+        let printed =
+            Command::new("git").args(words).output().ok().filter(|it| it.status.success());
+        printed.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned())
     };
     // A build from a source package has no commit id.
     let commit = rest.strip_prefix(" (").and_then(|rest| rest.strip_suffix(')'));
     match git(&["rev-parse", "--show-prefix"]).as_deref() {
         Some("tests/") => {
-            let commit = commit.unwrap_or_else(|| panic!("no commit in {said}"));
-            assert_eq!(git(&["cat-file", "-t", commit]).as_deref(), Some("commit"), "{said}");
+            let commit = commit.unwrap_or_else(|| panic!("no commit in {printed}"));
+            assert_eq!(git(&["cat-file", "-t", commit]).as_deref(), Some("commit"), "{printed}");
         }
         _ => assert_eq!(rest, ""),
     }
@@ -112,11 +113,11 @@ async fn usage_error_exits_with_2_and_names_the_cause() {
         (&["serve", "--in-memory", "--listen", "7101"], "127.0.0.1:7101"),
         (&["serve", "--in-memory", "--log-format", "xml"], "json"),
     ];
-    for (arguments, said) in cases {
+    for (arguments, printed) in cases {
         let finished = run(arguments).await;
         assert_eq!(finished.code, Some(2), "{arguments:?}: {}", finished.stderr);
         assert!(finished.stdout.is_empty(), "{arguments:?} printed {}", finished.stdout);
-        assert!(finished.stderr.contains(said), "{arguments:?}: {}", finished.stderr);
+        assert!(finished.stderr.contains(printed), "{arguments:?}: {}", finished.stderr);
     }
 }
 
@@ -144,12 +145,12 @@ async fn invalid_member_lists_and_cluster_sizes_are_refused() {
         (vec!["--member=2=http://127.0.0.1:7102".into()], "ws://127.0.0.1:7102/peer"),
         (vec!["--member=0=ws://127.0.0.1:7102/peer".into()], "from 1"),
     ];
-    for (members, said) in cases {
+    for (members, printed) in cases {
         let members: Vec<&str> = members.iter().map(String::as_str).collect();
         let finished = run(&[&serve[..], &members].concat()).await;
         assert_eq!(finished.code, Some(2), "{members:?}: {}", finished.stderr);
         assert!(finished.stdout.is_empty(), "{members:?} printed {}", finished.stdout);
-        assert!(finished.stderr.contains(said), "{members:?}: {}", finished.stderr);
+        assert!(finished.stderr.contains(printed), "{members:?}: {}", finished.stderr);
     }
     for size in ["0", "8", "many"] {
         let finished = run(&["dev", "--base-port", "0", "--size", size]).await;

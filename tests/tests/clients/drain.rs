@@ -31,13 +31,13 @@ async fn connect(cluster: &Cluster, count: u64) -> Vec<Client> {
     };
     let clients = stream::iter(0..count).map(connect).buffer_unordered(16).collect().await;
     for id in cluster.running() {
-        linked(cluster, id, count).await;
+        wait_for_connections(cluster, id, count).await;
     }
     clients
 }
 
 /// Waits until the server has exactly `count` client connections.
-async fn linked(cluster: &Cluster, id: u64, count: u64) {
+async fn wait_for_connections(cluster: &Cluster, id: u64, count: u64) {
     eventually("all are linked", async || match links(cluster, id).await {
         links if links == count => Ok(()),
         links => Err(format!("{links} of {count} at server {id}")),
@@ -108,17 +108,17 @@ async fn drained_clients_do_not_reconnect_early() {
     let [drained, other] = cluster.others(leader)[..] else { unreachable!("there are three") };
     let _clients = connect(&cluster, CLIENTS).await;
     let command = drain(&cluster, drained, "10m");
-    cluster.server(drained).says("drain requested by operator at 127.0.0.1").await;
+    cluster.server(drained).wait_for_log("drain requested by operator at 127.0.0.1").await;
     // SIGTERM cuts the drain short.
     cluster.terminate(drained);
     assert!(cluster.exited(drained).await.success());
     assert_eq!(command.finished().await.code, Some(0));
     cluster.restart(drained).await;
-    cluster.is_admitted(drained).await;
+    cluster.wait_admitted(drained).await;
 
     // Clients do reconnect to a crashed server, which gives them time to try the drained one as well.
     cluster.kill9(other);
     cluster.restart(other).await;
-    linked(&cluster, other, CLIENTS).await;
+    wait_for_connections(&cluster, other, CLIENTS).await;
     assert_eq!(links(&cluster, drained).await, 0, "somebody came back early");
 }

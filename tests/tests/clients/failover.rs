@@ -7,26 +7,26 @@ const CALLERS: usize = 6;
 
 #[tokio::test]
 async fn no_request_fails_during_a_rolling_restart() {
-    each_in_turn(Fault::Restart).await;
+    fail_each_server(Fault::Restart).await;
 }
 
 #[tokio::test]
 async fn no_request_fails_while_each_server_is_killed() {
-    each_in_turn(Fault::Kill).await;
+    fail_each_server(Fault::Kill).await;
 }
 
 #[tokio::test]
 async fn no_request_fails_while_each_server_is_paused() {
-    each_in_turn(Fault::Stop).await;
+    fail_each_server(Fault::Stop).await;
 }
 
 #[tokio::test]
 async fn no_request_fails_while_each_server_is_partitioned() {
-    each_in_turn(Fault::Cut).await;
+    fail_each_server(Fault::Cut).await;
 }
 
 /// Injects and repairs the fault on each of three servers while clients send requests and subscribe.
-async fn each_in_turn(fault: Fault) {
+async fn fail_each_server(fault: Fault) {
     let mut cluster = Cluster::strict(3, &[]).await;
     let crowd = Crowd::start(&cluster, CALLERS, CALLERS).await;
     for id in cluster.running() {
@@ -34,11 +34,11 @@ async fn each_in_turn(fault: Fault) {
         if fault == Fault::Cut {
             cluster.leader_among(&cluster.others(id)).await;
         }
-        crowd.goes_on().await;
+        crowd.wait_for_progress().await;
         fault.end(&mut cluster, id).await;
-        crowd.goes_on().await;
+        crowd.wait_for_progress().await;
     }
     let outcome = crowd.finish().await;
-    outcome.nothing_was_done_twice();
+    outcome.assert_applied_once();
     assert!(outcome.followed.iter().all(|one| one.changes > 0), "changes were told");
 }

@@ -11,37 +11,38 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::names::{lead, links_are, ways};
+use crate::server_urls::{open_proxies, point_proxies, wait_for_connections};
 
 #[tokio::test]
 async fn registration_survives_an_outage_shorter_than_the_grace_period() {
-    let held = Held::begin(&["--heartbeat-ms", "400"]).await;
-    let mut events = held.client.events();
-    held.ways.iter().for_each(Proxy::cut);
+    let proxied = ProxiedClient::begin(&["--heartbeat-ms", "400"]).await;
+    let mut events = proxied.client.events();
+    proxied.proxies.iter().for_each(Proxy::cut);
     // The client must detect by itself that all its connections are silent.
     while event(&mut events, state).await == State::Connected {}
-    held.ways.iter().for_each(Proxy::heal);
+    proxied.proxies.iter().for_each(Proxy::heal);
     while event(&mut events, state).await != State::Connected {}
-    assert_eq!(revision_of(&held.client, "ann").await, held.written);
-    held.client.connect_user("marker", here(1)).await.expect("it is served");
-    let mut observer = held.observer().await;
+    assert_eq!(revision_of(&proxied.client, "ann").await, proxied.written);
+    proxied.client.connect_user("marker", here(1)).await.expect("it is served");
+    let mut observer = proxied.observer().await;
     assert_eq!(observer.expect_push("UserConnected").await["username"], "marker");
 }
 
 #[tokio::test]
 async fn registration_is_renewed_after_an_outage_beyond_the_grace_period() {
-    let held = Held::begin(&["--session-grace-ms", "500", "--heartbeat-ms", "400"]).await;
-    let mut events = held.client.events();
-    held.ways.iter().for_each(Proxy::cut);
+    let proxied =
+        ProxiedClient::begin(&["--session-grace-ms", "500", "--heartbeat-ms", "400"]).await;
+    let mut events = proxied.client.events();
+    proxied.proxies.iter().for_each(Proxy::cut);
     // Wait until the servers have dropped the connections and the grace period has passed.
     wire::eventually("she is gone", async || {
-        let mut observer = wire::Client::anonymous(held.cluster.server(1)).await;
+        let mut observer = wire::Client::anonymous(proxied.cluster.server(1)).await;
         if observer.is_online("ann").await { Err("she is there".to_owned()) } else { Ok(()) }
     })
     .await;
-    held.ways.iter().for_each(Proxy::heal);
+    proxied.proxies.iter().for_each(Proxy::heal);
     assert_eq!(event(&mut events, renewed).await, "ann");
-    let mut observer = held.observer().await;
+    let mut observer = proxied.observer().await;
     let gone = observer.expect_push("UserDisconnected").await;
     assert_eq!((&gone["username"], &gone["reason"]), (&json!("ann"), &json!("expired")));
     assert_eq!(observer.expect_push("UserConnected").await["username"], "ann");
@@ -82,24 +83,24 @@ async fn registration_survives_killing_all_servers_of_a_durable_cluster() {
 }
 
 /// A client that has registered `ann` and reaches each server through a proxy that can be cut.
-struct Held {
+struct ProxiedClient {
     _network: Network,
-    ways: Vec<Proxy>,
+    proxies: Vec<Proxy>,
     cluster: Cluster,
     client: Client,
     /// The revision of `ann`'s registration.
     written: Revision,
 }
 
-impl Held {
+impl ProxiedClient {
     async fn begin(flags: &[&str]) -> Self {
-        let (network, ways, names) = ways();
+        let (network, proxies, names) = open_proxies();
         let cluster = Cluster::advertised(3, &names, flags).await;
-        lead(&ways, &cluster);
+        point_proxies(&proxies, &cluster);
         let client = connect(vec![names[&1].clone()]).await;
         let written = client.connect_user("ann", here(7)).await.expect("it is served").revision;
-        links_are(&cluster, &[1, 1, 1]).await;
-        Self { _network: network, ways, cluster, client, written }
+        wait_for_connections(&cluster, &[1, 1, 1]).await;
+        Self { _network: network, proxies, cluster, client, written }
     }
 
     /// A subscriber that receives every event since `ann` was registered.

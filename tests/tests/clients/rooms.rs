@@ -5,41 +5,41 @@ use std::collections::BTreeSet;
 use futures::{FutureExt as _, StreamExt as _, future::join_all};
 use rollcall_client::{Client, Code, ErrorCode, Registration, Room, RoomEvent, RoomEventKind};
 use rollcall_tests::{
-    PATIENCE, cluster::Cluster, crowd, fault::Fault, server::Server, wire::within,
+    TEST_TIMEOUT, cluster::Cluster, crowd, fault::Fault, server::Server, wire::within,
 };
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::timeout};
 
 /// The messages that a room member received, as sender and data.
-type Heard = Vec<(String, Value)>;
+type Received = Vec<(String, Value)>;
 
-/// Sends messages until `goes_on` turns false, and receives until every member has sent its final message.
-async fn talk(mut room: Room, own: &str, goes_on: watch::Receiver<bool>) -> Heard {
+/// Sends messages until `running` turns false, and receives until every member has sent its final message.
+async fn exchange_messages(mut room: Room, own: &str, running: watch::Receiver<bool>) -> Received {
     let speaker = room.speaker();
     let speak = async {
-        let mut said = 0;
-        while *goes_on.borrow() {
-            said += 1;
-            speaker.send(said).await.expect("every line is said");
+        let mut sent = 0;
+        while *running.borrow() {
+            sent += 1;
+            speaker.send(sent).await.expect("every line is said");
             tokio::time::sleep(PACE).await;
         }
         speaker.send("end").await.expect("the last one too");
-        assert!(said > 10, "{own} said {said} lines only");
+        assert!(sent > 10, "{own} said {sent} lines only");
     };
     let listen = async {
-        let (mut heard, mut ends) = (Heard::new(), 0);
+        let (mut received, mut ends) = (Received::new(), 0);
         while ends < NAMES.len() {
-            let event = timeout(PATIENCE, room.next()).await.expect("there is more to come");
+            let event = timeout(TEST_TIMEOUT, room.next()).await.expect("there is more to come");
             match event.expect("nobody takes the name") {
                 RoomEvent::Message { name, data, own: is_own, history, lost, .. } => {
                     assert!(!history && !lost && is_own == (name == own), "{name}: {data}");
                     ends += usize::from(data == "end");
-                    heard.push((name, data));
+                    received.push((name, data));
                 }
                 event => panic!("everybody stays: {event:?}"),
             }
         }
-        heard
+        received
     };
     tokio::join!(speak, listen).1
 }
@@ -61,9 +61,12 @@ async fn no_message_is_lost_while_each_server_is_restarted_and_killed() {
         }
         assert_eq!(room.members().map(|(name, _)| name).collect::<Vec<_>>(), NAMES);
     }
-    let (stop, goes_on) = watch::channel(true);
-    let talks = rooms.into_iter().zip(NAMES).map(|(room, name)| talk(room, name, goes_on.clone()));
-    let (heard, ()) = tokio::join!(join_all(talks), async {
+    let (stop, running) = watch::channel(true);
+    let talks = rooms
+        .into_iter()
+        .zip(NAMES)
+        .map(|(room, name)| exchange_messages(room, name, running.clone()));
+    let (received, ()) = tokio::join!(join_all(talks), async {
         for fault in [Fault::Restart, Fault::Kill] {
             for id in cluster.running() {
                 fault.begin(&mut cluster, id).await;
@@ -72,9 +75,9 @@ async fn no_message_is_lost_while_each_server_is_restarted_and_killed() {
         }
         stop.send(false).expect("they listen");
     });
-    assert!(heard.iter().all(|one| *one == heard[0]), "all heard the same in the same order");
+    assert!(received.iter().all(|one| *one == received[0]), "all heard the same in the same order");
     for name in NAMES {
-        let lines = heard[0].iter().filter(|(by, _)| by == name).map(|(_, data)| data);
+        let lines = received[0].iter().filter(|(by, _)| by == name).map(|(_, data)| data);
         let numbers: Vec<_> = lines.filter_map(Value::as_u64).collect();
         assert!(numbers.iter().copied().eq(1..=numbers.len() as u64), "{name}: {numbers:?}");
     }

@@ -25,10 +25,10 @@ async fn subscription_started_during_a_fault_misses_no_event() {
         let leader = cluster.leader().await;
         fault.begin(&mut cluster, leader).await;
         let client = connect(urls(&cluster)).await;
-        crowd.is_watched_by(Follower::start(&client).await);
-        crowd.goes_on().await;
+        crowd.add_follower(Follower::start(&client).await);
+        crowd.wait_for_progress().await;
         fault.end(&mut cluster, leader).await;
-        crowd.goes_on().await;
+        crowd.wait_for_progress().await;
     }
     let outcome = crowd.finish().await;
     assert!(outcome.followed.iter().all(|one| one.changes > 0), "changes were told");
@@ -38,18 +38,18 @@ async fn subscription_started_during_a_fault_misses_no_event() {
 #[tokio::test]
 async fn subscription_resyncs_after_missing_more_than_the_history() {
     let network = Network::new();
-    let way = network.open();
-    let name = format!("ws://{}/ws", way.address());
+    let proxy = network.open();
+    let name = format!("ws://{}/ws", proxy.address());
     let flags = ["--heartbeat-ms", "400", "--history-changes", "200"];
     let cluster = Cluster::advertised(1, &[(1, name.clone())].into(), &flags).await;
-    way.lead_to(cluster.address(1));
+    proxy.set_target(cluster.address(1));
     let (absent, actor) = (connect(vec![name]).await, connect(urls(&cluster)).await);
     for user in ["stays", "moves", "leaves"] {
         actor.connect_user(user, here(1)).await.expect("it is served");
     }
     let mut watch = absent.subscribe(Filter::All).await.expect("it is granted");
     let mut events = absent.events();
-    way.cut();
+    proxy.cut();
     actor.disconnect_user("leaves", None).await.expect("it is served");
     for round in 0..20 {
         let names = (0..60).map(|at| format!("other-{at}"));
@@ -60,19 +60,19 @@ async fn subscription_resyncs_after_missing_more_than_the_history() {
     }
     actor.connect_user("moves", here(2)).await.expect("it is served");
     // Discard the old connection, whose buffered events would otherwise be delivered first.
-    way.stall();
-    way.heal();
+    proxy.stall();
+    proxy.heal();
     let resync = async { while events.next().await.expect("the client lives") != Event::Resync {} };
     within("a resync", resync).await;
     let others = (0..60).map(|at| format!("other-{at}"));
     let names: Vec<_> =
         ["stays", "moves", "leaves"].map(str::to_owned).into_iter().chain(others).collect();
     let found = actor.get_user_address(&names).await.expect("it is served");
-    shows(&mut watch, &directory(&found.users)).await;
+    wait_for_users(&mut watch, &directory(&found.users)).await;
     // The subscription continues after the resync.
     actor.disconnect_user("moves", None).await.expect("it is served");
     let found = actor.get_user_address(&names).await.expect("it is served");
-    shows(&mut watch, &directory(&found.users)).await;
+    wait_for_users(&mut watch, &directory(&found.users)).await;
 }
 
 #[tokio::test]
@@ -97,11 +97,11 @@ async fn subscription_survives_a_restart_of_an_in_memory_cluster() {
         if there.len() == 3 { Ok(there) } else { Err(format!("{there:?}")) }
     })
     .await;
-    shows(&mut watch, &there).await;
+    wait_for_users(&mut watch, &there).await;
 }
 
 /// Reads from a subscription until its user set equals `wanted`.
-async fn shows(watch: &mut Watch, wanted: &Directory) {
+async fn wait_for_users(watch: &mut Watch, wanted: &Directory) {
     within("the set of the directory", async {
         while directory(watch.users()) != *wanted {
             watch.next().await.expect("the watch goes on");

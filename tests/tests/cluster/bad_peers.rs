@@ -15,7 +15,7 @@ use tokio::{net::TcpListener, time::Instant};
 
 /// The handshake headers that a server of a three-server cluster sends when it dials a peer.
 #[derive(Clone, Copy)]
-pub(crate) struct Introduction {
+pub(crate) struct PeerHandshake {
     node: &'static str,
     wanted: &'static str,
     process: &'static str,
@@ -24,7 +24,7 @@ pub(crate) struct Introduction {
     pub(crate) more: &'static str,
 }
 
-impl Introduction {
+impl PeerHandshake {
     /// A valid handshake: server 3 dials server 1.
     pub(crate) const GOOD: Self = Self {
         node: "3",
@@ -63,32 +63,32 @@ pub(crate) async fn refusals(server: &Server, reason: &str) -> f64 {
 
 #[tokio::test]
 async fn invalid_peer_handshake_is_refused_with_a_reason() {
-    let good = Introduction::GOOD;
+    let good = PeerHandshake::GOOD;
     let cases = [
-        ("malformed", Introduction { node: "", ..good }),
-        ("malformed", Introduction { node: "0", ..good }),
-        ("malformed", Introduction { node: "three", ..good }),
-        ("malformed", Introduction { wanted: "", ..good }),
-        ("malformed", Introduction { process: "", ..good }),
-        ("malformed", Introduction { process: "no number", ..good }),
-        ("malformed", Introduction { members: "", ..good }),
-        ("malformed", Introduction { members: "1,,3", ..good }),
-        ("malformed", Introduction { members: "1,2,3,4,5,6,7,8,9", ..good }),
-        ("version", Introduction { protocol: "", ..good }),
-        ("version", Introduction { protocol: "rollcall.peer.v999", ..good }),
-        ("version", Introduction { protocol: "rollcall.v1.json", ..good }),
-        ("page", Introduction { more: "Origin: http://127.0.0.1\r\n", ..good }),
-        ("elsewhere", Introduction { wanted: "2", ..good }),
-        ("duplicate_id", Introduction { node: "1", ..good }),
+        ("malformed", PeerHandshake { node: "", ..good }),
+        ("malformed", PeerHandshake { node: "0", ..good }),
+        ("malformed", PeerHandshake { node: "three", ..good }),
+        ("malformed", PeerHandshake { wanted: "", ..good }),
+        ("malformed", PeerHandshake { process: "", ..good }),
+        ("malformed", PeerHandshake { process: "no number", ..good }),
+        ("malformed", PeerHandshake { members: "", ..good }),
+        ("malformed", PeerHandshake { members: "1,,3", ..good }),
+        ("malformed", PeerHandshake { members: "1,2,3,4,5,6,7,8,9", ..good }),
+        ("version", PeerHandshake { protocol: "", ..good }),
+        ("version", PeerHandshake { protocol: "rollcall.peer.v999", ..good }),
+        ("version", PeerHandshake { protocol: "rollcall.v1.json", ..good }),
+        ("page", PeerHandshake { more: "Origin: http://127.0.0.1\r\n", ..good }),
+        ("elsewhere", PeerHandshake { wanted: "2", ..good }),
+        ("duplicate_id", PeerHandshake { node: "1", ..good }),
         ("duplicate_id", good),
     ];
     let cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let server = cluster.server(1);
-    for (reason, introduction) in cases {
+    for (reason, handshake) in cases {
         let before = refusals(server, reason).await;
         let mut link = RawLink::connect(server).await;
-        link.send(introduction.request().as_bytes()).await;
+        link.send(handshake.request().as_bytes()).await;
         let response = Response::parse(link.head().await.as_bytes());
         assert!((400..500).contains(&response.status), "{reason}: {response:?}");
         let why = response.header("rollcall-refusal").unwrap_or_default();
@@ -96,7 +96,7 @@ async fn invalid_peer_handshake_is_refused_with_a_reason() {
         assert_eq!(refusals(server, reason).await, before + 1.0, "{reason}: {why}");
     }
     assert!(cluster.log(1).contains("refused"), "{}", cluster.log(1));
-    witness.goes_on(&[1, 2, 3]).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
     witness.finish(&[1, 2, 3]).await;
 }
 
@@ -112,9 +112,9 @@ async fn plain_http_request_to_the_peer_endpoint_is_refused() {
 #[tokio::test]
 async fn peer_that_sends_garbage_is_disconnected() {
     let mut cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     cluster.kill9(3);
-    witness.goes_on(&[1, 2]).await;
+    witness.wait_for_progress(&[1, 2]).await;
     let mut huge = frame_header(FINAL | BINARY, 0x80, 1 << 40);
     huge.extend([0; 64]);
     let frame = |first, payload: &[u8]| rollcall_tests::raw::encode_frame(first, payload);
@@ -131,7 +131,7 @@ async fn peer_that_sends_garbage_is_disconnected() {
     for (number, bytes) in garbage.into_iter().enumerate() {
         let before = refusals(cluster.server(1), "garbage").await;
         let mut link = RawLink::connect(cluster.server(1)).await;
-        link.send(Introduction::GOOD.request().as_bytes()).await;
+        link.send(PeerHandshake::GOOD.request().as_bytes()).await;
         let head = link.head().await;
         assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
         link.send(&bytes).await;
@@ -142,19 +142,19 @@ async fn peer_that_sends_garbage_is_disconnected() {
             if refused == 1.0 { Ok(()) } else { Err(format!("number {number}: {refused}")) }
         })
         .await;
-        witness.goes_on(&[1, 2]).await;
+        witness.wait_for_progress(&[1, 2]).await;
     }
     // The real server 3 can still rejoin.
     cluster.restart(3).await;
-    cluster.is_admitted(3).await;
-    witness.goes_on(&[1, 2, 3]).await;
+    cluster.wait_admitted(3).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
     witness.finish(&[1, 2, 3]).await;
 }
 
 #[tokio::test]
 async fn misconfigured_servers_are_refused() {
     let cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let at = |id, of: u64| format!("{id}=ws://{}/peer", cluster.address(of));
     let cases = [
         // A second process was started with id 3.
@@ -180,7 +180,7 @@ async fn misconfigured_servers_are_refused() {
             false => Err(stranger.log()),
         })
         .await;
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     witness.finish(&[1, 2, 3]).await;
 }
@@ -191,21 +191,21 @@ async fn server_of_another_cluster_is_refused() {
     let mut ours = Cluster::start(3).await;
     let mut theirs = Cluster::start(3).await;
     ours.kill9(3);
-    let mut witness = Witness::start(vec![ours.place(1), ours.place(2)]).await;
+    let mut witness = Witness::start(vec![ours.endpoint(1), ours.endpoint(2)]).await;
     for id in [1, 2] {
-        theirs.mislead(3, id, ours.address(id));
+        theirs.redirect(3, id, ours.address(id));
         theirs.kill9(id);
     }
     for id in [1, 2] {
         refused_for(&ours, id, "cluster").await;
-        comes_to_say(&ours, id, "the peer belongs to another cluster").await;
+        wait_for_log(&ours, id, "the peer belongs to another cluster").await;
     }
     eventually("it says so", async || match theirs.log(3).contains("belongs to another cluster") {
         true => Ok(()),
         false => Err(theirs.log(3)),
     })
     .await;
-    witness.goes_on(&[1, 2]).await;
+    witness.wait_for_progress(&[1, 2]).await;
     witness.finish(&[1, 2]).await;
 }
 
@@ -220,7 +220,7 @@ async fn refused_for(cluster: &Cluster, id: u64, reason: &str) {
 }
 
 /// Waits for a log line, which may appear slightly after the metric changes.
-async fn comes_to_say(cluster: &Cluster, id: u64, what: &str) {
+async fn wait_for_log(cluster: &Cluster, id: u64, what: &str) {
     eventually("it says why", async || {
         let log = cluster.log(id);
         if log.contains(what) { Ok(()) } else { Err(format!("no {what:?} in {log}")) }

@@ -12,42 +12,42 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::asking::{LASTING, Said, hear, insist, port};
+use crate::requests::{LONG_GRACE, Outcome, port, request_with_retries, wait_for_outcome};
 
 #[tokio::test]
 async fn killed_leader_rejoins_without_state() {
     let mut cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let first = cluster.leader().await;
 
     cluster.kill9(first);
     let others = cluster.running();
-    witness.goes_on(&others).await;
+    witness.wait_for_progress(&others).await;
     let second = cluster.leader().await;
     assert_ne!(second, first);
 
     cluster.restart(first).await;
-    cluster.is_admitted(first).await;
-    witness.goes_on(&[1, 2, 3]).await;
+    cluster.wait_admitted(first).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
 
     // The restarted server votes again, so the cluster tolerates losing the next leader.
     let second = cluster.leader().await;
     cluster.kill9(second);
-    witness.goes_on(&cluster.running()).await;
+    witness.wait_for_progress(&cluster.running()).await;
     witness.finish(&cluster.running()).await;
 }
 
 #[tokio::test]
 async fn killed_follower_rejoins_without_state() {
     let mut cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let leader = cluster.leader().await;
     for follower in cluster.others(leader) {
         cluster.kill9(follower);
-        witness.goes_on(&cluster.running()).await;
+        witness.wait_for_progress(&cluster.running()).await;
         cluster.restart(follower).await;
-        cluster.is_admitted(follower).await;
-        witness.goes_on(&[1, 2, 3]).await;
+        cluster.wait_admitted(follower).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     witness.finish(&[1, 2, 3]).await;
 }
@@ -62,7 +62,7 @@ async fn restarted_server_serves_earlier_registrations() {
     cluster.kill9(follower);
     let written = client.register("ann", 2).await;
     cluster.restart(follower).await;
-    cluster.is_admitted(follower).await;
+    cluster.wait_admitted(follower).await;
     let mut reader = Client::new(cluster.server(follower)).await;
     let answer = reader.lookup(&["ann"]).await;
     assert_eq!(port(&answer), Some(2), "{answer}");
@@ -73,11 +73,13 @@ async fn restarted_server_serves_earlier_registrations() {
 async fn restarted_servers_catch_up_from_a_large_snapshot() {
     const USERS: usize = 2000;
     const WRITES: usize = 36_000;
-    let mut cluster = Cluster::with(3, LASTING).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut cluster = Cluster::with(3, LONG_GRACE).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let owner = random_client_id();
     let count = json!({ "count": 7 });
-    let taken = insist(&cluster, &[1, 2, 3], &owner, 1, "GetSequenceNumber", count.clone()).await;
+    let taken =
+        request_with_retries(&cluster, &[1, 2, 3], &owner, 1, "GetSequenceNumber", count.clone())
+            .await;
     let mut holder = Client::new(cluster.server(1)).await;
     let name = |number: usize| format!("user-{number}");
     let meta = json!({ "about": "x".repeat(900) });
@@ -104,15 +106,16 @@ async fn restarted_servers_catch_up_from_a_large_snapshot() {
     for id in [3, 2, 1] {
         cluster.kill9(id);
         cluster.restart(id).await;
-        cluster.is_admitted(id).await;
-        witness.goes_on(&[1, 2, 3]).await;
+        cluster.wait_admitted(id).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
         let mut reader = Client::new(cluster.server(id)).await;
         for number in (0..USERS).step_by(97) {
             let answer = reader.lookup(&[&name(number)]).await;
             assert_eq!(answer["users"][0]["addresses"][0]["meta"], meta, "{number}: {answer}");
         }
     }
-    let again = insist(&cluster, &[1, 2, 3], &owner, 1, "GetSequenceNumber", count).await;
+    let again =
+        request_with_retries(&cluster, &[1, 2, 3], &owner, 1, "GetSequenceNumber", count).await;
     assert_eq!(again, taken);
     witness.finish(&[1, 2, 3]).await;
 }
@@ -133,12 +136,13 @@ async fn retry_after_leader_failure_returns_the_original_sequence_number() {
 
     let others = cluster.running();
     let retry = async |request| {
-        insist(&cluster, &others, &id, request, "GetSequenceNumber", count.clone()).await
+        request_with_retries(&cluster, &others, &id, request, "GetSequenceNumber", count.clone())
+            .await
     };
     assert_eq!(retry(1).await, answered);
     let second = retry(2).await;
     assert!(second["first"].as_u64() > answered["first"].as_u64(), "{second} after {answered}");
-    if let Said::Answer(early) = hear(&mut client, 2, "GetSequenceNumber").await {
+    if let Outcome::Response(early) = wait_for_outcome(&mut client, 2, "GetSequenceNumber").await {
         assert_eq!(early, second);
     }
     assert_eq!(retry(2).await, second);
@@ -150,15 +154,15 @@ async fn retry_after_leader_failure_returns_the_original_sequence_number() {
 #[tokio::test]
 async fn cluster_survives_repeated_leader_kills() {
     let mut cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for _ in 0..4 {
         let leader = cluster.leader().await;
         cluster.kill9(leader);
-        witness.goes_on(&cluster.running()).await;
+        witness.wait_for_progress(&cluster.running()).await;
         cluster.restart(leader).await;
-        cluster.is_admitted(leader).await;
+        cluster.wait_admitted(leader).await;
     }
-    witness.goes_on(&[1, 2, 3]).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
     witness.finish(&[1, 2, 3]).await;
 }
 

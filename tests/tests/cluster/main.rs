@@ -4,22 +4,22 @@
 //! clients that write, read and subscribe throughout and check every response. Every test tolerates extra
 //! elections.
 
-mod asking;
 mod bad_peers;
-mod copies;
 mod crashes;
-mod full;
+mod file_limit;
 mod members;
 mod messages;
 mod partitions;
 mod pauses;
 mod pusher_sockets;
+mod random_faults;
 mod recovery;
+mod requests;
 mod secret;
 mod sessions;
 mod settings;
 mod shutdown;
 mod sizes;
+mod snapshot_transfer;
 mod status;
-mod storm;
 mod subscriptions;

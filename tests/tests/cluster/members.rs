@@ -4,32 +4,32 @@ use rollcall_client::{Client, Ip, Registration};
 use rollcall_tests::{
     cluster::Cluster,
     command::run,
-    server::{Keeps, Server},
+    server::{Server, StorageMode},
     witness::Witness,
 };
 
 #[tokio::test]
 async fn registration_survives_growing_to_five_and_shrinking_to_three() {
-    let mut cluster = Cluster::direct(1, Keeps::OnDisk).await;
+    let mut cluster = Cluster::direct(1, StorageMode::OnDisk).await;
     // The client's only seed is server 1, which is removed later.
     let ann = Client::builder().servers([cluster.url(1)]).connect().await.expect("it serves");
     let registered = ann.connect_user("ann", Registration::new(Ip::Observed, 1)).await;
     let registered = registered.expect("it is registered");
     for id in 2..=3 {
-        cluster.join(id, Keeps::OnDisk).await;
+        cluster.join(id, StorageMode::OnDisk).await;
     }
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for id in 4..=5 {
-        cluster.join(id, Keeps::OnDisk).await;
-        witness.goes_on(&[1, 2, 3]).await;
+        cluster.join(id, StorageMode::OnDisk).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     // Remove two servers, one of them dead, then replace server 1 with a new one.
     cluster.kill9(4);
     cluster.leave(4).await;
     cluster.leave(5).await;
-    witness.goes_on(&[1, 2, 3]).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
     witness.finish(&[1, 2, 3]).await;
-    cluster.join(6, Keeps::OnDisk).await;
+    cluster.join(6, StorageMode::OnDisk).await;
     cluster.leave(1).await;
     let leader = cluster.leader().await;
     cluster.kill9(leader);
@@ -39,9 +39,9 @@ async fn registration_survives_growing_to_five_and_shrinking_to_three() {
 
 #[tokio::test]
 async fn unsafe_membership_changes_are_refused() {
-    let cluster = Cluster::direct(2, Keeps::Memory).await;
+    let cluster = Cluster::direct(2, StorageMode::Memory).await;
     let url = cluster.url(1);
-    let ask = async |what: &[&str]| {
+    let run_command = async |what: &[&str]| {
         let done = run(&[&["member"], what, &["--server", &url]].concat()).await;
         (done.code, done.stderr)
     };
@@ -54,9 +54,9 @@ async fn unsafe_membership_changes_are_refused() {
         (["add", "3=ws://127.0.0.1:1/peer"], "cannot connect to ws://127.0.0.1:1/peer"),
         (["move", "2=ws://127.0.0.1:1/peer"], "cannot connect to ws://127.0.0.1:1/peer"),
     ] {
-        let (code, said) = ask(&what).await;
-        assert_eq!(code, Some(1), "{said}");
-        assert!(said.contains(why), "{what:?}: {said}");
+        let (code, stderr) = run_command(&what).await;
+        assert_eq!(code, Some(1), "{stderr}");
+        assert!(stderr.contains(why), "{what:?}: {stderr}");
     }
     let list = run(&["member", "list", "--server", &url]).await;
     assert_eq!(list.stdout.lines().count(), 2, "{}", list.stdout);

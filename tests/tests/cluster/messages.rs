@@ -10,11 +10,11 @@ use rollcall_tests::{
 use serde_json::{Value, json};
 
 /// Messages per sender, within a session's burst limit at the maximum message size.
-const EACH: u64 = 180;
-const SPEAKERS: [&str; 4] = ["hall/ann", "hall/bob", "hall/eve", "small/tom"];
+const MESSAGES_PER_SENDER: u64 = 180;
+const SENDERS: [&str; 4] = ["hall/ann", "hall/bob", "hall/eve", "small/tom"];
 
 /// The messages that a server retains, as a new subscriber receives them.
-async fn kept(cluster: &Cluster, id: u64) -> Vec<Value> {
+async fn retained_messages(cluster: &Cluster, id: u64) -> Vec<Value> {
     let mut client = Client::new(cluster.server(id)).await;
     let request = client.submit("Subscribe", json!({ "all": true, "messages": 1000 })).await;
     let mut part = client.reply(request).await["payload"].take();
@@ -30,18 +30,18 @@ async fn kept(cluster: &Cluster, id: u64) -> Vec<Value> {
 async fn history_is_identical_on_all_servers_after_a_flood_and_crashes() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let text = "x".repeat(16 * 1024 - 20);
-    let mut speakers = Vec::new();
-    for name in SPEAKERS {
+    let mut senders = Vec::new();
+    for name in SENDERS {
         let mut client = Client::new(cluster.server(1)).await;
         client.register(name, 1).await;
-        speakers.push((name, client));
+        senders.push((name, client));
     }
     let mut listener = Client::new(cluster.server(2)).await;
     listener.call("Subscribe", json!({ "prefix": "small/", "messages": 0 })).await;
-    let say = |(name, mut client): (&'static str, Client)| {
+    let send_all = |(name, mut client): (&'static str, Client)| {
         let text = &text;
         async move {
-            for n in 0..EACH {
+            for n in 0..MESSAGES_PER_SENDER {
                 // The small room sends small messages in between.
                 let data = if name == "small/tom" { json!(n) } else { json!([n, text]) };
                 client.call("SendMessage", json!({ "username": name, "data": data })).await;
@@ -49,24 +49,31 @@ async fn history_is_identical_on_all_servers_after_a_flood_and_crashes() {
             client
         }
     };
-    let (speakers, ()) = futures::join!(join_all(speakers.into_iter().map(say)), async {
-        for n in 0..EACH {
+    let (senders, ()) = futures::join!(join_all(senders.into_iter().map(send_all)), async {
+        for n in 0..MESSAGES_PER_SENDER {
             assert_eq!(listener.expect_push("Message").await["data"], n);
-            if n == EACH / 3 {
+            if n == MESSAGES_PER_SENDER / 3 {
                 cluster.kill9(3);
             }
         }
     });
     cluster.restart(3).await;
     cluster.wait_ready_of(3).await;
-    let before = kept(&cluster, 1).await;
+    let before = retained_messages(&cluster, 1).await;
     let small: Vec<_> = before.iter().filter(|it| it["username"] == "small/tom").collect();
-    assert_eq!(small.len() as u64, EACH, "a loud room pushes out nothing of another one");
+    assert_eq!(
+        small.len() as u64,
+        MESSAGES_PER_SENDER,
+        "a loud room pushes out nothing of another one"
+    );
     assert!(before.len() > small.len() + 50, "{} are kept", before.len());
     for id in [2, 3] {
-        assert!(kept(&cluster, id).await == before, "server {id} keeps something else");
+        assert!(
+            retained_messages(&cluster, id).await == before,
+            "server {id} keeps something else"
+        );
     }
-    drop(speakers);
+    drop(senders);
     for id in 1..=3 {
         cluster.kill9(id);
     }
@@ -74,7 +81,7 @@ async fn history_is_identical_on_all_servers_after_a_flood_and_crashes() {
     for id in 1..=3 {
         cluster.wait_ready_of(id).await;
         assert!(
-            kept(&cluster, id).await == before,
+            retained_messages(&cluster, id).await == before,
             "server {id} keeps something else after a start"
         );
     }
@@ -93,10 +100,10 @@ async fn resume_on_another_server_replays_missed_messages_once_in_order() {
     drop(bob);
     let mut missed = Vec::new();
     for n in 0..3 {
-        for (to, is_heard) in [("general/bob", true), ("general/ann", false)] {
+        for (to, is_delivered) in [("general/bob", true), ("general/ann", false)] {
             let message = json!({ "username": "general/ann", "to": to, "data": n });
             let sent = ann.call("SendMessage", message).await;
-            missed.extend(is_heard.then(|| revision(&sent)));
+            missed.extend(is_delivered.then(|| revision(&sent)));
         }
         missed.push(ann.register(&format!("general/eve-{n}"), 1).await);
         let message = json!({ "username": "general/ann", "data": n });
@@ -115,18 +122,18 @@ async fn resume_on_another_server_replays_missed_messages_once_in_order() {
 #[tokio::test]
 async fn subscriber_receives_every_message_despite_a_presence_gap() {
     let mut cluster = Cluster::with(3, &["--history-changes", "20"]).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for (round, id) in [1, 2, 3].into_iter().cycle().take(12).enumerate() {
         // On a slow machine, a pause may see too few writes to overflow the history.
-        if round >= 3 && witness.counts().pictures > 0 {
+        if round >= 3 && witness.counts().snapshots > 0 {
             break;
         }
         // Subscribers on the paused server fall behind while the other servers continue.
         cluster.stop(id).await;
-        witness.goes_on(&cluster.others(id)).await;
+        witness.wait_for_progress(&cluster.others(id)).await;
         cluster.cont(id);
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     let counts = witness.finish(&[1, 2, 3]).await;
-    assert!(counts.pictures > 0, "nobody missed much: {counts:?}");
+    assert!(counts.snapshots > 0, "nobody missed much: {counts:?}");
 }

@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::asking::{expect_no_answers, fall_silent, look_up};
+use crate::requests::{assert_unavailable, look_up, wait_until_unavailable};
 
 /// Splits four servers into the leader with one follower, and the other two.
 async fn halves(cluster: &Cluster) -> (Vec<u64>, Vec<u64>) {
@@ -19,74 +19,74 @@ async fn halves(cluster: &Cluster) -> (Vec<u64>, Vec<u64>) {
 #[tokio::test]
 async fn even_split_keeps_the_half_with_the_leader_available() {
     let cluster = Cluster::start(4).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let (ours, theirs) = halves(&cluster).await;
     cluster.cut(&ours, &theirs);
-    witness.goes_on(&ours).await;
+    witness.wait_for_progress(&ours).await;
     // A write was acknowledged after the partition, so any answer from the other half could be stale.
     for id in &theirs {
-        let said = look_up(cluster.server(*id), "nobody").await;
-        assert!(said.is_silence(), "server {id} is cut off, and says {said:?}");
+        let outcome = look_up(cluster.server(*id), "nobody").await;
+        assert!(outcome.is_unavailable(), "server {id} is cut off, and says {outcome:?}");
     }
-    fall_silent(&cluster, &theirs).await;
-    expect_no_answers(&cluster, &theirs).await;
-    witness.goes_on(&ours).await;
+    wait_until_unavailable(&cluster, &theirs).await;
+    assert_unavailable(&cluster, &theirs).await;
+    witness.wait_for_progress(&ours).await;
     cluster.heal();
-    witness.goes_on(&[1, 2, 3, 4]).await;
+    witness.wait_for_progress(&[1, 2, 3, 4]).await;
     witness.finish(&[1, 2, 3, 4]).await;
 }
 
 #[tokio::test]
 async fn even_split_after_an_election_keeps_the_leaders_half_available() {
     let mut cluster = Cluster::start(4).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let first = cluster.leader().await;
     cluster.kill9(first);
-    witness.goes_on(&cluster.running()).await;
+    witness.wait_for_progress(&cluster.running()).await;
     cluster.restart(first).await;
-    cluster.is_admitted(first).await;
+    cluster.wait_admitted(first).await;
     let (ours, theirs) = halves(&cluster).await;
     cluster.cut(&ours, &theirs);
-    witness.goes_on(&ours).await;
-    fall_silent(&cluster, &theirs).await;
-    expect_no_answers(&cluster, &theirs).await;
+    witness.wait_for_progress(&ours).await;
+    wait_until_unavailable(&cluster, &theirs).await;
+    assert_unavailable(&cluster, &theirs).await;
     cluster.heal();
-    witness.goes_on(&[1, 2, 3, 4]).await;
+    witness.wait_for_progress(&[1, 2, 3, 4]).await;
     witness.finish(&[1, 2, 3, 4]).await;
 }
 
 #[tokio::test]
 async fn even_split_is_unavailable_once_the_leader_dies() {
     let mut cluster = Cluster::start(4).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let (ours, theirs) = halves(&cluster).await;
     cluster.cut(&ours, &theirs);
-    witness.goes_on(&ours).await;
+    witness.wait_for_progress(&ours).await;
     // Only the leader and the follower in its half have the writes acknowledged since the partition.
     let leader = cluster.leader_among(&ours).await;
     cluster.kill9(leader);
     let left = cluster.running();
-    fall_silent(&cluster, &left).await;
-    expect_no_answers(&cluster, &left).await;
+    wait_until_unavailable(&cluster, &left).await;
+    assert_unavailable(&cluster, &left).await;
     cluster.heal();
-    witness.goes_on(&left).await;
+    witness.wait_for_progress(&left).await;
     cluster.restart(leader).await;
-    cluster.is_admitted(leader).await;
-    witness.goes_on(&[1, 2, 3, 4]).await;
+    cluster.wait_admitted(leader).await;
+    witness.wait_for_progress(&[1, 2, 3, 4]).await;
     witness.finish(&[1, 2, 3, 4]).await;
 }
 
 #[tokio::test]
 async fn cluster_stays_available_while_each_server_is_isolated() {
     let cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for id in [3, 2, 1] {
         cluster.isolate(id);
-        witness.goes_on(&cluster.others(id)).await;
-        let said = look_up(cluster.server(id), "nobody").await;
-        assert!(said.is_silence(), "server {id} is cut off, and says {said:?}");
+        witness.wait_for_progress(&cluster.others(id)).await;
+        let outcome = look_up(cluster.server(id), "nobody").await;
+        assert!(outcome.is_unavailable(), "server {id} is cut off, and says {outcome:?}");
         cluster.heal();
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     witness.finish(&[1, 2, 3]).await;
 }
@@ -94,11 +94,11 @@ async fn cluster_stays_available_while_each_server_is_isolated() {
 #[tokio::test]
 async fn cluster_tolerates_a_partition_between_two_followers() {
     let cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let leader = cluster.leader().await;
     let followers = cluster.others(leader);
     cluster.cut(&followers[..1], &followers[1..]);
-    witness.goes_on(&[1, 2, 3]).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
     cluster.heal();
     witness.finish(&[1, 2, 3]).await;
 }
@@ -106,7 +106,7 @@ async fn cluster_tolerates_a_partition_between_two_followers() {
 #[tokio::test]
 async fn leader_with_a_one_way_partition_is_replaced() {
     let cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for deaf in [true, false] {
         let leader = cluster.leader().await;
         let followers = cluster.others(leader);
@@ -116,12 +116,12 @@ async fn leader_with_a_one_way_partition_is_replaced() {
                 false => cluster.cut_one_way(leader, *follower),
             }
         }
-        witness.goes_on(&followers).await;
+        witness.wait_for_progress(&followers).await;
         assert_ne!(cluster.leader_among(&followers).await, leader);
-        let said = look_up(cluster.server(leader), "nobody").await;
-        assert!(said.is_silence(), "server {leader} was replaced, and says {said:?}");
+        let outcome = look_up(cluster.server(leader), "nobody").await;
+        assert!(outcome.is_unavailable(), "server {leader} was replaced, and says {outcome:?}");
         cluster.heal();
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     witness.finish(&[1, 2, 3]).await;
 }
@@ -129,7 +129,7 @@ async fn leader_with_a_one_way_partition_is_replaced() {
 #[tokio::test]
 async fn follower_with_a_one_way_partition_does_not_block_progress() {
     let cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for deaf in [true, false] {
         let leader = cluster.leader().await;
         let followers = cluster.others(leader);
@@ -137,9 +137,9 @@ async fn follower_with_a_one_way_partition_does_not_block_progress() {
             true => cluster.cut_one_way(leader, followers[0]),
             false => cluster.cut_one_way(followers[0], leader),
         }
-        witness.goes_on(&[leader, followers[1]]).await;
+        witness.wait_for_progress(&[leader, followers[1]]).await;
         cluster.heal();
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     witness.finish(&[1, 2, 3]).await;
 }
@@ -147,7 +147,7 @@ async fn follower_with_a_one_way_partition_does_not_block_progress() {
 #[tokio::test]
 async fn leader_failure_is_safe_while_a_lease_holder_is_isolated() {
     let mut cluster = Cluster::start(5).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for _ in 0..3 {
         let leader = cluster.leader().await;
         let others = cluster.others(leader);
@@ -156,11 +156,11 @@ async fn leader_failure_is_safe_while_a_lease_holder_is_isolated() {
         let cut_off = others[0];
         cluster.isolate(cut_off);
         cluster.kill9(leader);
-        witness.goes_on(&others[1..]).await;
+        witness.wait_for_progress(&others[1..]).await;
         cluster.heal();
         cluster.restart(leader).await;
-        cluster.is_admitted(leader).await;
-        witness.goes_on(&[1, 2, 3, 4, 5]).await;
+        cluster.wait_admitted(leader).await;
+        witness.wait_for_progress(&[1, 2, 3, 4, 5]).await;
     }
     witness.finish(&[1, 2, 3, 4, 5]).await;
 }

@@ -8,14 +8,15 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::asking::{
-    LASTING, Said, ask, expect_no_answers, fall_silent, hear, insist, port, port_of,
+use crate::requests::{
+    LONG_GRACE, Outcome, assert_unavailable, port, port_of, request_with_retries, send_request,
+    wait_for_outcome, wait_until_unavailable,
 };
 
 #[tokio::test]
 async fn server_is_unavailable_while_both_peers_are_paused() {
     let mut cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let leader = cluster.leader().await;
     // The remaining server is the leader in one round and a follower in the other.
     for left in [leader, cluster.others(leader)[0]] {
@@ -23,12 +24,12 @@ async fn server_is_unavailable_while_both_peers_are_paused() {
         for id in &stopped {
             cluster.stop(*id).await;
         }
-        fall_silent(&cluster, &[left]).await;
-        expect_no_answers(&cluster, &[left]).await;
+        wait_until_unavailable(&cluster, &[left]).await;
+        assert_unavailable(&cluster, &[left]).await;
         for id in &stopped {
             cluster.cont(*id);
         }
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     let counts = witness.finish(&[1, 2, 3]).await;
     assert!(counts.refused > 0, "no reader noticed: {counts:?}");
@@ -47,8 +48,9 @@ async fn write_refused_with_no_quorum_is_not_applied() {
     eventually("the server refuses writes", async || {
         let name = format!("user-{}", outcomes.len());
         let payload = json!({ "username": name, "ip": "192.0.2.1", "port": 1 });
-        outcomes.push(ask(cluster.server(leader), "ConnectUser", payload).await);
-        let refused = outcomes.iter().filter(|said| **said == Said::NoQuorum).count();
+        outcomes.push(send_request(cluster.server(leader), "ConnectUser", payload).await);
+        let refused =
+            outcomes.iter().filter(|write_outcome| **write_outcome == Outcome::NoQuorum).count();
         if refused >= 3 { Ok(()) } else { Err(format!("{outcomes:?}")) }
     })
     .await;
@@ -58,17 +60,17 @@ async fn write_refused_with_no_quorum_is_not_applied() {
     for (number, outcome) in outcomes.iter().enumerate() {
         let found = port_of(cluster.server(leader), &format!("user-{number}")).await;
         match outcome {
-            Said::NoQuorum => assert_eq!(found, None, "user-{number} was refused, and is there"),
-            Said::Answer(_) => panic!("user-{number} was acknowledged by one of three"),
-            Said::Unknown | Said::Closed => {}
+            Outcome::NoQuorum => assert_eq!(found, None, "user-{number} was refused, and is there"),
+            Outcome::Response(_) => panic!("user-{number} was acknowledged by one of three"),
+            Outcome::Unknown | Outcome::Closed => {}
         }
     }
 }
 
 #[tokio::test]
 async fn resumed_leader_serves_no_stale_data() {
-    let mut cluster = Cluster::with(3, LASTING).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut cluster = Cluster::with(3, LONG_GRACE).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let owner = random_client_id();
     for round in 0..3 {
         let leader = cluster.leader().await;
@@ -83,9 +85,17 @@ async fn resumed_leader_serves_no_stale_data() {
         assert_ne!(next, leader);
         let current = 1000 + round;
         let payload = json!({ "username": "ann", "ip": "192.0.2.1", "port": current });
-        insist(&cluster, &others, &owner, 2 * round + 1, "ConnectUser", payload).await;
-        let taken =
-            insist(&cluster, &others, &owner, 2 * round + 2, "GetSequenceNumber", json!({})).await;
+        request_with_retries(&cluster, &others, &owner, 2 * round + 1, "ConnectUser", payload)
+            .await;
+        let taken = request_with_retries(
+            &cluster,
+            &others,
+            &owner,
+            2 * round + 2,
+            "GetSequenceNumber",
+            json!({}),
+        )
+        .await;
 
         // These requests wait in the socket buffers when the old leader resumes, still believing that it leads.
         let mut lookups = Vec::new();
@@ -104,17 +114,19 @@ async fn resumed_leader_serves_no_stale_data() {
             if answered { Ok(()) } else { Err("no_quorum".to_owned()) }
         })
         .await;
-        if let Said::Answer(answer) = hear(&mut counter, number, "GetSequenceNumber").await {
+        if let Outcome::Response(answer) =
+            wait_for_outcome(&mut counter, number, "GetSequenceNumber").await
+        {
             assert!(answer["first"].as_u64() > taken["first"].as_u64(), "{answer} after {taken}");
         }
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     witness.finish(&[1, 2, 3]).await;
 }
 
 #[tokio::test]
 async fn resumed_follower_serves_no_stale_data() {
-    let mut cluster = Cluster::with(3, LASTING).await;
+    let mut cluster = Cluster::with(3, LONG_GRACE).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
     let mut reader = Client::anonymous(cluster.server(follower)).await;
@@ -126,7 +138,7 @@ async fn resumed_follower_serves_no_stale_data() {
         cluster.stop(follower).await;
         let payload = json!({ "username": "ann", "ip": "192.0.2.1", "port": current });
         let others = cluster.running();
-        insist(&cluster, &others, &owner, current, "ConnectUser", payload).await;
+        request_with_retries(&cluster, &others, &owner, current, "ConnectUser", payload).await;
         let mut lookups = Vec::new();
         for _ in 0..20 {
             lookups.push(reader.submit("GetUserAddress", ann()).await);
@@ -144,13 +156,13 @@ fn ann() -> Value {
 
 /// Asserts that a lookup of `ann` returns her current port or `no_quorum`. Returns whether it was answered.
 async fn expect_current(reader: &mut Client, lookup: u64, current: u64) -> bool {
-    match hear(reader, lookup, "GetUserAddress").await {
-        Said::Answer(answer) => {
+    match wait_for_outcome(reader, lookup, "GetUserAddress").await {
+        Outcome::Response(answer) => {
             assert_eq!(port(&answer), Some(current), "stale: {answer}");
             true
         }
-        said => {
-            assert_eq!(said, Said::NoQuorum);
+        outcome => {
+            assert_eq!(outcome, Outcome::NoQuorum);
             false
         }
     }

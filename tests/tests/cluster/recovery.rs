@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use rollcall_tests::{
     command::{Finished, run_with},
-    roaming::{Place, ask_once},
-    server::{Keeps, Server, free_port, new_directory},
+    roaming::{ServerEndpoint, request_once},
+    server::{Server, StorageMode, free_port, new_directory},
     wire::{Client, eventually},
 };
 use serde_json::{Value, json};
@@ -53,7 +53,7 @@ impl Deployment {
             let others = self.ports.keys().filter(|other| **other != id);
             let members = others.map(|id| format!("--member={}", self.member(*id)));
             let flags = members.chain(["--session-grace-ms=600000".to_owned()]).collect();
-            let keeps = Keeps::In(self.directory(id));
+            let keeps = StorageMode::In(self.directory(id));
             let mut server = Server::begin_at(id, self.ports[&id], keeps, flags);
             server.listens().await;
             self.running.insert(id, server);
@@ -96,10 +96,16 @@ impl Deployment {
     }
 
     /// Repeats a request until the response's payload is accepted.
-    async fn ask(&self, id: u64, kind: &str, payload: Value, accept: fn(&Value) -> bool) -> Value {
-        let place = Place { id, address: self.running[&id].address() };
+    async fn request_until(
+        &self,
+        id: u64,
+        kind: &str,
+        payload: Value,
+        accept: fn(&Value) -> bool,
+    ) -> Value {
+        let place = ServerEndpoint { id, address: self.running[&id].address() };
         eventually(&format!("{kind} at server {id}"), async || {
-            let reply = ask_once(place, kind, &payload).await.ok_or("no response")?;
+            let reply = request_once(place, kind, &payload).await.ok_or("no response")?;
             let payload = reply["payload"].clone();
             if accept(&payload) { Ok(payload) } else { Err(reply.to_string()) }
         })
@@ -108,7 +114,8 @@ impl Deployment {
 
     async fn leader(&self) -> u64 {
         let any = *self.running.keys().next().expect("a server runs");
-        let status = self.ask(any, "GetStatus", json!({}), |it| it["leader"].is_u64()).await;
+        let status =
+            self.request_until(any, "GetStatus", json!({}), |it| it["leader"].is_u64()).await;
         status["leader"].as_u64().expect("checked above")
     }
 
@@ -116,9 +123,9 @@ impl Deployment {
     async fn await_voters(&self) {
         let votes = |it: &Value| it["role"] == "follower" || it["role"] == "leader";
         for id in self.running.keys() {
-            self.ask(*id, "GetStatus", json!({}), votes).await;
+            self.request_until(*id, "GetStatus", json!({}), votes).await;
             let names = json!({ "usernames": ["ann"] });
-            self.ask(*id, "GetUserAddress", names, |it| it["users"].is_array()).await;
+            self.request_until(*id, "GetUserAddress", names, |it| it["users"].is_array()).await;
         }
     }
 
@@ -127,9 +134,11 @@ impl Deployment {
         self.await_voters().await;
         for &id in self.running.keys() {
             let names = json!({ "usernames": ["ann"] });
-            let found = self.ask(id, "GetUserAddress", names, |it| it["users"].is_array()).await;
+            let found =
+                self.request_until(id, "GetUserAddress", names, |it| it["users"].is_array()).await;
             assert_eq!(found["users"][0]["username"], "ann", "server {id}: {found}");
-            let issued = self.ask(id, "GetSequenceNumber", json!({}), |it| it["first"].is_u64());
+            let issued =
+                self.request_until(id, "GetSequenceNumber", json!({}), |it| it["first"].is_u64());
             let number = issued.await["first"].as_u64().expect("checked above");
             assert!(number > self.last_number, "{number} after {}", self.last_number);
             self.last_number = number;
@@ -241,7 +250,9 @@ async fn a_server_restored_from_a_disk_image_is_readmitted() {
     cluster.refused("readmit --id 2", "--outdated").await;
     cluster.run("readmit --id 2 --outdated").await;
     cluster.start(&[1, 2]).await;
-    cluster.ask(1, "GetStatus", json!({}), |it| it["members"][1]["role"] == "blank").await;
+    cluster
+        .request_until(1, "GetStatus", json!({}), |it| it["members"][1]["role"] == "blank")
+        .await;
     cluster.refused("status", "the cluster is unavailable").await;
     cluster.start(&[3]).await;
     cluster.check().await;

@@ -7,7 +7,7 @@ use rollcall_tests::{
     cluster::Cluster,
     http::Response,
     raw::RawLink,
-    server::{Keeps, Server, free_port, new_directory},
+    server::{Server, StorageMode, free_port, new_directory},
     tls::{self, Tls},
     wire::{eventually, within},
     witness::Witness,
@@ -15,7 +15,7 @@ use rollcall_tests::{
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::bad_peers::{Introduction, refusals};
+use crate::bad_peers::{PeerHandshake, refusals};
 
 const ONE: &str = "5c1d0f7e6a8b49b2a7c3e1d2f4a5b6c7";
 const OTHER: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f0";
@@ -26,11 +26,11 @@ struct Secret(TempDir);
 impl Secret {
     fn new(lines: &[&str]) -> Self {
         let secret = Self(new_directory());
-        secret.say(lines);
+        secret.write(lines);
         secret
     }
 
-    fn say(&self, lines: &[&str]) {
+    fn write(&self, lines: &[&str]) {
         fs::write(self.file(), lines.join("\n")).expect("the folder is there");
     }
 
@@ -48,18 +48,18 @@ async fn peer_without_the_secret_is_refused_and_learns_nothing() {
     let secret = Secret::new(&[ONE]);
     // Use disks, so that two servers can be down and a restarted one still remembers its votes.
     let mut cluster = Cluster::on_disk(3, &[&secret.flag()]).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for missing in [None, Some(3), Some(2)] {
         if let Some(missing) = missing {
             cluster.kill9(missing);
         }
         if missing == Some(3) {
-            witness.goes_on(&[1, 2]).await;
+            witness.wait_for_progress(&[1, 2]).await;
         }
         let server = cluster.server(1);
         let before = refusals(server, "secret").await;
         let mut link = RawLink::connect(server).await;
-        link.send(Introduction::GOOD.request().as_bytes()).await;
+        link.send(PeerHandshake::GOOD.request().as_bytes()).await;
         let response = Response::parse(link.head().await.as_bytes());
         assert_eq!(response.status, 400, "{response:?}");
         assert_eq!(response.header("rollcall-node"), None, "{response:?}");
@@ -75,7 +75,7 @@ async fn peer_without_the_secret_is_refused_and_learns_nothing() {
         assert_eq!(refusals(server, "secret").await, before + 2.0);
     }
     cluster.restart(3).await;
-    witness.goes_on(&[1, 3]).await;
+    witness.wait_for_progress(&[1, 3]).await;
     witness.finish(&[1, 3]).await;
 }
 
@@ -85,24 +85,24 @@ async fn secret_file_ignores_comments_and_whitespace() {
     let secret = Secret::new(&[COMMENT, ONE]);
     let mut cluster = Cluster::on_disk(3, &[&secret.flag()]).await;
     for text in [format!("\u{feff}{ONE}\r\n"), format!("# a\n\n  {ONE} # current\n# b\n")] {
-        secret.say(&[&text]);
+        secret.write(&[&text]);
         cluster.kill9(3);
         cluster.restart(3).await;
         cluster.wait_ready_of(3).await;
     }
-    secret.say(&[COMMENT, OTHER]);
+    secret.write(&[COMMENT, OTHER]);
     cluster.kill9(3);
     cluster.restart(3).await;
-    cluster.server(3).says("does not share").await;
+    cluster.server(3).wait_for_log("does not share").await;
 }
 
 #[tokio::test]
 async fn a_lone_secret_that_starts_with_a_hash_works_and_can_be_rotated() {
     let secret = Secret::new(&[&format!("#{ONE}")]);
     let mut cluster = Cluster::on_disk(3, &[&secret.flag()]).await;
-    cluster.server(1).says("looks like a comment").await;
+    cluster.server(1).wait_for_log("looks like a comment").await;
     assert!(!cluster.log(1).contains(ONE));
-    secret.say(&[&format!("\\#{ONE}"), OTHER]);
+    secret.write(&[&format!("\\#{ONE}"), OTHER]);
     cluster.kill9(3);
     cluster.restart(3).await;
     cluster.wait_ready_of(3).await;
@@ -112,18 +112,18 @@ async fn a_lone_secret_that_starts_with_a_hash_works_and_can_be_rotated() {
 async fn secret_is_rotated_without_downtime() {
     let secret = Secret::new(&[ONE]);
     let mut cluster = Cluster::on_disk(3, &[&secret.flag()]).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for lines in [&[ONE, OTHER][..], &[OTHER]] {
-        secret.say(lines);
+        secret.write(lines);
         for id in 1..=3 {
             cluster.kill9(id);
             cluster.restart(id).await;
             cluster.wait_ready_of(id).await;
         }
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     // A server that still has the old secret is refused, and the others stay available.
-    secret.say(&[ONE]);
+    secret.write(&[ONE]);
     cluster.kill9(3);
     cluster.restart(3).await;
     eventually("server 3 is refused", async || match cluster.log(3).contains("does not share") {
@@ -131,7 +131,7 @@ async fn secret_is_rotated_without_downtime() {
         false => Err("nothing is said of it".to_owned()),
     })
     .await;
-    witness.goes_on(&[1, 2]).await;
+    witness.wait_for_progress(&[1, 2]).await;
     assert!(!cluster.is_ready(3).await);
     witness.finish(&[1, 2]).await;
 }
@@ -144,7 +144,7 @@ async fn man_in_the_middle_between_peers_is_detected() {
     let between = Tls::between(([127, 0, 0, 1], one).into()).await;
     let begin = |id, port, other, address: &str| {
         let flags = vec![secret.flag(), format!("--member={other}=ws://{address}/peer")];
-        Server::begin_at(id, port, Keeps::Memory, flags)
+        Server::begin_at(id, port, StorageMode::Memory, flags)
     };
     let mut first = begin(1, one, 2, &format!("127.0.0.1:{two}"));
     let mut second = begin(2, two, 1, &between.address().to_string());
@@ -167,18 +167,18 @@ async fn server_without_a_secret_refuses_peers_that_may_be_remote() {
     // A local proxy may forward remote clients without identifying them.
     let trusts_a_proxy = Server::with(&["--trust-proxy=127.0.0.1/32"]);
     let has_a_name = Server::advertised("wss://rollcall.example/ws", &[]);
-    let mut by_proxy = Introduction::GOOD;
+    let mut by_proxy = PeerHandshake::GOOD;
     by_proxy.more = "X-Forwarded-For: 203.0.113.7\r\n";
-    for (server, introduction, is_refused) in [
-        (&others_reach_it, Introduction::GOOD, true),
-        (&wants_tokens, Introduction::GOOD, true),
-        (&trusts_a_proxy, Introduction::GOOD, true),
-        (&has_a_name, Introduction::GOOD, true),
+    for (server, handshake, is_refused) in [
+        (&others_reach_it, PeerHandshake::GOOD, true),
+        (&wants_tokens, PeerHandshake::GOOD, true),
+        (&trusts_a_proxy, PeerHandshake::GOOD, true),
+        (&has_a_name, PeerHandshake::GOOD, true),
         (&open, by_proxy, true),
-        (&open, Introduction::GOOD, false),
+        (&open, PeerHandshake::GOOD, false),
     ] {
         let mut link = RawLink::connect(server).await;
-        link.send(introduction.request().as_bytes()).await;
+        link.send(handshake.request().as_bytes()).await;
         let answer = link.head().await;
         assert_eq!(answer.contains("--cluster-secret"), is_refused, "{answer}");
     }

@@ -23,7 +23,7 @@ async fn watchers(cluster: &Cluster, ids: &[u64]) -> Vec<Client> {
 
 /// Asserts that each subscriber's next events are the expiries of these users, in the same order.
 async fn expect_expiry(watchers: &mut [Client], names: &[&str]) {
-    let mut told: Vec<Vec<Value>> = Vec::new();
+    let mut received: Vec<Vec<Value>> = Vec::new();
     for watcher in watchers {
         let mut pushes = Vec::new();
         for _ in names {
@@ -31,12 +31,13 @@ async fn expect_expiry(watchers: &mut [Client], names: &[&str]) {
             assert_eq!(push["reason"], "expired", "{push}");
             pushes.push(push);
         }
-        told.push(pushes);
+        received.push(pushes);
     }
-    let mut gone: Vec<_> = told[0].iter().filter_map(|push| push["username"].as_str()).collect();
+    let mut gone: Vec<_> =
+        received[0].iter().filter_map(|push| push["username"].as_str()).collect();
     gone.sort_unstable();
     assert_eq!(gone, names);
-    assert!(told.iter().all(|pushes| *pushes == told[0]), "{told:?}");
+    assert!(received.iter().all(|pushes| *pushes == received[0]), "{received:?}");
 }
 
 /// Registers a marker user and asserts that its join is each subscriber's next event.
@@ -100,7 +101,7 @@ async fn server_failure_expires_only_sessions_with_no_other_connection() {
             }
         }
         cluster.restart(victim).await;
-        cluster.is_admitted(victim).await;
+        cluster.wait_admitted(victim).await;
     }
 }
 
@@ -130,7 +131,7 @@ async fn session_resumed_in_time_after_a_crash_keeps_its_registrations() {
         moved.unregister("ann").await;
         moved.unregister("marker").await;
         cluster.restart(victim).await;
-        cluster.is_admitted(victim).await;
+        cluster.wait_admitted(victim).await;
     }
 }
 

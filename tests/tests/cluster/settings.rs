@@ -10,7 +10,7 @@ use serde_json::json;
 #[tokio::test]
 async fn rolling_restart_changes_cluster_settings() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     // Restart the leader first, so that servers with both old and new settings get to lead.
     let leader = cluster.leader().await;
     let turn: Vec<_> = std::iter::once(leader).chain(cluster.others(leader)).collect();
@@ -20,8 +20,8 @@ async fn rolling_restart_changes_cluster_settings() {
             .await;
         // If peers refused different settings, the server would never be admitted and the next restart would lose
         // the quorum.
-        cluster.is_admitted(id).await;
-        witness.goes_on(&[1, 2, 3]).await;
+        cluster.wait_admitted(id).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     for id in cluster.running() {
         eventually("the new settings count", async || {

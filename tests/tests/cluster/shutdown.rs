@@ -6,7 +6,7 @@ use serde_json::json;
 #[tokio::test]
 async fn graceful_shutdown_preserves_sessions_and_registrations() {
     let mut cluster = Cluster::start(3).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let leader = cluster.leader().await;
     for id in [leader, cluster.others(leader)[0]] {
         let mut member = Client::new(cluster.server(id)).await;
@@ -23,7 +23,7 @@ async fn graceful_shutdown_preserves_sessions_and_registrations() {
         }
         assert!(cluster.exited(id).await.success(), "server {id}");
         let others = cluster.running();
-        witness.goes_on(&others).await;
+        witness.wait_for_progress(&others).await;
 
         let next = cluster.leader().await;
         let mut again = Client::with_id(cluster.server(next), member.id()).await;
@@ -34,8 +34,8 @@ async fn graceful_shutdown_preserves_sessions_and_registrations() {
         assert_eq!(answer["users"][0]["addresses"][0]["revision"], written, "{answer}");
 
         cluster.restart(id).await;
-        cluster.is_admitted(id).await;
-        witness.goes_on(&[1, 2, 3]).await;
+        cluster.wait_admitted(id).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     witness.finish(&[1, 2, 3]).await;
 }

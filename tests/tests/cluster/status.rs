@@ -15,7 +15,7 @@ fn member(status: &Value, id: u64) -> &Value {
 }
 
 /// Waits until every running server reports this field value for member `id`.
-async fn all_say(cluster: &Cluster, id: u64, field: &str, value: Value) {
+async fn wait_until_all_report(cluster: &Cluster, id: u64, field: &str, value: Value) {
     for observer in cluster.running() {
         eventually("the others have noticed", async || {
             let status = cluster.status(observer).await.ok_or("no status")?;
@@ -29,7 +29,7 @@ async fn all_say(cluster: &Cluster, id: u64, field: &str, value: Value) {
 #[tokio::test]
 async fn all_servers_report_the_same_cluster_status() {
     let mut cluster = Cluster::start(3).await;
-    let mut lives = Vec::new();
+    let mut cluster_ids = Vec::new();
     for id in [1, 2, 3] {
         let mut client = Client::new(cluster.server(id)).await;
         let welcome = client.call("Hello", json!({})).await;
@@ -40,10 +40,13 @@ async fn all_servers_report_the_same_cluster_status() {
         assert!([1, 2, 3].iter().all(|id| ids.contains(id)), "{welcome}");
         let status = client.call("GetStatus", json!({})).await;
         assert_eq!(status["node"], id);
-        lives.extend([welcome["cluster"].clone(), status["cluster"].clone()]);
+        cluster_ids.extend([welcome["cluster"].clone(), status["cluster"].clone()]);
     }
-    assert!(lives[0].as_str().is_some_and(|life| !life.is_empty()), "{lives:?}");
-    assert!(lives.iter().all(|life| *life == lives[0]), "{lives:?}");
+    assert!(
+        cluster_ids[0].as_str().is_some_and(|cluster_id| !cluster_id.is_empty()),
+        "{cluster_ids:?}"
+    );
+    assert!(cluster_ids.iter().all(|cluster_id| *cluster_id == cluster_ids[0]), "{cluster_ids:?}");
     eventually("all say of each what it is", async || {
         let leader = cluster.leader().await;
         for (observer, id) in [1, 2, 3].into_iter().flat_map(|one| [(one, 1), (one, 2), (one, 3)]) {
@@ -63,15 +66,15 @@ async fn all_servers_report_the_same_cluster_status() {
     let leader = cluster.leader().await;
     let before = cluster.status(leader).await.expect("it runs")["epoch"].as_u64();
     cluster.kill9(leader);
-    all_say(&cluster, leader, "state", json!("down")).await;
+    wait_until_all_report(&cluster, leader, "state", json!("down")).await;
     let next = cluster.leader().await;
     let after = cluster.status(next).await.expect("it runs");
     assert!(after["epoch"].as_u64() > before, "{after}");
-    assert_eq!(after["cluster"], lives[0]);
+    assert_eq!(after["cluster"], cluster_ids[0]);
 
     cluster.restart(leader).await;
-    cluster.is_admitted(leader).await;
-    all_say(&cluster, leader, "state", json!("up")).await;
+    cluster.wait_admitted(leader).await;
+    wait_until_all_report(&cluster, leader, "state", json!("up")).await;
     for id in cluster.others(leader) {
         let log = cluster.log(id);
         let lost = format!("lost the connection to server {leader}");
@@ -81,7 +84,7 @@ async fn all_servers_report_the_same_cluster_status() {
         );
         assert!(after.contains(&back) && !before.contains(&back), "{log}");
     }
-    assert_eq!(cluster.status(leader).await.expect("it runs")["cluster"], lives[0]);
+    assert_eq!(cluster.status(leader).await.expect("it runs")["cluster"], cluster_ids[0]);
 }
 
 #[tokio::test]
@@ -123,21 +126,21 @@ async fn metrics_report_roles_leases_and_forwarded_writes() {
         let epoch = cluster.status(leader).await.map(|status| status["epoch"].clone());
         let mut seen = Vec::new();
         for id in [1, 2, 3] {
-            let before = passed_on(&cluster, id).await;
+            let before = forwarded_writes(&cluster, id).await;
             Client::new(cluster.server(id)).await.call("GetSequenceNumber", json!({})).await;
-            let passed_on = passed_on(&cluster, id).await - before;
-            seen.push((id, Metrics::of(cluster.server(id)).await, passed_on));
+            let forwarded = forwarded_writes(&cluster, id).await - before;
+            seen.push((id, Metrics::of(cluster.server(id)).await, forwarded));
         }
         let after = cluster.status(leader).await.map(|status| status["epoch"].clone());
         if epoch == after { Ok((leader, seen)) } else { Err(format!("{epoch:?}, {after:?}")) }
     })
     .await;
-    for (id, metrics, passed_on) in seen {
+    for (id, metrics, forwarded) in seen {
         let leads = f64::from(u8::from(id == leader));
         assert_eq!(metrics.value("rollcall_role{role=\"leader\"}"), leads, "server {id}");
         assert_eq!(metrics.value("rollcall_role{role=\"follower\"}"), 1.0 - leads, "server {id}");
         assert!(metrics.value("rollcall_commit_index") > 0.0);
-        assert_eq!(passed_on, 1.0 - leads, "server {id}");
+        assert_eq!(forwarded, 1.0 - leads, "server {id}");
         for other in cluster.others(id) {
             let sample = format!("rollcall_member_up{{member=\"{other}\"}}");
             assert_eq!(metrics.value(&sample), 1.0, "server {id}: {sample}");
@@ -172,7 +175,7 @@ async fn value_is(cluster: &Cluster, id: u64, sample: &str, wanted: f64) -> Resu
 }
 
 /// The number of writes that a server has forwarded to the leader.
-async fn passed_on(cluster: &Cluster, id: u64) -> f64 {
+async fn forwarded_writes(cluster: &Cluster, id: u64) -> f64 {
     let sample = "rollcall_relayed_requests_total{what=\"write\"}";
     Metrics::of(cluster.server(id)).await.value(sample)
 }

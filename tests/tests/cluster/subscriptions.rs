@@ -9,7 +9,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::asking::{LASTING, Said, hear, insist};
+use crate::requests::{LONG_GRACE, Outcome, request_with_retries, wait_for_outcome};
 
 #[tokio::test]
 async fn all_servers_send_the_same_events_in_the_same_order() {
@@ -34,18 +34,18 @@ async fn all_servers_send_the_same_events_in_the_same_order() {
             }
         }
     }
-    let mut told: Vec<Vec<Value>> = Vec::new();
+    let mut received: Vec<Vec<Value>> = Vec::new();
     for watcher in &mut watchers {
         let mut changes = Vec::new();
         for _ in 0..usize::from(ROUNDS) * actors.len() {
             let push = watcher.push().await;
             changes.push(json!([push["type"], push["payload"]]));
         }
-        told.push(changes);
+        received.push(changes);
     }
-    assert_eq!(told[0], told[1]);
-    assert_eq!(told[0], told[2]);
-    let revisions: Vec<_> = told[0].iter().map(|change| revision(&change[1])).collect();
+    assert_eq!(received[0], received[1]);
+    assert_eq!(received[0], received[2]);
+    let revisions: Vec<_> = received[0].iter().map(|change| revision(&change[1])).collect();
     assert!(revisions.is_sorted_by(|a, b| a < b), "{revisions:?}");
 }
 
@@ -117,7 +117,7 @@ async fn subscription_resumes_between_the_events_of_one_expiry() {
 
 #[tokio::test]
 async fn lagging_server_catches_up_before_resuming_a_subscription() {
-    let mut cluster = Cluster::with(3, LASTING).await;
+    let mut cluster = Cluster::with(3, LONG_GRACE).await;
     let owner = random_client_id();
     let mut request = 0;
     for round in 1..=3 {
@@ -133,19 +133,21 @@ async fn lagging_server_catches_up_before_resuming_a_subscription() {
             request += 1;
             let port = 100 * round + step;
             let payload = json!({ "username": "ann", "ip": "::1", "port": port });
-            let written = insist(&cluster, &others, &owner, request, "ConnectUser", payload).await;
+            let written =
+                request_with_retries(&cluster, &others, &owner, request, "ConnectUser", payload)
+                    .await;
             since = revision(&written);
         }
         // The server resumes with this request pending and a state older than `since`.
         let filter = json!({ "all": true, "since": since });
-        let mut asked = mover.submit("Subscribe", filter.clone()).await;
+        let mut request_id = mover.submit("Subscribe", filter.clone()).await;
         cluster.cont(late);
         let subscribed = eventually("it has caught up", async || {
-            match hear(&mut mover, asked, "Subscribe").await {
-                Said::Answer(answer) => Ok(answer),
-                said => {
-                    asked = mover.submit("Subscribe", filter.clone()).await;
-                    Err(format!("{said:?}"))
+            match wait_for_outcome(&mut mover, request_id, "Subscribe").await {
+                Outcome::Response(answer) => Ok(answer),
+                outcome => {
+                    request_id = mover.submit("Subscribe", filter.clone()).await;
+                    Err(format!("{outcome:?}"))
                 }
             }
         })
@@ -155,21 +157,24 @@ async fn lagging_server_catches_up_before_resuming_a_subscription() {
         // The next event is the next change; no earlier one is repeated.
         request += 1;
         let payload = json!({ "username": "ann", "ip": "::1", "port": 100 * round + 99 });
-        let written = insist(&cluster, &[late], &owner, request, "ConnectUser", payload).await;
+        let written =
+            request_with_retries(&cluster, &[late], &owner, request, "ConnectUser", payload).await;
         assert_eq!(revision(&mover.expect_push("UserUpdated").await), revision(&written));
     }
 }
 
 #[tokio::test]
 async fn isolated_server_does_not_resume_from_an_older_state() {
-    let cluster = Cluster::with(3, LASTING).await;
+    let cluster = Cluster::with(3, LONG_GRACE).await;
     let leader = cluster.leader().await;
     let late = cluster.others(leader)[0];
     let others = cluster.others(late);
     let owner = random_client_id();
     let write = async |request: u64| {
         let payload = json!({ "username": "ann", "ip": "::1", "port": request });
-        revision(&insist(&cluster, &others, &owner, request, "ConnectUser", payload).await)
+        revision(
+            &request_with_retries(&cluster, &others, &owner, request, "ConnectUser", payload).await,
+        )
     };
     write(1).await;
     cluster.wait_ready_of(late).await;
@@ -178,16 +183,16 @@ async fn isolated_server_does_not_resume_from_an_older_state() {
     // The isolated server's state is older than `since`, so it refuses to subscribe until the partition heals.
     let mut mover = Client::anonymous(cluster.server(late)).await;
     let filter = json!({ "usernames": ["ann"], "since": since });
-    let asked = mover.submit("Subscribe", filter.clone()).await;
-    let said = hear(&mut mover, asked, "Subscribe").await;
-    assert!(said.is_silence(), "it is cut off, and says {said:?}");
+    let request_id = mover.submit("Subscribe", filter.clone()).await;
+    let outcome = wait_for_outcome(&mut mover, request_id, "Subscribe").await;
+    assert!(outcome.is_unavailable(), "it is cut off, and says {outcome:?}");
     cluster.heal();
     let subscribed = eventually("it has caught up", async || {
         let mut mover = Client::anonymous(cluster.server(late)).await;
-        let asked = mover.submit("Subscribe", filter.clone()).await;
-        match hear(&mut mover, asked, "Subscribe").await {
-            Said::Answer(answer) => Ok((mover, answer)),
-            said => Err(format!("{said:?}")),
+        let request_id = mover.submit("Subscribe", filter.clone()).await;
+        match wait_for_outcome(&mut mover, request_id, "Subscribe").await {
+            Outcome::Response(answer) => Ok((mover, answer)),
+            outcome => Err(format!("{outcome:?}")),
         }
     });
     let (mut mover, subscribed) = subscribed.await;
@@ -211,7 +216,7 @@ async fn resume_on_a_restarted_server_yields_a_replay_or_a_snapshot() {
         written.push(actor.register("ann", port).await);
     }
     cluster.restart(blank).await;
-    cluster.is_admitted(blank).await;
+    cluster.wait_admitted(blank).await;
     let mut watcher = Client::new(cluster.server(blank)).await;
     let filter = json!({ "all": true, "since": written[4] });
     let subscribed = watcher.call("Subscribe", filter).await;

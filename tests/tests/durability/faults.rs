@@ -5,14 +5,14 @@ use rollcall_tests::{
     cluster::Cluster,
     disk::SmallDisk,
     roaming::refusal,
-    server::{Keeps, Server},
+    server::{Server, StorageMode},
     strace::{Injection, injecting},
     wire::Client,
     witness::Witness,
 };
 use serde_json::{Value, json};
 
-use crate::{LASTING, assert_says, rounds};
+use crate::{LONG_GRACE, assert_contains, rounds};
 
 /// The system calls that fail, the injected error, and the text expected in the server's log.
 const FAULTS: [(&str, &str, &[&str]); 5] = [
@@ -27,25 +27,25 @@ const FAULTS: [(&str, &str, &[&str]); 5] = [
 
 #[tokio::test]
 async fn single_server_acknowledges_no_write_after_a_disk_error() {
-    let mut server = Server::on_disk(LASTING);
+    let mut server = Server::on_disk(LONG_GRACE);
     let mut client = Client::new(&server).await;
     let (id, mut written) = (client.id().to_owned(), client.register("ann", 1).await);
     let mut numbers = 0;
-    for (port, (calls, wrong, says)) in (2_u16..).zip(FAULTS) {
+    for (port, (calls, fault, expected_text)) in (2_u16..).zip(FAULTS) {
         let before = client.call("GetSequenceNumber", json!({})).await;
         assert!(before["first"].as_u64() > Some(numbers), "{before} after {numbers}");
         numbers = before["first"].as_u64().expect("a number");
-        let injection = Injection::begin(server.pid(), calls, wrong);
+        let injection = Injection::begin(server.pid(), calls, fault);
         // Nothing can become durable, so this write must not be acknowledged.
         let payload = json!({ "username": "ann", "ip": "192.0.2.1", "port": port });
         let request = client.submit("ConnectUser", payload.clone()).await;
         if let Some(reply) = client.reply_unless_closed(request).await {
-            assert!(refusal(&reply).is_some(), "{calls} {wrong}: {reply}");
+            assert!(refusal(&reply).is_some(), "{calls} {fault}: {reply}");
         }
-        let said = server.gives_up().await;
+        let log = server.wait_for_failure().await;
         drop(injection);
-        assert_says(&said, &[&server.data_dir().display().to_string()]);
-        assert_says(&said, says);
+        assert_contains(&log, &[&server.data_dir().display().to_string()]);
+        assert_contains(&log, expected_text);
 
         server.restart();
         let mut reader = Client::new(&server).await;
@@ -71,7 +71,7 @@ async fn seen(reader: &mut Client) -> (Option<u64>, Option<u64>) {
 /// One of three servers is down, so a write needs both remaining disks.
 #[tokio::test]
 async fn server_with_a_disk_error_does_not_count_towards_the_quorum() {
-    let mut cluster = Cluster::on_disk(3, LASTING).await;
+    let mut cluster = Cluster::on_disk(3, LONG_GRACE).await;
     for victim_leads in [false, true] {
         let leader = cluster.leader().await;
         let [one, other] = cluster.others(leader)[..] else { panic!("there are three") };
@@ -86,9 +86,9 @@ async fn server_with_a_disk_error_does_not_count_towards_the_quorum() {
         if let Some(reply) = client.reply_unless_closed(request).await {
             assert!(refusal(&reply).is_some(), "victim leads: {victim_leads}: {reply}");
         }
-        let said = cluster.gives_up(victim).await;
+        let log = cluster.wait_for_failure(victim).await;
         drop(injection);
-        assert_says(&said, &["cannot sync "]);
+        assert_contains(&log, &["cannot sync "]);
         // The last running server cannot acknowledge writes.
         let mut asking = Client::new(cluster.server(left)).await;
         let id = asking.submit("GetSequenceNumber", json!({})).await;
@@ -106,30 +106,30 @@ async fn server_with_a_disk_error_does_not_count_towards_the_quorum() {
 #[tokio::test]
 async fn disk_error_stops_one_server_and_the_cluster_stays_available() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for round in 0..rounds(2 * FAULTS.len()) {
-        let (calls, wrong, says) = FAULTS[(round / 2) % FAULTS.len()];
+        let (calls, fault, expected_text) = FAULTS[(round / 2) % FAULTS.len()];
         let leader = cluster.leader().await;
         let victim = if round % 2 == 0 { leader } else { cluster.others(leader)[0] };
-        eprintln!("server {victim} where {leader} leads: {calls} {wrong}");
-        let injection = Injection::begin(cluster.server(victim).pid(), calls, wrong);
-        let said = cluster.gives_up(victim).await;
+        eprintln!("server {victim} where {leader} leads: {calls} {fault}");
+        let injection = Injection::begin(cluster.server(victim).pid(), calls, fault);
+        let log = cluster.wait_for_failure(victim).await;
         drop(injection);
-        assert_says(&said, &[&cluster.server(victim).data_dir().display().to_string()]);
-        assert_says(&said, says);
+        assert_contains(&log, &[&cluster.server(victim).data_dir().display().to_string()]);
+        assert_contains(&log, expected_text);
         let others = cluster.running();
-        witness.goes_on(&others).await;
+        witness.wait_for_progress(&others).await;
         assert!(others.contains(&cluster.leader().await));
         cluster.restart(victim).await;
         cluster.wait_ready_of(victim).await;
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     witness.finish(&[1, 2, 3]).await;
 }
 
 #[tokio::test]
 async fn disk_error_at_startup_prevents_the_start() {
-    let mut server = Server::on_disk(LASTING);
+    let mut server = Server::on_disk(LONG_GRACE);
     let mut client = Client::new(&server).await;
     let written = client.register("ann", 1).await;
     let folder = server.data_dir().display().to_string();
@@ -140,11 +140,11 @@ async fn disk_error_at_startup_prevents_the_start() {
         ("fallocate", "error=ENOSPC", "No space left"),
         ("rename,renameat,renameat2", "error=EIO", "Input/output error"),
     ];
-    for (calls, wrong, says) in faults {
-        server.wrap(injecting(calls, wrong));
-        let (code, said) = server.refuses_to_start().await;
-        assert_eq!(code, Some(1), "{calls} {wrong}: {said}");
-        assert_says(&said, &[&folder, says]);
+    for (calls, fault, expected_text) in faults {
+        server.wrap(injecting(calls, fault));
+        let (code, log) = server.refuses_to_start().await;
+        assert_eq!(code, Some(1), "{calls} {fault}: {log}");
+        assert_contains(&log, &[&folder, expected_text]);
     }
     server.wrap(Vec::new());
     server.restart();
@@ -156,13 +156,13 @@ async fn disk_error_at_startup_prevents_the_start() {
 async fn read_only_data_directory_prevents_the_start() {
     let mut disk = SmallDisk::new(64);
     let folder = disk.path().join("data");
-    let mut server = Server::keeping(Keeps::In(folder.clone()), LASTING);
+    let mut server = Server::with_storage(StorageMode::In(folder.clone()), LONG_GRACE);
     let written = Client::new(&server).await.register("ann", 1).await;
     server.kill9();
     disk.set_read_only(true);
-    let (code, said) = server.refuses_to_start().await;
-    assert_eq!(code, Some(1), "{said}");
-    assert_says(&said, &[&folder.display().to_string(), "Read-only file system"]);
+    let (code, log) = server.refuses_to_start().await;
+    assert_eq!(code, Some(1), "{log}");
+    assert_contains(&log, &[&folder.display().to_string(), "Read-only file system"]);
     disk.set_read_only(false);
     server.restart();
     let answer = Client::new(&server).await.lookup(&["ann"]).await;

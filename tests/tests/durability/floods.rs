@@ -4,7 +4,7 @@ use rollcall_tests::{
     api,
     cluster::Cluster,
     disk::SmallDisk,
-    server::{Keeps, Server},
+    server::{Server, StorageMode},
     wire::{Client, eventually},
 };
 use serde_json::{Value, json};
@@ -33,8 +33,8 @@ async fn send_refused(server: &Server, count: usize) {
 #[tokio::test]
 async fn refused_direct_messages_do_not_fill_any_disk_of_a_cluster() {
     let disks = [(); 3].map(|()| SmallDisk::new(DISK_MIB));
-    let keeps = |id| Keeps::In(disks[id as usize - 1].path().join("data"));
-    let cluster = Cluster::keeping(3, &[SMALL_JOURNAL, UNLIMITED], keeps).await;
+    let keeps = |id| StorageMode::In(disks[id as usize - 1].path().join("data"));
+    let cluster = Cluster::with_storage(3, &[SMALL_JOURNAL, UNLIMITED], keeps).await;
     send_refused(cluster.server(1), MESSAGES).await;
     cluster.wait_ready().await;
     for id in 1..=3 {
@@ -46,7 +46,7 @@ async fn refused_direct_messages_do_not_fill_any_disk_of_a_cluster() {
 async fn repeated_transient_and_evicted_batches_do_not_fill_the_disk() {
     let disk = SmallDisk::new(DISK_MIB);
     let flags = [SMALL_JOURNAL, "--message-bytes=1048576"];
-    let server = Server::keeping(Keeps::In(disk.path().join("data")), &flags);
+    let server = Server::with_storage(StorageMode::In(disk.path().join("data")), &flags);
     // The evicted messages come first, so that all snapshots have a full history.
     for (headers, store) in [("", true), ("Idempotency-Key: same\r\n", true), ("", false)] {
         let message = json!({ "room": "room", "data": data(), "store": store });
@@ -63,7 +63,7 @@ async fn repeated_transient_and_evicted_batches_do_not_fill_the_disk() {
 async fn a_server_starts_on_a_disk_that_its_journal_filled_and_frees_it() {
     let disk = SmallDisk::new(48);
     let folder = disk.path().join("data");
-    let mut server = Server::keeping(Keeps::In(folder.clone()), &[UNLIMITED]);
+    let mut server = Server::with_storage(StorageMode::In(folder.clone()), &[UNLIMITED]);
     api::publish(&server, "", &json!({ "room": "room", "data": "retained" })).await.expect(200);
     send_refused(&server, MESSAGES / 2).await;
     server.kill9();

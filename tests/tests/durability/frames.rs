@@ -18,7 +18,7 @@ impl Files {
     }
 
     /// Replaces the directory's contents with these files.
-    pub(crate) fn lay_out(&self, folder: &Path) {
+    pub(crate) fn write_to(&self, folder: &Path) {
         if folder.exists() {
             fs::remove_dir_all(folder).expect("it is ours");
         }
@@ -68,15 +68,15 @@ pub(crate) fn boundaries(file: &[u8]) -> Vec<usize> {
 /// Rewrites a file's header to claim a future format version.
 pub(crate) fn make_newer(file: &mut [u8]) {
     file[8..12].copy_from_slice(&99_u32.to_le_bytes());
-    let sum = crc32(&file[..24]);
-    file[24..28].copy_from_slice(&sum.to_le_bytes());
+    let checksum = crc32(&file[..24]);
+    file[24..28].copy_from_slice(&checksum.to_le_bytes());
 }
 
 /// CRC-32 as in Ethernet and zip.
 fn crc32(bytes: &[u8]) -> u32 {
-    let step = |sum: u32, byte: &u8| {
-        (0..8).fold(sum ^ u32::from(*byte), |sum, _| {
-            if sum & 1 == 1 { (sum >> 1) ^ 0xEDB8_8320 } else { sum >> 1 }
+    let step = |checksum: u32, byte: &u8| {
+        (0..8).fold(checksum ^ u32::from(*byte), |checksum, _| {
+            if checksum & 1 == 1 { (checksum >> 1) ^ 0xEDB8_8320 } else { checksum >> 1 }
         })
     };
     !bytes.iter().fold(!0, step)

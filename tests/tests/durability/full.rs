@@ -7,48 +7,48 @@ use std::time::{Duration, Instant};
 use rollcall_tests::{
     cluster::Cluster,
     disk::SmallDisk,
-    roaming::Place,
-    server::{Keeps, Server},
+    roaming::ServerEndpoint,
+    server::{Server, StorageMode},
     strace::injecting,
     wire::{Client, eventually},
     witness::Witness,
 };
 use tokio::time::sleep;
 
-use crate::{LASTING, assert_says, load::Load};
+use crate::{LONG_GRACE, assert_contains, load::Load};
 
 #[tokio::test]
 async fn server_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
     let mut disk = SmallDisk::new(ONE_SEGMENT);
     let folder = disk.path().join("data");
-    let mut server = Server::keeping(Keeps::In(folder.clone()), LASTING);
-    let place = Place { id: 1, address: server.address() };
+    let mut server = Server::with_storage(StorageMode::In(folder.clone()), LONG_GRACE);
+    let place = ServerEndpoint { id: 1, address: server.address() };
     let witness = Witness::start(vec![place]).await;
-    let pouring = Load::new(LARGE).pour(vec![place]);
-    wait_for_end(&mut server).await;
-    let said = server.gives_up().await;
+    let writer = Load::new(LARGE).start(vec![place]);
+    wait_for_exit(&mut server).await;
+    let log = server.wait_for_failure().await;
     let folder = folder.display().to_string();
-    assert_says(&said, &[&folder, "No space left", "free disk space"]);
+    assert_contains(&log, &[&folder, "No space left", "free disk space"]);
     // The server warned earlier, while there was still time to act.
-    assert_says(&said, &["no space for the next segment"]);
+    assert_contains(&log, &["no space for the next segment"]);
 
     // It has left enough space to start again.
-    let mut load = pouring.end().await;
+    let mut load = writer.end().await;
     server.restart();
     Client::new(&server).await.lookup(&["ann"]).await;
     server.kill9();
 
     disk.fill(0);
-    let (code, said) = server.refuses_to_start().await;
-    assert_eq!(code, Some(1), "{said}");
-    assert_says(&said, &[&folder, "No space left"]);
+    let (code, log) = server.refuses_to_start().await;
+    assert_eq!(code, Some(1), "{log}");
+    assert_contains(&log, &[&folder, "No space left"]);
 
     disk.resize(4 * ONE_SEGMENT);
     server.restart();
-    eprintln!("{} writes were acknowledged", load.promised());
-    load.finds_everything(place).await;
+    eprintln!("{} writes were acknowledged", load.acknowledged_writes());
+    load.assert_nothing_lost(place).await;
     let mut witness = witness;
-    witness.goes_on(&[1]).await;
+    witness.wait_for_progress(&[1]).await;
     witness.finish(&[1]).await;
 }
 
@@ -57,28 +57,28 @@ async fn another_server_leads_when_the_leaders_disk_is_full() {
     // The server with the highest id is the first leader.
     let mut disk = SmallDisk::new(ONE_SEGMENT);
     let folder = disk.path().join("data");
-    let keeps = |id| if id == 3 { Keeps::In(folder.clone()) } else { Keeps::OnDisk };
-    let mut cluster = Cluster::keeping(3, LASTING, keeps).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let storage = |id| if id == 3 { StorageMode::In(folder.clone()) } else { StorageMode::OnDisk };
+    let mut cluster = Cluster::with_storage(3, LONG_GRACE, storage).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     assert_eq!(cluster.leader().await, 3);
-    let pouring = Load::new(LARGE).pour(cluster.places());
-    wait_for_end(cluster.server_mut(3)).await;
-    let said = cluster.gives_up(3).await;
-    assert_says(&said, &[&folder.display().to_string(), "No space left", "free disk space"]);
-    witness.goes_on(&[1, 2]).await;
+    let writer = Load::new(LARGE).start(cluster.endpoints());
+    wait_for_exit(cluster.server_mut(3)).await;
+    let log = cluster.wait_for_failure(3).await;
+    assert_contains(&log, &[&folder.display().to_string(), "No space left", "free disk space"]);
+    witness.wait_for_progress(&[1, 2]).await;
     assert_ne!(cluster.leader_among(&[1, 2]).await, 3);
 
-    let mut load = pouring.end().await;
-    eprintln!("{} writes were acknowledged", load.promised());
-    load.finds_everything(cluster.place(1)).await;
+    let mut load = writer.end().await;
+    eprintln!("{} writes were acknowledged", load.acknowledged_writes());
+    load.assert_nothing_lost(cluster.endpoint(1)).await;
     disk.resize(4 * ONE_SEGMENT);
     cluster.restart(3).await;
     cluster.wait_ready_of(3).await;
-    load.finds_everything(cluster.place(3)).await;
-    witness.goes_on(&[1, 2, 3]).await;
+    load.assert_nothing_lost(cluster.endpoint(3)).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
     // The recovered server counts towards the quorum again.
     cluster.kill9(2);
-    witness.goes_on(&[1, 3]).await;
+    witness.wait_for_progress(&[1, 3]).await;
     witness.finish(&[1, 3]).await;
 }
 
@@ -87,14 +87,14 @@ async fn another_server_leads_when_the_leaders_disk_is_full() {
 async fn cluster_stays_available_when_a_followers_disk_is_full() {
     let disk = SmallDisk::new(ONE_SEGMENT);
     let folder = disk.path().join("data");
-    let keeps = |id| if id == 1 { Keeps::In(folder.clone()) } else { Keeps::OnDisk };
-    let mut cluster = Cluster::keeping(3, LASTING, keeps).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let storage = |id| if id == 1 { StorageMode::In(folder.clone()) } else { StorageMode::OnDisk };
+    let mut cluster = Cluster::with_storage(3, LONG_GRACE, storage).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     cluster.kill9(1);
     cluster.server_mut(1).wrap(injecting("fallocate", "error=EOPNOTSUPP"));
     cluster.restart(1).await;
     cluster.wait_ready_of(1).await;
-    witness.goes_on(&[1, 2, 3]).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
 
     // An unfinished spare segment is removed when the disk fills up, which frees space again.
     eventually("the spare segment is written", async || {
@@ -106,27 +106,27 @@ async fn cluster_stays_available_when_a_followers_disk_is_full() {
     .await;
     disk.fill(64);
     // The witness's writes alone would fill the remaining space too slowly.
-    let pouring = Load::new(LARGE).pour(cluster.places());
-    let said = cluster.gives_up(1).await;
-    assert_says(&said, &[&folder.display().to_string(), "No space left", "free disk space"]);
-    witness.goes_on(&[2, 3]).await;
-    let mut load = pouring.end().await;
-    load.finds_everything(cluster.place(2)).await;
+    let writer = Load::new(LARGE).start(cluster.endpoints());
+    let log = cluster.wait_for_failure(1).await;
+    assert_contains(&log, &[&folder.display().to_string(), "No space left", "free disk space"]);
+    witness.wait_for_progress(&[2, 3]).await;
+    let mut load = writer.end().await;
+    load.assert_nothing_lost(cluster.endpoint(2)).await;
 
-    disk.make_room();
+    disk.free_space();
     cluster.restart(1).await;
     cluster.wait_ready_of(1).await;
-    witness.goes_on(&[1, 2, 3]).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
     cluster.kill9(3);
-    witness.goes_on(&[1, 2]).await;
+    witness.wait_for_progress(&[1, 2]).await;
     witness.finish(&[1, 2]).await;
 }
 
 /// Waits for the server to exit, which happens once the load has filled its journal segment.
-async fn wait_for_end(server: &mut Server) {
-    let deadline = Instant::now() + FILLING;
+async fn wait_for_exit(server: &mut Server) {
+    let deadline = Instant::now() + FILL_TIMEOUT;
     while server.is_running() {
-        assert!(Instant::now() < deadline, "the disk is not full after {FILLING:?}");
+        assert!(Instant::now() < deadline, "the disk is not full after {FILL_TIMEOUT:?}");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -135,4 +135,4 @@ async fn wait_for_end(server: &mut Server) {
 const ONE_SEGMENT: u64 = 21;
 /// The size of a large write, in bytes.
 const LARGE: usize = 900;
-const FILLING: Duration = Duration::from_secs(90);
+const FILL_TIMEOUT: Duration = Duration::from_secs(90);

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use rollcall_tests::{
     cluster::Cluster,
-    roaming::Place,
+    roaming::ServerEndpoint,
     server::Server,
     witness::{Counts, Witness},
 };
@@ -15,19 +15,19 @@ use crate::{draw, draw_ms, rounds};
 #[tokio::test]
 async fn single_server_survives_repeated_kills() {
     let mut server = Server::on_disk(&[]);
-    let place = Place { id: 1, address: server.address() };
+    let place = ServerEndpoint { id: 1, address: server.address() };
     let mut witness = Witness::start(vec![place]).await;
     for round in 0..rounds(50) {
         sleep(draw_ms(0..60)).await;
         if draw(4) == 0 {
             // Kill the server again while it is recovering or creating a new file.
-            server.begin_again();
+            server.begin_restart();
             sleep(draw_ms(0..30)).await;
         }
-        server.begin_again();
+        server.begin_restart();
         server.listens().await;
         if round % 5 == 4 {
-            witness.goes_on(&[1]).await;
+            witness.wait_for_progress(&[1]).await;
         }
     }
     report("one server killed", witness.finish(&[1]).await);
@@ -36,7 +36,7 @@ async fn single_server_survives_repeated_kills() {
 #[tokio::test]
 async fn cluster_survives_kills_at_random_moments() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for round in 0..rounds(50) {
         let leader = cluster.status(1).await.and_then(|status| status["leader"].as_u64());
         let victim = leader.filter(|_| draw(2) == 0).unwrap_or_else(|| 1 + draw(3) as u64);
@@ -46,7 +46,7 @@ async fn cluster_survives_kills_at_random_moments() {
         sleep(draw_ms(0..400)).await;
         cluster.restart(victim).await;
         if round % 5 == 4 {
-            witness.goes_on(&[1, 2, 3]).await;
+            witness.wait_for_progress(&[1, 2, 3]).await;
         }
     }
     report("servers of three killed", witness.finish(&[1, 2, 3]).await);
@@ -55,8 +55,8 @@ async fn cluster_survives_kills_at_random_moments() {
 #[tokio::test]
 async fn cluster_recovers_after_all_servers_are_killed_at_once() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
-    let life = cluster.status(1).await.expect("it runs")["cluster"].clone();
-    let mut witness = Witness::start(cluster.places()).await;
+    let cluster_id = cluster.status(1).await.expect("it runs")["cluster"].clone();
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let began = Instant::now();
     let rounds = rounds(50);
     for _ in 0..rounds {
@@ -66,29 +66,29 @@ async fn cluster_recovers_after_all_servers_are_killed_at_once() {
         }
         cluster.restart_all(&[1, 2, 3]).await;
         cluster.wait_ready().await;
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     eprintln!("{:?} from one end to the next", began.elapsed() / rounds as u32);
     let after = cluster.status(1).await.expect("it runs");
-    assert_eq!(after["cluster"], life, "no new life has begun");
+    assert_eq!(after["cluster"], cluster_id, "no new life has begun");
     report("all killed at once", witness.finish(&[1, 2, 3]).await);
 }
 
 #[tokio::test]
 async fn cluster_survives_a_graceful_rolling_restart() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
-    let mut witness = Witness::start(cluster.places()).await;
-    witness.forget_gaps();
+    let mut witness = Witness::start(cluster.endpoints()).await;
+    witness.reset_longest_gap();
     for _ in 0..rounds(2) {
         for id in [1, 2, 3] {
             cluster.terminate(id);
             let status = cluster.exited(id).await;
             assert!(status.success(), "server {id}: {status}");
-            witness.goes_on(&cluster.running()).await;
+            witness.wait_for_progress(&cluster.running()).await;
             cluster.restart(id).await;
             // The server kept its disk, so it votes immediately.
             cluster.wait_ready_of(id).await;
-            witness.goes_on(&[1, 2, 3]).await;
+            witness.wait_for_progress(&[1, 2, 3]).await;
         }
     }
     report("each in turn asked to end", witness.finish(&[1, 2, 3]).await);
@@ -97,8 +97,8 @@ async fn cluster_survives_a_graceful_rolling_restart() {
 #[tokio::test]
 async fn cluster_recovers_when_one_of_two_killed_servers_restarts() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
-    let mut witness = Witness::start(cluster.places()).await;
-    witness.forget_gaps();
+    let mut witness = Witness::start(cluster.endpoints()).await;
+    witness.reset_longest_gap();
     for round in 0..rounds(6) {
         let leader = cluster.leader().await;
         let others = cluster.others(leader);
@@ -113,9 +113,9 @@ async fn cluster_recovers_when_one_of_two_killed_servers_restarts() {
         sleep(draw_ms(0..600)).await;
         // One restarted server restores the quorum; the other follows later.
         cluster.restart(pair[0]).await;
-        witness.goes_on(&cluster.running()).await;
+        witness.wait_for_progress(&cluster.running()).await;
         cluster.restart(pair[1]).await;
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
     }
     report("two of three killed", witness.finish(&[1, 2, 3]).await);
 }

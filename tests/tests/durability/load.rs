@@ -13,8 +13,8 @@ use std::{
 };
 
 use rollcall_tests::{
-    PATIENCE,
-    roaming::{Heard, Link, PAUSE, Place, Session, Trouble, refusal},
+    TEST_TIMEOUT,
+    roaming::{FailoverReason, Link, PAUSE, Received, ServerEndpoint, Session, refusal},
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -26,21 +26,21 @@ use tokio::{
 pub(crate) struct Load {
     session: Session,
     /// Unacknowledged writes by request id, as user index and value.
-    open: BTreeMap<u64, (usize, u64)>,
-    people: Vec<Person>,
+    pending: BTreeMap<u64, (usize, u64)>,
+    people: Vec<UserProgress>,
     about: String,
 }
 
 /// A username that is registered repeatedly with increasing values.
 #[derive(Clone, Copy, Default)]
-struct Person {
+struct UserProgress {
     sent: u64,
     acknowledged: u64,
 }
 
 /// A handle to a load that runs in the background.
-pub(crate) struct Pouring {
-    enough: Arc<AtomicBool>,
+pub(crate) struct RunningLoad {
+    stop_flag: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     task: JoinHandle<Load>,
 }
@@ -50,47 +50,47 @@ impl Load {
     pub(crate) fn new(bytes: usize) -> Self {
         Self {
             session: Session::default(),
-            open: BTreeMap::new(),
-            people: vec![Person::default(); PEOPLE],
+            pending: BTreeMap::new(),
+            people: vec![UserProgress::default(); PEOPLE],
             about: "x".repeat(bytes),
         }
     }
 
     /// Writes in the background until stopped, using whichever server is available.
-    pub(crate) fn pour(mut self, places: Vec<Place>) -> Pouring {
-        let (enough, acknowledged) = <(Arc<AtomicBool>, Arc<AtomicU64>)>::default();
-        let (told, count) = (Arc::clone(&enough), Arc::clone(&acknowledged));
+    pub(crate) fn start(mut self, places: Vec<ServerEndpoint>) -> RunningLoad {
+        let (stop_flag, acknowledged) = <(Arc<AtomicBool>, Arc<AtomicU64>)>::default();
+        let (stop_requested, count) = (Arc::clone(&stop_flag), Arc::clone(&acknowledged));
         let task = tokio::spawn(async move {
             for place in places.iter().cycle() {
-                if told.load(Ordering::Relaxed) {
+                if stop_requested.load(Ordering::Relaxed) {
                     break;
                 }
                 // On any failure, try the next server.
-                let _ = self.pour_at(*place, &told, &count).await;
+                let _ = self.write_at(*place, &stop_requested, &count).await;
                 sleep(PAUSE).await;
             }
             self
         });
-        Pouring { enough, acknowledged, task }
+        RunningLoad { stop_flag, acknowledged, task }
     }
 
     /// Performs at least `writes` writes on a healthy server.
-    pub(crate) async fn pour_some(self, place: Place, writes: u64) -> Self {
-        let pouring = self.pour(vec![place]);
-        pouring.reaches(writes).await;
-        let mut load = pouring.end().await;
+    pub(crate) async fn write_batch(self, place: ServerEndpoint, writes: u64) -> Self {
+        let writer = self.start(vec![place]);
+        writer.wait_for_writes(writes).await;
+        let mut load = writer.end().await;
         load.settle(&[place]).await;
         load
     }
 
-    async fn pour_at(
+    async fn write_at(
         &mut self,
-        place: Place,
-        enough: &AtomicBool,
+        place: ServerEndpoint,
+        stop_flag: &AtomicBool,
         acknowledged: &AtomicU64,
-    ) -> Result<(), Trouble> {
-        let mut link = self.come_back(place).await?;
-        while !enough.load(Ordering::Relaxed) {
+    ) -> Result<(), FailoverReason> {
+        let mut link = self.reconnect(place).await?;
+        while !stop_flag.load(Ordering::Relaxed) {
             while self.may_begin() {
                 let (id, write) = self.begin();
                 link.send(id, "ConnectUser", &self.payload(write)).await;
@@ -102,10 +102,10 @@ impl Load {
     }
 
     /// Retries the unacknowledged writes until all are acknowledged.
-    pub(crate) async fn settle(&mut self, places: &[Place]) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) async fn settle(&mut self, places: &[ServerEndpoint]) {
+        let deadline = Instant::now() + TEST_TIMEOUT;
         for place in places.iter().cycle() {
-            assert!(Instant::now() < deadline, "{} writes get no outcome", self.open.len());
+            assert!(Instant::now() < deadline, "{} writes get no outcome", self.pending.len());
             if self.settle_at(*place).await.is_ok() {
                 return;
             }
@@ -113,9 +113,9 @@ impl Load {
         }
     }
 
-    async fn settle_at(&mut self, place: Place) -> Result<(), Trouble> {
-        let mut link = self.come_back(place).await?;
-        while !self.open.is_empty() {
+    async fn settle_at(&mut self, place: ServerEndpoint) -> Result<(), FailoverReason> {
+        let mut link = self.reconnect(place).await?;
+        while !self.pending.is_empty() {
             self.take_outcome(&mut link).await?;
         }
         Ok(())
@@ -123,36 +123,36 @@ impl Load {
 
     /// Checks that every user has its last acknowledged value or a later one, retries the unacknowledged writes,
     /// and checks again.
-    pub(crate) async fn finds_everything(&mut self, place: Place) {
-        self.looks_up(place).await;
+    pub(crate) async fn assert_nothing_lost(&mut self, place: ServerEndpoint) {
+        self.check_values(place).await;
         self.settle(&[place]).await;
-        self.looks_up(place).await;
+        self.check_values(place).await;
     }
 
-    /// The read-only check of [`Self::finds_everything`].
-    pub(crate) async fn looks_up(&self, place: Place) {
-        let deadline = Instant::now() + PATIENCE;
+    /// The read-only check of [`Self::assert_nothing_lost`].
+    pub(crate) async fn check_values(&self, place: ServerEndpoint) {
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             match self.look_up(place).await {
                 Ok(()) => return,
-                Err(trouble) => {
-                    assert!(Instant::now() < deadline, "no lookup is answered: {trouble:?}");
+                Err(reason) => {
+                    assert!(Instant::now() < deadline, "no lookup is answered: {reason:?}");
                     sleep(PAUSE).await;
                 }
             }
         }
     }
 
-    async fn look_up(&self, place: Place) -> Result<(), Trouble> {
-        let mut link = Link::open(place, None).await.ok_or(Trouble::Unreachable)?;
+    async fn look_up(&self, place: ServerEndpoint) -> Result<(), FailoverReason> {
+        let mut link = Link::open(place, None).await.ok_or(FailoverReason::Unreachable)?;
         let written = || self.people.iter().enumerate().filter(|(_, person)| person.sent > 0);
         let names: Vec<_> = written().map(|(number, _)| self.name(number)).collect();
         if names.is_empty() {
             return Ok(());
         }
-        let reply = link.ask(1, "GetUserAddress", &json!({ "usernames": names })).await?;
-        if let Some(trouble) = refusal(&reply) {
-            return Err(trouble);
+        let reply = link.request(1, "GetUserAddress", &json!({ "usernames": names })).await?;
+        if let Some(reason) = refusal(&reply) {
+            return Err(reason);
         }
         assert_eq!(reply["type"], "UserAddress", "{reply}");
         assert_ne!(reply["payload"]["more"], true, "too many names for one message");
@@ -173,14 +173,14 @@ impl Load {
     }
 
     /// A lower bound on the number of acknowledged writes.
-    pub(crate) fn promised(&self) -> u64 {
+    pub(crate) fn acknowledged_writes(&self) -> u64 {
         self.people.iter().map(|person| person.acknowledged).sum()
     }
 
     /// Resumes the session and resends the writes that have no outcome yet.
-    async fn come_back(&mut self, place: Place) -> Result<Link, Trouble> {
+    async fn reconnect(&mut self, place: ServerEndpoint) -> Result<Link, FailoverReason> {
         let mut link = self.session.connect(place).await.expect("the session survives")?;
-        for (&id, &write) in &self.open {
+        for (&id, &write) in &self.pending {
             link.send(id, "ConnectUser", &self.payload(write)).await;
         }
         Ok(link)
@@ -188,7 +188,7 @@ impl Load {
 
     /// Whether the window allows another write in flight.
     fn may_begin(&self) -> bool {
-        let oldest = self.open.keys().next();
+        let oldest = self.pending.keys().next();
         oldest.is_none_or(|oldest| self.session.last_id - oldest < WINDOW)
     }
 
@@ -198,25 +198,25 @@ impl Load {
         let person = &mut self.people[number];
         person.sent += 1;
         let write = (number, person.sent);
-        self.open.insert(self.session.last_id, write);
+        self.pending.insert(self.session.last_id, write);
         (self.session.last_id, write)
     }
 
-    async fn take_outcome(&mut self, link: &mut Link) -> Result<(), Trouble> {
-        match link.hear(Instant::now() + OUTCOME).await {
-            Heard::Message(reply) => {
-                if let Some(trouble) = refusal(&reply) {
-                    return Err(trouble);
+    async fn take_outcome(&mut self, link: &mut Link) -> Result<(), FailoverReason> {
+        match link.receive(Instant::now() + RESPONSE_TIMEOUT).await {
+            Received::Message(reply) => {
+                if let Some(reason) = refusal(&reply) {
+                    return Err(reason);
                 }
                 let Some(id) = reply["id"].as_u64() else { return Ok(()) };
-                let Some((number, value)) = self.open.remove(&id) else { return Ok(()) };
+                let Some((number, value)) = self.pending.remove(&id) else { return Ok(()) };
                 assert_eq!(reply["type"], "Connected", "{reply}");
                 let person = &mut self.people[number];
                 person.acknowledged = person.acknowledged.max(value);
                 Ok(())
             }
-            Heard::Closed(code) => Err(Trouble::Closed(code)),
-            Heard::Nothing => Err(Trouble::Silent),
+            Received::Closed(code) => Err(FailoverReason::Closed(code)),
+            Received::TimedOut => Err(FailoverReason::Silent),
         }
     }
 
@@ -235,10 +235,10 @@ impl Load {
     }
 }
 
-impl Pouring {
+impl RunningLoad {
     /// Waits until `writes` writes have been acknowledged.
-    pub(crate) async fn reaches(&self, writes: u64) {
-        let mut deadline = Instant::now() + PATIENCE;
+    pub(crate) async fn wait_for_writes(&self, writes: u64) {
+        let mut deadline = Instant::now() + TEST_TIMEOUT;
         let mut before = 0;
         loop {
             let now = self.acknowledged.load(Ordering::Relaxed);
@@ -246,7 +246,7 @@ impl Pouring {
                 return;
             }
             if now > before {
-                (before, deadline) = (now, Instant::now() + PATIENCE);
+                (before, deadline) = (now, Instant::now() + TEST_TIMEOUT);
             }
             assert!(Instant::now() < deadline, "only {now} of {writes} writes are acknowledged");
             sleep(Duration::from_millis(5)).await;
@@ -255,7 +255,7 @@ impl Pouring {
 
     /// Stops the load after its current step and returns the client.
     pub(crate) async fn end(self) -> Load {
-        self.enough.store(true, Ordering::Relaxed);
+        self.stop_flag.store(true, Ordering::Relaxed);
         self.task.await.expect("it finds no fault")
     }
 }
@@ -274,4 +274,4 @@ const PEOPLE: usize = 120;
 /// The maximum number of writes in flight, below the 64 results that a session keeps for retries.
 const WINDOW: u64 = 60;
 /// How long the client waits for a response before it tries another server.
-const OUTCOME: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);

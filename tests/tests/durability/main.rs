@@ -8,10 +8,10 @@
 //! Tests with loops take their iteration count from [`rounds`], which can be raised for longer runs.
 
 mod damage;
+mod data_directories;
 mod erasure;
 mod faults;
 mod floods;
-mod folders;
 mod frames;
 mod full;
 mod kills;
@@ -43,7 +43,7 @@ fn draw_ms(range: Range<u64>) -> Duration {
 
 /// Asserts that the log contains every one of `parts`.
 #[track_caller]
-fn assert_says(log: &str, parts: &[&str]) {
+fn assert_contains(log: &str, parts: &[&str]) {
     for part in parts {
         assert!(log.contains(part), "no {part:?} in\n{log}");
     }
@@ -67,4 +67,4 @@ fn newest_journal(folder: &Path) -> String {
 }
 
 /// Flags for a grace period long enough that sessions survive any fault in these tests.
-const LASTING: &[&str] = &["--session-grace-ms", "3600000"];
+const LONG_GRACE: &[&str] = &["--session-grace-ms", "3600000"];

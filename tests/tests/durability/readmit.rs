@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::time::{Duration, sleep};
 
 use crate::{
-    LASTING, assert_says, files_of,
+    LONG_GRACE, assert_contains, files_of,
     frames::{Files, boundaries},
 };
 
@@ -27,20 +27,20 @@ async fn readmit(server: &Server, id: u64) -> Finished {
 #[tokio::test]
 async fn readmit_resets_a_damaged_server_which_rejoins_as_a_voter() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let mut victim = cluster.leader().await;
     for _ in 0..2 {
         cluster.kill9(victim);
-        witness.goes_on(&cluster.running()).await;
+        witness.wait_for_progress(&cluster.running()).await;
         damage(cluster.server(victim));
-        let (code, said) = cluster.server_mut(victim).refuses_to_start().await;
-        assert_eq!(code, Some(1), "{said}");
-        assert_says(&said, &["is damaged at byte", "rollcall readmit"]);
-        assert_says(&said, &[&cluster.server(victim).data_dir().display().to_string()]);
+        let (code, log) = cluster.server_mut(victim).refuses_to_start().await;
+        assert_eq!(code, Some(1), "{log}");
+        assert_contains(&log, &["is damaged at byte", "rollcall readmit"]);
+        assert_contains(&log, &[&cluster.server(victim).data_dir().display().to_string()]);
 
         let readmitted = readmit(cluster.server(victim), victim).await;
         assert_eq!(readmitted.code, Some(0), "{readmitted:?}");
-        assert_says(&readmitted.stdout, &["is damaged at byte", "is reset"]);
+        assert_contains(&readmitted.stdout, &["is damaged at byte", "is reset"]);
         let folder = cluster.server(victim).data_dir();
         assert_eq!(files_of(&folder), [""; 0], "nothing is left of the damaged journal");
         // The damaged files are kept for inspection.
@@ -49,16 +49,16 @@ async fn readmit_resets_a_damaged_server_which_rejoins_as_a_voter() {
         assert!(!files_of(aside.as_ref()).is_empty(), "{aside}");
 
         cluster.restart(victim).await;
-        cluster.is_admitted(victim).await;
-        witness.goes_on(&[1, 2, 3]).await;
-        is_a_follower(&cluster, victim).await;
+        cluster.wait_admitted(victim).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
+        assert_follower(&cluster, victim).await;
         // Losing the leader is only tolerated if the readmitted server votes.
         let leader = cluster.leader().await;
         cluster.kill9(leader);
-        witness.goes_on(&cluster.running()).await;
+        witness.wait_for_progress(&cluster.running()).await;
         cluster.restart(leader).await;
         cluster.wait_ready_of(leader).await;
-        witness.goes_on(&[1, 2, 3]).await;
+        witness.wait_for_progress(&[1, 2, 3]).await;
         victim = cluster.others(cluster.leader().await)[0];
     }
     // The state that the readmitted servers received survives a full restart.
@@ -67,12 +67,12 @@ async fn readmit_resets_a_damaged_server_which_rejoins_as_a_voter() {
     }
     cluster.restart_all(&[1, 2, 3]).await;
     cluster.wait_ready().await;
-    witness.goes_on(&[1, 2, 3]).await;
+    witness.wait_for_progress(&[1, 2, 3]).await;
     witness.finish(&[1, 2, 3]).await;
 }
 
 /// Asserts that the metrics and `rollcall status` both show the server as a follower.
-async fn is_a_follower(cluster: &Cluster, id: u64) {
+async fn assert_follower(cluster: &Cluster, id: u64) {
     let metrics = Metrics::of(cluster.server(id)).await;
     assert_eq!(metrics.value("rollcall_role{role=\"follower\"}"), 1.0, "server {id}");
     assert_eq!(metrics.value("rollcall_role{role=\"blank\"}"), 0.0, "server {id}");
@@ -95,31 +95,31 @@ fn damage(server: &Server) {
 
 #[tokio::test]
 async fn readmit_leaves_an_intact_data_directory_alone() {
-    let mut server = Server::on_disk(LASTING);
+    let mut server = Server::on_disk(LONG_GRACE);
     let folder = server.data_dir();
     let mut client = Client::new(&server).await;
     let written = client.register("ann", 1).await;
 
     let running = readmit(&server, 1).await;
     assert_eq!(running.code, Some(1), "{running:?}");
-    assert_says(&running.stderr, &["in use", &format!("pid {}", server.pid())]);
+    assert_contains(&running.stderr, &["in use", &format!("pid {}", server.pid())]);
 
     sleep(Duration::from_millis(50)).await;
     server.kill9();
     let before = files_of(&folder);
     let sound = readmit(&server, 1).await;
     assert_eq!(sound.code, Some(1), "{sound:?}");
-    assert_says(&sound.stderr, &["is not damaged", &folder.display().to_string()]);
+    assert_contains(&sound.stderr, &["is not damaged", &folder.display().to_string()]);
 
     let other = readmit(&server, 2).await;
     assert_eq!(other.code, Some(1), "{other:?}");
-    assert_says(&other.stderr, &["belongs to server 1"]);
+    assert_contains(&other.stderr, &["belongs to server 1"]);
 
     let parent = folder.parent().expect("it lies in a folder").display().to_string();
     for nothing in [parent.clone(), format!("{parent}/nowhere")] {
         let refused = run(&["readmit", "--id", "1", "--data-dir", &nothing]).await;
         assert_eq!(refused.code, Some(1), "{refused:?}");
-        assert_says(&refused.stderr, &["contains no server data"]);
+        assert_contains(&refused.stderr, &["contains no server data"]);
     }
     assert_eq!(files_of(&folder), before);
     server.restart();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rollcall_tests::{
     cluster::Cluster,
-    roaming::ask_once,
+    roaming::request_once,
     strace::Injection,
     wire::{Client, eventually},
 };
@@ -54,7 +54,7 @@ async fn a_failover_with_stalled_disks_succeeds_and_logs_what_it_waits_for() {
     drop(injections);
     eprintln!("1 s per sync: server {next} leads after {elected:.2?}");
     eventually("a write succeeds", async || {
-        let reply = ask_once(cluster.place(next), "GetSequenceNumber", &json!({})).await;
+        let reply = request_once(cluster.endpoint(next), "GetSequenceNumber", &json!({})).await;
         reply.filter(|it| it["payload"]["first"].is_u64()).ok_or_else(|| "refused".to_owned())
     })
     .await;
@@ -65,7 +65,7 @@ async fn election_retries_are_logged_with_their_cause_and_throttled() {
     let began = Instant::now();
     let flags = [JSON_LOGS, &["--log", "info,rollcall_server::backend::cluster::node=debug"]];
     let mut cluster = Cluster::with(3, &flags.concat()).await;
-    cluster.takes_part(1).await;
+    cluster.wait_voting(1).await;
     cluster.kill9(2);
     cluster.kill9(3);
     let retries = eventually("three retries", async || {

@@ -15,16 +15,16 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::{LASTING, rounds};
+use crate::{LONG_GRACE, rounds};
 
 #[tokio::test]
 async fn single_server_responds_only_after_syncing_the_write() {
     let records = new_directory();
     let record = records.path().join("trace");
-    let mut server = Server::on_disk(LASTING);
+    let mut server = Server::on_disk(LONG_GRACE);
     server.kill9();
     fs::remove_dir_all(server.data_dir()).expect("it is ours");
-    server.wrap(recording(&record, CALLS, &[HELD_UP]));
+    server.wrap(recording(&record, CALLS, &[SYNC_DELAY]));
     server.restart();
     let mut client = Client::new(&server).await;
     let port = client.local_address().port();
@@ -35,9 +35,10 @@ async fn single_server_responds_only_after_syncing_the_write() {
     server.kill9();
     let calls = read(&record);
     let replies: Vec<_> = calls.iter().filter(|call| call.is_reply_to(port)).collect();
-    assert_eq!(replies.len(), writes, "each reply is sent by itself:\n{}", shown(&calls));
-    judge(&calls, &replies).unwrap_or_else(|fault| panic!("{fault}:\n{}", shown(&calls)));
-    names_are_durable(&calls);
+    assert_eq!(replies.len(), writes, "each reply is sent by itself:\n{}", format_calls(&calls));
+    check_sync_order(&calls, &replies)
+        .unwrap_or_else(|fault| panic!("{fault}:\n{}", format_calls(&calls)));
+    assert_rename_is_synced(&calls);
 }
 
 /// With one of three servers down, both others must sync a write between its request and its response. One sync is
@@ -47,14 +48,14 @@ async fn single_server_responds_only_after_syncing_the_write() {
 async fn both_quorum_servers_sync_before_the_response() {
     let records = new_directory();
     let record = |id: u64| records.path().join(format!("trace-{id}"));
-    let mut cluster = Cluster::on_disk(3, LASTING).await;
+    let mut cluster = Cluster::on_disk(3, LONG_GRACE).await;
     cluster.kill9(2);
     let mut seen = BTreeSet::new();
     for attempt in 0..ATTEMPTS {
         // Leadership may alternate between attempts, so switch the slow server with a different period.
         let slow = if attempt % 4 < 2 { 1 } else { 3 };
         for id in [1, 3] {
-            let held_up = if id == slow { HELD_UP_LONG } else { HELD_UP };
+            let held_up = if id == slow { LONG_SYNC_DELAY } else { SYNC_DELAY };
             cluster.kill9(id);
             cluster.server_mut(id).wrap(recording(&record(id), CALLS, &[held_up]));
         }
@@ -67,28 +68,28 @@ async fn both_quorum_servers_sync_before_the_response() {
         write(&mut client, &name, 0).await;
         let mut spans = Vec::new();
         for number in 1..=rounds(10) {
-            let (asked, begun) = (unix_us(), Instant::now());
+            let (requested, begun) = (unix_us(), Instant::now());
             write(&mut client, &name, number).await;
             let (answered, took) = (unix_us(), begun.elapsed().as_micros() as u64);
-            if answered.abs_diff(asked + took) < CLOCK_SET_US {
-                spans.push((asked, answered));
+            if answered.abs_diff(requested + took) < CLOCK_TOLERANCE_US {
+                spans.push((requested, answered));
             }
         }
         for id in [1, 3] {
             cluster.kill9(id);
             let calls = read(&record(id));
             let synced = synced(&calls);
-            for (asked, answered) in &spans {
+            for (requested, answered) in &spans {
                 // A premature response is early by a whole sync, and an earlier sync belongs to the previous write.
                 // Both errors exceed the clock tolerance.
-                let (from, to) = (*asked - CLOCK_SET_US, *answered + CLOCK_SET_US);
+                let (from, to) = (*requested - CLOCK_TOLERANCE_US, *answered + CLOCK_TOLERANCE_US);
                 let within = |sync: &Synced| sync.written.us >= from && sync.done.us <= to;
                 let about = |call: &&Call| call.done.us > from && call.begun.us < to;
                 assert!(
                     synced.iter().any(within),
-                    "server {id} synced nothing from {asked} to {answered}, where {leader} leads \
+                    "server {id} synced nothing from {requested} to {answered}, where {leader} leads \
                      and {slow} is slow:\n{}",
-                    shown(calls.iter().filter(about))
+                    format_calls(calls.iter().filter(about))
                 );
             }
         }
@@ -222,7 +223,7 @@ fn synced(calls: &[Call]) -> Vec<Synced> {
 }
 
 /// Checks that a group of records was written and synced before the first response and between any two responses.
-fn judge(calls: &[Call], replies: &[&Call]) -> Result<(), String> {
+fn check_sync_order(calls: &[Call], replies: &[&Call]) -> Result<(), String> {
     let synced = synced(calls);
     let mut last = None;
     for reply in replies {
@@ -238,19 +239,20 @@ fn judge(calls: &[Call], replies: &[&Call]) -> Result<(), String> {
 
 /// Asserts that the directory is synced after the journal is renamed and before records are written to it.
 #[track_caller]
-fn names_are_durable(calls: &[Call]) {
+fn assert_rename_is_synced(calls: &[Call]) {
     let named = calls
         .iter()
         .find(|call| call.name.starts_with("rename") && call.text.contains("/journal-0000000001"));
-    let named = named.unwrap_or_else(|| panic!("the journal gets no name:\n{}", shown(calls)));
+    let named =
+        named.unwrap_or_else(|| panic!("the journal gets no name:\n{}", format_calls(calls)));
     let first = calls.iter().find(|call| call.writes_records()).expect("it was written to");
     let between =
         |call: &&Call| call.begun.line > named.done.line && call.done.line < first.begun.line;
     let syncs = calls.iter().filter(between).filter(|call| call.name == "fsync");
-    assert!(syncs.count() > 0, "the folder is not synced:\n{}", shown(calls));
+    assert!(syncs.count() > 0, "the folder is not synced:\n{}", format_calls(calls));
 }
 
-fn shown<'a>(calls: impl IntoIterator<Item = &'a Call>) -> String {
+fn format_calls<'a>(calls: impl IntoIterator<Item = &'a Call>) -> String {
     let line = |call: &Call| {
         let Call { begun, done, text, .. } = call;
         format!("{}-{} ({}..{}): {text}\n", begun.line + 1, done.line + 1, begun.us, done.us)
@@ -262,13 +264,13 @@ fn shown<'a>(calls: impl IntoIterator<Item = &'a Call>) -> String {
 const CALLS: &str = "pwrite64,pwritev,fdatasync,fsync,rename,renameat,renameat2,write,writev,\
                      sendto,sendmsg";
 /// The `strace` option that delays each sync, in microseconds.
-const HELD_UP: &str = "--inject=fdatasync:delay_enter=15000";
-const HELD_UP_LONG: &str = "--inject=fdatasync:delay_enter=60000";
+const SYNC_DELAY: &str = "--inject=fdatasync:delay_enter=15000";
+const LONG_SYNC_DELAY: &str = "--inject=fdatasync:delay_enter=60000";
 /// The maximum number of attempts to see the slow server as both leader and follower.
 const ATTEMPTS: usize = 12;
 /// The clock drift tolerated during one write, which is less than the sync delay. More counts as a clock
 /// adjustment.
-const CLOCK_SET_US: u64 = 5_000;
+const CLOCK_TOLERANCE_US: u64 = 5_000;
 /// The size of a journal frame without records, in bytes.
 const EMPTY_FRAME: usize = 24;
 
@@ -285,8 +287,8 @@ fn trace_checker_detects_a_response_before_its_sync() {
     let check = |record: &str| {
         let calls = parse(record);
         let replies: Vec<_> = calls.iter().filter(|call| call.is_reply_to(5)).collect();
-        assert_eq!(replies.len(), 1, "{}", shown(&calls));
-        judge(&calls, &replies)
+        assert_eq!(replies.len(), 1, "{}", format_calls(&calls));
+        check_sync_order(&calls, &replies)
     };
     assert_eq!(check(good), Ok(()));
     let early: String =

@@ -11,7 +11,7 @@ use crate::console::Console;
 
 #[tokio::test]
 async fn two_people_in_four_rooms_count_as_two() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     let rooms = ["a", "b", "c", "c/d"];
     for room in rooms {
@@ -58,8 +58,8 @@ async fn a_test_message_reaches_subscribers_and_shows_as_webhook_lag() {
     page.fill("dialog [name=data]", "{\"text\": \"<b>42\"}\u{e007}").await;
     let message = client.expect_push("Message").await;
     assert_eq!([&message["event"], &message["data"]["text"]], ["<i>shipped", "<b>42"]);
-    let shown = texts("#said li > :not(time)");
-    page.wait_equal("the message", &shown, "server|published|<i>shipped|<b>42").await;
+    let displayed = texts("#said li > :not(time)");
+    page.wait_equal("the message", &displayed, "server|published|<i>shipped|<b>42").await;
 
     let note = "1 event waiting · HTTP 500 Internal Server Error";
     page.wait_equal("the failure", &texts("#webhooks .late + p"), note).await;
@@ -71,8 +71,8 @@ async fn a_test_message_reaches_subscribers_and_shows_as_webhook_lag() {
     client
         .call("DeleteMessage", json!({ "room": "orders", "revision": message["revision"] }))
         .await;
-    page.wait_equal("an empty room", &shown, "").await;
-    page.assert_no_complaints().await;
+    page.wait_equal("an empty room", &displayed, "").await;
+    page.assert_no_console_errors().await;
 }
 
 fn texts(css: &str) -> String {

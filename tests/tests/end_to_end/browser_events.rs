@@ -16,8 +16,8 @@ async fn takeover_emits_sessionreplaced() {
     let mut other = Client::new(&server).await;
     other.call("Hello", json!({ "token": "open-sesame" })).await;
     other.register("ann", 2).await;
-    let told = json!([{ "username": "ann", "device": "default" }]);
-    page.wait_equal("the takeover", "return seen.sessionreplaced", told).await;
+    let events = json!([{ "username": "ann", "device": "default" }]);
+    page.wait_equal("the takeover", "return seen.sessionreplaced", events).await;
     // The page no longer holds the registration, so closing its client leaves the new owner online.
     page.value("rollcall.close(); return true").await;
     page.wait_equal("the last state", "return seen.state.at(-1).state", "closed").await;
@@ -44,7 +44,7 @@ async fn server_restart_emits_state_with_retry_time_and_resync() {
     // The server lost its state, so the missed events cannot be replayed.
     page.wait_equal("a resync", "return seen.resync", json!([{}])).await;
     let states = page.value(STATES).await;
-    follows_on(&states);
+    assert_states_chain(&states);
     page.assert_equal("failovers", page.value("return seen.failover").await, json!([])).await;
 }
 
@@ -58,14 +58,14 @@ async fn switching_servers_emits_failover() {
     let primary = page.value(PRIMARY).await;
     let lost = urls.iter().position(|url| primary == *url).expect("it is one of them");
     servers[lost].kill9();
-    page.wait("the failover", "return seen.failover", |told| {
-        let ends = told[0]["from"] == urls[lost] && told[0]["to"] == urls[1 - lost];
-        let reason = told[0]["reason"].as_str().is_some_and(|reason| !reason.is_empty());
-        if ends && reason { Ok(()) } else { Err(format!("{told}")) }
+    page.wait("the failover", "return seen.failover", |events| {
+        let ends = events[0]["from"] == urls[lost] && events[0]["to"] == urls[1 - lost];
+        let reason = events[0]["reason"].as_str().is_some_and(|reason| !reason.is_empty());
+        if ends && reason { Ok(()) } else { Err(format!("{events}")) }
     })
     .await;
     page.wait_equal("where it is now", PRIMARY, urls[1 - lost].clone()).await;
-    follows_on(&page.value(STATES).await);
+    assert_states_chain(&page.value(STATES).await);
 }
 
 /// Opens a page of another origin whose policy allows both servers.
@@ -82,7 +82,7 @@ async fn site(servers: &[Server; 2]) -> (Site, Browser) {
 
 /// Asserts that each state event's `previous` is the state of the event before it.
 #[track_caller]
-fn follows_on(states: &Value) {
+fn assert_states_chain(states: &Value) {
     let states = states.as_array().expect("a list");
     for pair in states.windows(2) {
         assert_eq!(pair[0]["state"], pair[1]["previous"], "{states:?}");

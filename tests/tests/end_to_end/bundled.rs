@@ -23,9 +23,9 @@ async fn a_bundle_finds_the_module_in_pages_and_workers() {
         })
         .await;
     for place in ["page", "worker"] {
-        page.assert_equal(place, &seen[place], &packaged::seen()).await;
+        page.assert_equal(place, &seen[place], &packaged::expected_result()).await;
     }
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 #[tokio::test]
@@ -47,7 +47,12 @@ async fn an_esbuild_bundle_asks_for_wasm_url_and_works_with_it() {
             let error = page.value(&run(url)).await;
             assert!(error.as_str().is_some_and(|text| text.ends_with("as wasmUrl")), "{error}");
         }
-        page.assert_equal(format, page.value(&run("'/copied.wasm'")).await, packaged::seen()).await;
+        page.assert_equal(
+            format,
+            page.value(&run("'/copied.wasm'")).await,
+            packaged::expected_result(),
+        )
+        .await;
     }
 }
 

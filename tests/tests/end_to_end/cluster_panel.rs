@@ -2,20 +2,20 @@
 
 use std::time::Instant;
 
-use rollcall_tests::{PATIENCE, server::Server, wire::Client};
+use rollcall_tests::{TEST_TIMEOUT, server::Server, wire::Client};
 use serde_json::{Value, json};
 
 use crate::console::Console;
 
 #[tokio::test]
 async fn panel_matches_the_servers_status() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     client.register("ann", 4711).await;
     let console = Console::open_as_operator("cluster-panel", &server).await;
     let page = &console.page;
     let healthy = json!(["Healthy: 1 of 1, server 1 leads", "ok", "Live, server 1"]);
-    page.wait_equal("health in words", WORDS, healthy).await;
+    page.wait_equal("health in words", TOP_BAR, healthy).await;
     page.wait_equal("the title", "return document.title", "1 online · Rollcall").await;
 
     let status = client.call("GetStatus", json!({})).await;
@@ -43,13 +43,13 @@ async fn panel_matches_the_servers_status() {
 
     // Requests appear in the charts at their next redraw.
     let begun = Instant::now();
-    while page.value(ANSWERED_IN).await == "" {
-        assert!(begun.elapsed() < PATIENCE, "the charts show nothing");
+    while page.value(LATENCY_PATH).await == "" {
+        assert!(begun.elapsed() < TEST_TIMEOUT, "the charts show nothing");
         client.call("GetSequenceNumber", json!({})).await;
     }
     let requests = "return document.getElementById('load-requests').textContent.endsWith('/s')";
     page.wait_true("the rate of requests", requests).await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 #[tokio::test]
@@ -60,12 +60,12 @@ async fn top_bar_shows_a_disconnect_and_the_new_cluster_id() {
     let before = page.wait("an id", CLUSTER, known_id).await;
     server.kill9();
     let unknown = json!(["Unknown: console disconnected", "bad", "Disconnected"]);
-    page.wait_equal("no health", WORDS, unknown).await;
+    page.wait_equal("no health", TOP_BAR, unknown).await;
     let titled = "return document.title";
     page.wait_equal("the title", titled, "Console disconnected · Rollcall").await;
     server.restart();
     let healthy = json!(["Healthy: 1 of 1, server 1 leads", "ok", "Live, server 1"]);
-    page.wait_equal("health again", WORDS, healthy).await;
+    page.wait_equal("health again", TOP_BAR, healthy).await;
     // The server lost its state, so the cluster has a new id.
     page.wait("another id", CLUSTER, |found| {
         known_id(found).and_then(|id| if id == before { Err("the old id".into()) } else { Ok(id) })
@@ -106,7 +106,7 @@ fn known_id(found: &Value) -> Result<Value, String> {
     if found[1].is_string() { Ok(found[1].clone()) } else { Err(format!("{found}")) }
 }
 
-const WORDS: &str = "return [document.querySelector('#health span').textContent, \
+const TOP_BAR: &str = "return [document.querySelector('#health span').textContent, \
     document.body.dataset.health, document.querySelector('#page-state span').textContent]";
 
 /// A script that returns the displayed and the full cluster id, if it is visible.
@@ -119,7 +119,7 @@ const MEMBERS: &str = "return [...document.querySelectorAll('#members > .member'
     return { node, role, up, title: text('.title'), url: text('.url'), figures: text('.figures') }; })";
 
 /// A script that returns the latency chart's path, which has a point for each interval with requests.
-const ANSWERED_IN: &str =
+const LATENCY_PATH: &str =
     "return document.querySelector('#latency-chart path').getAttribute('d') ?? ''";
 
 const FACTS: &str = "return Object.fromEntries([...document.querySelectorAll('#facts div')] \

@@ -19,7 +19,7 @@ impl Console {
     /// Opens the console of a server and waits until it is live.
     pub(crate) async fn open(name: &str, server: &Server) -> Self {
         let console = Self { page: Browser::open(name, &server.http()).await };
-        console.is_live().await;
+        console.wait_until_live().await;
         console
     }
 
@@ -27,17 +27,17 @@ impl Console {
     pub(crate) async fn open_as_operator(name: &str, server: &Server) -> Self {
         let url = format!("{}/#key={}", server.http(), operator_key(server).await);
         let console = Self { page: Browser::open(name, &url).await };
-        console.is_live().await;
+        console.wait_until_live().await;
         console
     }
 
     /// Waits until the page is connected and shows live data.
-    pub(crate) async fn is_live(&self) {
+    pub(crate) async fn wait_until_live(&self) {
         self.page.wait_equal("the live console", VIEW, json!(["connected", "live"])).await;
     }
 
     /// Waits until the page reports that it is disconnected and shows the last known state.
-    pub(crate) async fn is_cut_off(&self) {
+    pub(crate) async fn wait_until_disconnected(&self) {
         self.page.wait_equal("the console cut off", VIEW, json!(["disconnected", "last"])).await;
         let banner = "const banner = document.getElementById('banner'); \
                       return banner.checkVisibility() && banner.innerText.includes('Console disconnected')";
@@ -45,7 +45,7 @@ impl Console {
     }
 
     /// Asserts that the page as a whole scrolls in neither direction; only its panels may.
-    pub(crate) async fn fits_its_window(&self) {
+    pub(crate) async fn assert_fits_window(&self) {
         let script = "const page = document.documentElement; \
             return [page.scrollWidth - innerWidth, page.scrollHeight - innerHeight]";
         let beyond = self.page.value(script).await;
@@ -53,7 +53,7 @@ impl Console {
     }
 
     /// Waits until the console lists exactly these registrations.
-    pub(crate) async fn shows(&self, what: &str, expected: &People) {
+    pub(crate) async fn wait_for_people(&self, what: &str, expected: &People) {
         self.page
             .wait(what, PEOPLE, |rows| {
                 people::difference(expected, &people::from_rows(rows)).map_or(Ok(()), Err)
@@ -87,21 +87,22 @@ impl Console {
     }
 
     /// Waits until a line of the event feed starts with this text.
-    pub(crate) async fn feed_says(&self, words: &str) {
+    pub(crate) async fn wait_for_feed_line(&self, words: &str) {
         self.page
             .wait(&format!("\"{words}\" in the feed"), FEED, |lines| {
                 let lines = lines.as_array().map(Vec::as_slice).unwrap_or_default();
-                let said = |line: &Value| line.as_str().is_some_and(|line| line.starts_with(words));
-                if lines.iter().any(said) { Ok(()) } else { Err(format!("it says {lines:?}")) }
+                let has_words =
+                    |line: &Value| line.as_str().is_some_and(|line| line.starts_with(words));
+                if lines.iter().any(has_words) { Ok(()) } else { Err(format!("it says {lines:?}")) }
             })
             .await;
     }
 
     /// Asserts that no line of the event feed contains this text.
-    pub(crate) async fn feed_does_not_say(&self, words: &str) {
+    pub(crate) async fn assert_not_in_feed(&self, words: &str) {
         let lines = self.page.value(FEED).await;
-        let said = lines.to_string().contains(words);
-        self.page.assert_equal(&format!("\"{words}\" in {lines}"), said, false).await;
+        let has_words = lines.to_string().contains(words);
+        self.page.assert_equal(&format!("\"{words}\" in {lines}"), has_words, false).await;
     }
 
     /// Opens the "Try it" drawer.
@@ -117,20 +118,20 @@ impl Console {
         self.page.fill("#join-form [name=ip]", ip).await;
         self.page.fill("#join-form [name=port]", &port.to_string()).await;
         self.page.click("#join-form [type=submit]").await;
-        self.answers("join-result", &format!("{username} joined")).await;
+        self.wait_for_success("join-result", &format!("{username} joined")).await;
     }
 
     /// Unregisters a user that this page registered.
     pub(crate) async fn leave(&self, username: &str) {
         self.page.click(&format!("#held-list [aria-label='Leave as {username}']")).await;
-        self.answers("join-result", &format!("{username} left")).await;
+        self.wait_for_success("join-result", &format!("{username} left")).await;
     }
 
     /// Looks up usernames in the drawer, and returns the found names, the unknown names and the displayed text.
     pub(crate) async fn look_up(&self, usernames: &str) -> (Value, Value, String) {
         self.page.fill("#lookup-form [name=usernames]", usernames).await;
         self.page.click("#lookup-form [type=submit]").await;
-        self.answers("lookup-result", "").await;
+        self.wait_for_success("lookup-result", "").await;
         let script = "const result = document.getElementById('lookup-result'); \
             const all = name => [...result.querySelectorAll(`[data-${name}]`)] \
                 .map(node => node.dataset[name]); \
@@ -171,7 +172,7 @@ impl Console {
     }
 
     /// Waits until a drawer output reports success with a text that starts with `words`.
-    async fn answers(&self, output: &str, words: &str) {
+    async fn wait_for_success(&self, output: &str, words: &str) {
         let script = format!(
             "const output = document.getElementById('{output}'); \
              const button = output.closest('form')?.querySelector('[aria-disabled=true]'); \

@@ -33,18 +33,18 @@ async fn rendering_work_in_a_burst_is_bounded_by_the_visible_rows() {
         .chain((0..BURST).step_by(3).map(|n| format!("person-{:04}-new", n * PEOPLE / BURST)))
         .collect();
     let expected = look_up(&mut actor, &names).await;
-    console.shows("what a lookup says", &expected).await;
+    console.wait_for_people("what a lookup says", &expected).await;
     page.wait_true("an end of the drawing", SETTLED).await;
 
     let seen = page.value("return finish()").await;
     eprintln!("the page did {seen}");
     let count = |what: &str| seen[what].as_u64().expect("a count");
-    assert!(count("rows") <= ROWS_MOST, "rows in the DOM: {seen}");
-    assert!(count("most") <= CHANGES_OF_A_FRAME, "changes of the DOM in one frame: {seen}");
+    assert!(count("rows") <= MAX_ROWS, "rows in the DOM: {seen}");
+    assert!(count("most") <= MAX_MUTATIONS_PER_FRAME, "changes of the DOM in one frame: {seen}");
     // A visible row keeps its position despite joins and leaves above it.
     page.assert_equal("places of a row in view", seen["tops"].as_array().map(Vec::len), Some(1))
         .await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 #[tokio::test]
@@ -67,11 +67,11 @@ async fn changes_within_one_frame_are_rendered_once() {
     // Among 100,000 users, changes and scrolling read only the visible entries and those of a binary search.
     page.click("[data-sort=newest]").await;
     page.fill("#filter", "e").await;
-    page.value(COME_100_000).await;
+    page.value(LOAD_100_000).await;
     page.value(include_str!("scripts/count_reads.js")).await;
     let read = page.value("return countReads()").await.as_u64().expect("a count");
     assert!((1..250).contains(&read), "400 changes read {read} of 5,000 sampled entries");
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn rows_never_move_under_the_pointer() {
     page.point_at(5.0, 5.0).await;
     page.value("document.getElementById('people').scrollTop = 0").await;
     page.wait_equal("the first row", FIRST_ROW, "above-0").await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn rows_held_back_by_the_pointer_are_counted_and_shown_on_click() {
     page.value("clearInterval(pointing); return true").await;
     page.wait_equal("the first row", FIRST_ROW, "above").await;
     page.wait_equal("nothing that waits", HELD, json!(null)).await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 #[tokio::test]
@@ -150,12 +150,12 @@ async fn keyboard_navigates_all_rows_and_their_details() {
     page.wait_equal("its details", DETAIL, "person-0000").await;
     page.press("Enter").await;
     page.wait_equal("no details again", DETAIL, json!(null)).await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 /// Starts a server with `people` users, all registered by one client.
 async fn crowd(people: u64) -> (Server, Client) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     for number in 0..people {
         send(&mut client, "ConnectUser", &format!("person-{number:04}"), 1).await;
@@ -198,9 +198,9 @@ fn keep_pointing(x: f64, y: f64) -> String {
 const PEOPLE: u64 = 5000;
 const BURST: u64 = 900;
 /// The maximum number of rows in the DOM, for a list of any length.
-const ROWS_MOST: u64 = 100;
+const MAX_ROWS: u64 = 100;
 /// The maximum number of DOM mutations in one frame: a few per row, plus the feed.
-const CHANGES_OF_A_FRAME: u64 = 500;
+const MAX_MUTATIONS_PER_FRAME: u64 = 500;
 
 const COUNT: &str = "return Number(document.getElementById('people-count').dataset.value)";
 const SCROLL_TO_THE_MIDDLE: &str = "const people = document.getElementById('people'); people.scrollTop = people.scrollHeight / 2; \
@@ -230,7 +230,7 @@ const ACTIVE: &str = "const id = document.getElementById('people').getAttribute(
 const DETAIL: &str = "const detail = document.getElementById('detail'); \
     return detail.checkVisibility() ? detail.querySelector('h3').textContent : null";
 /// Loads 100,000 users and waits for the store's background pass that builds their search text.
-const COME_100_000: &str = "const users = Array.from({ length: 100_000 }, (_, i) => ({ username: `guest-${i * 7919 % 100_003}`, \
+const LOAD_100_000: &str = "const users = Array.from({ length: 100_000 }, (_, i) => ({ username: `guest-${i * 7919 % 100_003}`, \
       addresses: [{ device: 'default', ip: '203.0.113.7', port: 1 + i % 60_000, revision: 1 + i * 104_729 % 100_003 }] })); \
     rollcallConsole.store.reset(users); \
     const last = [...rollcallConsole.store.values()].at(-1); last.fold = null; \

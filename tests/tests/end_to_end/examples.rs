@@ -11,9 +11,9 @@ async fn pages(name: &str) -> (Cluster, [Browser; 2]) {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
-    let open = async |who: &str, id| {
+    let open = async |username: &str, id| {
         let url = format!("{}/examples/{name}.html", cluster.server(id).http());
-        Browser::open(&format!("{name}-{who}"), &url).await
+        Browser::open(&format!("{name}-{username}"), &url).await
     };
     let (ann, bob) = join!(open("ann", others[0]), open("bob", others[1]));
     (cluster, [ann, bob])
@@ -31,9 +31,9 @@ fn lines(list: &str) -> String {
     )
 }
 
-async fn complain_of_lost_servers_only(pages: &[Browser]) {
+async fn assert_only_connection_errors(pages: &[Browser]) {
     for page in pages {
-        let complaints = page.complaints().await;
+        let complaints = page.console_errors().await;
         let others = complaints.iter().filter(|text| !text.contains("WebSocket connection to"));
         assert_eq!(others.collect::<Vec<_>>(), Vec::<&String>::new());
     }
@@ -50,11 +50,11 @@ async fn chat_example_loses_no_message_when_the_leader_is_killed() {
             .await;
     }
     ann.wait_equal("who came", &lines("#log li"), "bob joined").await;
-    let say = async |page: &Browser, text: &str| {
+    let send = async |page: &Browser, text: &str| {
         page.fill("[name=text]", text).await;
         page.click("#say button").await;
     };
-    say(ann, "one").await;
+    send(ann, "one").await;
     kill_the_leader(&mut cluster).await;
     for (page, text) in [(ann, "two"), (bob, "three"), (ann, "four")] {
         // A double submit sends the message once, and text typed meanwhile is kept.
@@ -73,12 +73,12 @@ async fn chat_example_loses_no_message_when_the_leader_is_killed() {
         let draft = "return document.querySelector('[name=text]').value";
         page.wait_equal("what is not said yet", draft, "and").await;
     }
-    let said = "ann: one\nann: two\nbob: three\nann: four";
+    let messages = "ann: one\nann: two\nbob: three\nann: four";
     for page in &pages {
-        page.wait_equal("what was said", &lines("#log .message"), said).await;
+        page.wait_equal("what was said", &lines("#log .message"), messages).await;
     }
     bob.fill("[name=to]", "ann").await;
-    say(bob, "psst").await;
+    send(bob, "psst").await;
     ann.wait_equal("to ann", &lines("#log li:last-child"), "bob to you: psst").await;
     bob.wait_equal("by bob", &lines("#log li:last-child"), "to ann: psst").await;
     // A later member receives the room's history, without the direct message.
@@ -86,7 +86,7 @@ async fn chat_example_loses_no_message_when_the_leader_is_killed() {
     ann.wait_equal("the room after a reload", &lines("#here"), "general: ann, bob").await;
     ann.fill("[name=who]", "eve").await;
     ann.click("#join button").await;
-    ann.wait_equal("what was said", &lines("#log .history"), said).await;
+    ann.wait_equal("what was said", &lines("#log .history"), messages).await;
     bob.wait_equal("who is there", &lines("#here"), "general: bob, eve").await;
     // Malformed message data from another client does not break the page.
     let odd = "const { Rollcall } = await import('../client/rollcall.js'); \
@@ -95,12 +95,12 @@ async fn chat_example_loses_no_message_when_the_leader_is_killed() {
                for (const data of [{ text: { toString: 0 } }, null, 7, { text: 'end' }]) await room.send(data)";
     ann.value(odd).await;
     bob.wait_equal("the last word", &lines("#log li:last-child"), "mallory: end").await;
-    complain_of_lost_servers_only(&pages).await;
+    assert_only_connection_errors(&pages).await;
 }
 
 #[tokio::test]
 async fn reloading_an_example_causes_no_presence_event() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut observer = Observer::new(&server).await;
     let page = Browser::open("examples-reload", "about:blank").await;
     let examples = [
@@ -145,7 +145,7 @@ async fn a_call_connects_two_pages_by_name() {
     for (page, other) in [(ann, "bob"), (bob, "ann")] {
         page.wait_equal("whom to call", &lines("#people li"), format!("Call {other}")).await;
     }
-    complain_of_lost_servers_only(&pages).await;
+    assert_only_connection_errors(&pages).await;
 }
 
 #[tokio::test]
@@ -172,7 +172,7 @@ async fn a_list_is_the_same_on_both_pages() {
     for page in &pages {
         page.wait_equal("what is left", &items, "bread\nsalt").await;
     }
-    complain_of_lost_servers_only(&pages).await;
+    assert_only_connection_errors(&pages).await;
 }
 
 #[tokio::test]
@@ -197,7 +197,7 @@ async fn cursors_follow_the_pointer_and_stay_out_of_history() {
     let server = cluster.server(cluster.leader().await);
     let history = http::get(server, "/v1/messages?room=cursors").await.text();
     assert!(history.contains(r#""messages":[]"#), "{history}");
-    complain_of_lost_servers_only(&pages).await;
+    assert_only_connection_errors(&pages).await;
     ann.goto("about:blank").await;
     bob.wait_equal("no cursor after ann left", cursors, "").await;
 }

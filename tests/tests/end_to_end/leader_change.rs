@@ -17,11 +17,11 @@ async fn console_shows_a_killed_leader_its_successor_and_its_return() {
     let [primary, other] = cluster.others(first).try_into().expect("two others");
     let console = Console::of("leader-killed", &cluster, primary).await;
     console.panel("who leads", Panel::leader).await;
-    console.page.value(COUNT_CROWNS).await;
+    console.page.value(RECORD_ANIMATIONS).await;
     let _ann = join(&cluster, other, "ann").await;
     console.rows(&[("ann", "default")]).await;
-    console.panel("the whole cluster", Panel::whole).await;
-    is_of_the_declared_types(&cluster).await;
+    console.panel("the whole cluster", Panel::healthy_leader).await;
+    assert_status_matches_types(&cluster).await;
 
     let first = console.panel("who leads", Panel::leader).await;
     cluster.kill9(first);
@@ -30,38 +30,38 @@ async fn console_shows_a_killed_leader_its_successor_and_its_return() {
             let leader = panel.leader()?;
             let words = format!("Degraded: 2 of 3, server {leader} leads");
             let missing = &panel.cards[&first];
-            let says = format!("no connection from server {}", panel.own()?);
+            let expected_text = format!("no connection from server {}", panel.own()?);
             let right = panel.health == words
                 && panel.with_role("missing") == [first]
                 && !missing.up
-                && missing.figures == says;
+                && missing.figures == expected_text;
             if right && leader != first { Ok(leader) } else { Err(format!("{panel:?}")) }
         })
         .await;
-    console.feed_says(&format!("Server {first} is unreachable")).await;
-    console.feed_says(&format!("Server {second} is the new leader")).await;
+    console.wait_for_feed_line(&format!("Server {first} is unreachable")).await;
+    console.wait_for_feed_line(&format!("Server {second} is the new leader")).await;
     let timeline = "return [...document.querySelectorAll('#leaders li')].map(it => it.dataset.leader).filter(it => it !== 'null')";
     let leaders = console.page.value(timeline).await;
     let [newest, .., oldest] = leaders.as_array().map(Vec::as_slice).unwrap_or_default() else {
         panic!("the timeline has {leaders}");
     };
     assert_eq!([newest, oldest], [&json!(second.to_string()), &json!(first.to_string())]);
-    is_of_the_declared_types(&cluster).await;
+    assert_status_matches_types(&cluster).await;
 
     let _bob = join(&cluster, cluster.running()[0], "bob").await;
     console.rows(&[("ann", "default"), ("bob", "default")]).await;
 
     cluster.restart(first).await;
-    console.panel("the whole cluster again", Panel::whole).await;
-    console.feed_says(&format!("Server {first} is back")).await;
-    console.nothing_happened_but(&["joined ann", "joined bob"]).await;
+    console.panel("the whole cluster again", Panel::healthy_leader).await;
+    console.wait_for_feed_line(&format!("Server {first} is back")).await;
+    console.assert_presence_events(&["joined ann", "joined bob"]).await;
     console.rows(&[("ann", "default"), ("bob", "default")]).await;
 
     // Each new leader's card is animated once. A server that leads again after a leaderless period is not animated.
-    let (crowned, led) = (crowns(&console).await, led(&console).await);
+    let (crowned, led) = (animated_cards(&console).await, announced_leaders(&console).await);
     assert!(led.len() > 1 && led.contains(&second), "server {second} is not among {led:?}");
     console.page.assert_equal("signs", &crowned[..], &led[1..]).await;
-    console.complains_of_lost_servers_only().await;
+    console.assert_only_connection_errors().await;
 }
 
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn console_fails_over_when_its_server_is_killed() {
     console.join("bea", "phone", "203.0.113.7", 4711).await;
     let both = [("ann", "default"), ("bea", "phone")];
     console.rows(&both).await;
-    let before = console.panel("the whole cluster", Panel::whole).await;
+    let before = console.panel("the whole cluster", Panel::healthy_leader).await;
     let primary = primary_of(&console).await;
 
     cluster.kill9(primary);
@@ -89,12 +89,12 @@ async fn console_fails_over_when_its_server_is_killed() {
         })
         .await;
     // The server id is not checked, because the page may since have switched to a nearer server.
-    console.feed_says("Console failed over to server ").await;
-    console.feed_says(&format!("Server {primary} is unreachable")).await;
+    console.wait_for_feed_line("Console failed over to server ").await;
+    console.wait_for_feed_line(&format!("Server {primary} is unreachable")).await;
     if leader != before {
-        console.feed_says(&format!("Server {leader} is the new leader")).await;
+        console.wait_for_feed_line(&format!("Server {leader} is the new leader")).await;
     }
-    console.is_live().await;
+    console.wait_until_live().await;
 
     // The page's registration and subscription survived the failover.
     let _carl = join(&cluster, cluster.running()[0], "carl").await;
@@ -104,11 +104,11 @@ async fn console_fails_over_when_its_server_is_killed() {
     assert_eq!(console.take_number().await, 1);
     console.leave("bea").await;
     console.rows(&[both[0], ("carl", "default")]).await;
-    console.nothing_happened_but(&["joined ann", "joined bea", "joined carl", "left bea"]).await;
+    console.assert_presence_events(&["joined ann", "joined bea", "joined carl", "left bea"]).await;
 
     // The page's original server rejoins and is a failover target again.
     cluster.restart(primary).await;
-    console.panel("the whole cluster again", Panel::whole).await;
+    console.panel("the whole cluster again", Panel::healthy_leader).await;
     cluster.kill9(own);
     console
         .panel("the page with a third server", |panel| {
@@ -121,8 +121,8 @@ async fn console_fails_over_when_its_server_is_killed() {
         })
         .await;
     console.rows(&[both[0], ("carl", "default")]).await;
-    console.nothing_happened_but(&["joined ann", "joined bea", "joined carl", "left bea"]).await;
-    console.complains_of_lost_servers_only().await;
+    console.assert_presence_events(&["joined ann", "joined bea", "joined carl", "left bea"]).await;
+    console.assert_only_connection_errors().await;
 }
 
 #[tokio::test]
@@ -131,7 +131,7 @@ async fn console_fails_over_when_its_server_is_paused() {
     let console = Console::of("own-server-silent", &cluster, 1).await;
     let _ann = join(&cluster, 2, "ann").await;
     console.rows(&[("ann", "default")]).await;
-    console.panel("the whole cluster", Panel::whole).await;
+    console.panel("the whole cluster", Panel::healthy_leader).await;
     let primary = primary_of(&console).await;
 
     cluster.stop(primary).await;
@@ -142,28 +142,28 @@ async fn console_fails_over_when_its_server_is_paused() {
         })
         .await;
     // The server id is not checked, because the page may since have switched to a nearer server.
-    console.feed_says("Console failed over to server ").await;
-    console.feed_says(&format!("Server {primary} is unreachable")).await;
+    console.wait_for_feed_line("Console failed over to server ").await;
+    console.wait_for_feed_line(&format!("Server {primary} is unreachable")).await;
     let _bob = join(&cluster, own, "bob").await;
     console.rows(&[("ann", "default"), ("bob", "default")]).await;
 
     cluster.cont(primary);
-    console.panel("the whole cluster again", Panel::whole).await;
-    console.is_live().await;
-    console.nothing_happened_but(&["joined ann", "joined bob"]).await;
-    console.complains_of_lost_servers_only().await;
+    console.panel("the whole cluster again", Panel::healthy_leader).await;
+    console.wait_until_live().await;
+    console.assert_presence_events(&["joined ann", "joined bob"]).await;
+    console.assert_only_connection_errors().await;
 }
 
 /// The server of the page's primary connection, which is chosen at random. Waits first, because the page refreshes
 /// its status only once per second.
 async fn primary_of(console: &Console) -> u64 {
-    let asked = "return new Promise((done) => setTimeout(() => done(true), 2200))";
-    console.page.value(asked).await;
+    let delay_script = "return new Promise((done) => setTimeout(() => done(true), 2200))";
+    console.page.value(delay_script).await;
     console.panel("the page's server", Panel::own).await
 }
 
 /// Checks each running server's status against the browser client's TypeScript declarations.
-async fn is_of_the_declared_types(cluster: &Cluster) {
+async fn assert_status_matches_types(cluster: &Cluster) {
     let running = cluster.running();
     let path = "/client/rollcall.d.ts";
     let declared = http::get(cluster.server(running[0]), path).await.text();
@@ -173,8 +173,8 @@ async fn is_of_the_declared_types(cluster: &Cluster) {
     }
 }
 
-/// The leaders that the page announced, starting with the one shown when [`COUNT_CROWNS`] ran.
-async fn led(console: &Console) -> Vec<u64> {
+/// The leaders that the page announced, starting with the one shown when [`RECORD_ANIMATIONS`] ran.
+async fn announced_leaders(console: &Console) -> Vec<u64> {
     let script = "return [window.crownedFrom, ...window.told().slice(window.toldBefore)]";
     let found = console.page.value(script).await;
     let mut nodes: Vec<u64> = serde_json::from_value(found).expect("numbers");
@@ -183,12 +183,12 @@ async fn led(console: &Console) -> Vec<u64> {
 }
 
 /// The servers whose cards were animated as a new leader, in order.
-async fn crowns(console: &Console) -> Vec<u64> {
+async fn animated_cards(console: &Console) -> Vec<u64> {
     let found = console.page.value("return window.crowned").await;
     serde_json::from_value(found).expect("numbers")
 }
 
-const COUNT_CROWNS: &str = "window.told = () => [...document.querySelectorAll('#feed li .words')].reverse() \
+const RECORD_ANIMATIONS: &str = "window.told = () => [...document.querySelectorAll('#feed li .words')].reverse() \
       .map(line => /^Server ([0-9]+) is the new leader$/.exec(line.textContent)).filter(Boolean).map(found => Number(found[1])); \
     window.toldBefore = window.told().length; \
     window.crownedFrom = Number(document.querySelector('#members [data-role=leader]').dataset.node); \

@@ -3,19 +3,20 @@
 //!
 //! The `wire` tests cover protocol details; these check what users see.
 
+mod accessibility;
 mod backend;
 mod browser_events;
 mod bundled;
 mod client_api;
 mod cluster_panel;
 mod console;
+mod console_chat;
 mod crowd;
 mod examples;
+mod health_text;
 mod hostile_names;
 mod leader_change;
-mod life;
 mod lifecycle;
-mod look;
 mod many_people;
 mod navigation;
 mod network;
@@ -33,9 +34,8 @@ mod server_restart;
 mod states;
 mod sub_path;
 mod tabs;
-mod talk;
+mod test_page;
 mod together;
 mod token;
 mod two_pages;
 mod types;
-mod verdicts;

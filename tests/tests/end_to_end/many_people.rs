@@ -7,7 +7,7 @@ use crate::console::Console;
 
 #[tokio::test]
 async fn large_list_renders_few_rows_and_works_by_keyboard_and_on_a_phone() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     for number in 0..PEOPLE {
         client.register(&format!("person-{number:04}"), 4711).await;
@@ -31,8 +31,8 @@ async fn large_list_renders_few_rows_and_works_by_keyboard_and_on_a_phone() {
     let place =
         json!({ "username": "zoe", "ip": "2001:db8::7", "port": 443, "meta": { "room": "lobby" } });
     client.call("ConnectUser", place).await;
-    for shown in ["[2001:db8::7]:443", "room: lobby"] {
-        page.fill("#filter", shown).await;
+    for expected_text in ["[2001:db8::7]:443", "room: lobby"] {
+        page.fill("#filter", expected_text).await;
         console.rows(&[("zoe", "default")]).await;
     }
     page.fill("#filter", "person-4321").await;
@@ -58,7 +58,7 @@ async fn large_list_renders_few_rows_and_works_by_keyboard_and_on_a_phone() {
     let in_view = "const { top, bottom } = document.getElementById('detail').getBoundingClientRect(); \
                    return top > 0 && bottom > top && bottom <= innerHeight";
     page.wait_true("the details where they are seen", in_view).await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 /// A script that sends a `keydown` event to the focused element.

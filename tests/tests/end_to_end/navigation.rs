@@ -28,7 +28,7 @@ async fn cached_page_leaves_its_rooms_and_rejoins_on_back() {
 
 #[tokio::test]
 async fn a_quick_back_rejoins_unless_the_name_was_taken() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut observer = Observer::new(&server).await;
     let (site, page) = open("quick-back", &server, "").await;
     page.value("await tab.join('a')").await;
@@ -85,7 +85,7 @@ async fn keep_on_reload_hides_a_reload_and_releases_rooms_that_are_not_rejoined(
 
 #[tokio::test]
 async fn duplicated_tabs_have_their_own_ids_without_web_locks() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let (site, page) = open("duplicate-plain", &server, "?plain").await;
     let connect = async || {
         page.wait_true("the page", "return 'tab' in window && !navigator.locks").await;
@@ -204,7 +204,8 @@ async fn open(name: &str, server: &Server, query: &str) -> (Site, Browser) {
     let client = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/web/client");
     crate::bundled::collect(client.as_ref(), "/client", &mut files);
     let site = Site::serve(files, &["ws://127.0.0.1:*".to_owned()]).await;
-    let page = Browser::open_everyday(name, &site.url(&format!("/tab.html{query}"))).await;
+    let page =
+        Browser::open_with_user_defaults(name, &site.url(&format!("/tab.html{query}"))).await;
     (site, page)
 }
 

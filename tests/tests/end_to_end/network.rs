@@ -10,29 +10,29 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::life::Life;
+use crate::test_page::TestPage;
 
 #[tokio::test]
 async fn page_reconnects_on_the_online_event() {
     let (_network, proxy, server) = behind_a_proxy();
-    let mut life = begin("offline", &proxy, &server).await;
-    go_offline(&life, &proxy).await;
-    life.others_come_and_go(&server).await;
-    life.has_heard_nothing().await;
-    come_back(&mut life, &proxy, &server).await;
+    let mut tab = begin("offline", &proxy, &server).await;
+    go_offline(&tab, &proxy).await;
+    tab.cycle_guest(&server).await;
+    tab.assert_no_new_events().await;
+    come_back(&mut tab, &proxy, &server).await;
 }
 
 #[tokio::test]
 async fn hidden_page_reconnects_on_the_online_event() {
     let (_network, proxy, server) = behind_a_proxy();
-    let mut life = begin("offline-hidden", &proxy, &server).await;
-    life.page.hide().await;
-    go_offline(&life, &proxy).await;
-    life.others_come_and_go(&server).await;
-    life.has_heard_nothing().await;
-    come_back(&mut life, &proxy, &server).await;
-    life.page
-        .assert_equal("hidden", life.page.value("return document.hidden").await, json!(true))
+    let mut tab = begin("offline-hidden", &proxy, &server).await;
+    tab.page.hide().await;
+    go_offline(&tab, &proxy).await;
+    tab.cycle_guest(&server).await;
+    tab.assert_no_new_events().await;
+    come_back(&mut tab, &proxy, &server).await;
+    tab.page
+        .assert_equal("hidden", tab.page.value("return document.hidden").await, json!(true))
         .await;
 }
 
@@ -41,7 +41,7 @@ fn behind_a_proxy() -> (Network, Proxy, Server) {
     let network = Network::new();
     let proxy = network.open();
     let server = Server::advertised(&url(&proxy), &["--heartbeat-ms", "120000"]);
-    proxy.lead_to(server.address());
+    proxy.set_target(server.address());
     (network, proxy, server)
 }
 
@@ -49,19 +49,19 @@ fn url(proxy: &Proxy) -> String {
     format!("ws://{}/ws", proxy.address())
 }
 
-async fn begin(name: &str, proxy: &Proxy, server: &Server) -> Life {
+async fn begin(name: &str, proxy: &Proxy, server: &Server) -> TestPage {
     let options = json!({ "minReconnectDelay": 120_000, "maxReconnectDelay": 120_000 });
-    Life::with(name, server, &[url(proxy)], options).await
+    TestPage::with(name, server, &[url(proxy)], options).await
 }
 
 /// Takes the page offline and waits until it is disconnected with a long reconnect delay.
-async fn go_offline(life: &Life, proxy: &Proxy) {
+async fn go_offline(tab: &TestPage, proxy: &Proxy) {
     // The client does not probe a connection that received data recently.
-    life.page.wait_true("a silent link", "return life.silent() > 1100").await;
+    tab.page.wait_true("a silent link", "return life.silent() > 1100").await;
     proxy.cut();
-    life.page.go_offline().await;
-    life.was_told("offline").await;
-    life.page
+    tab.page.go_offline().await;
+    tab.wait_for_browser_event("offline").await;
+    tab.page
         .wait("a page that waits", "return [life.seen.states.at(-1), Date.now()]", |found| {
             let at = |value: &serde_json::Value| value.as_u64().unwrap_or_default();
             let waits = at(&found[0]["retry_at_ms"]) > at(&found[1]) + 60_000;
@@ -74,10 +74,10 @@ async fn go_offline(life: &Life, proxy: &Proxy) {
         .await;
 }
 
-async fn come_back(life: &mut Life, proxy: &Proxy, server: &Server) {
+async fn come_back(tab: &mut TestPage, proxy: &Proxy, server: &Server) {
     proxy.heal();
-    life.page.go_online().await;
-    life.was_told("online").await;
-    life.has_heard_all().await;
-    life.goes_on(server).await;
+    tab.page.go_online().await;
+    tab.wait_for_browser_event("online").await;
+    tab.wait_for_all_events().await;
+    tab.assert_unaffected(server).await;
 }

@@ -6,8 +6,8 @@ use rollcall_tests::{browser::Browser, cluster::Cluster, server::Server};
 use serde_json::json;
 
 use crate::{
+    accessibility::assert_accessible,
     console::Console,
-    look::is_for_everybody,
     panel::{Panel, join},
 };
 
@@ -17,20 +17,20 @@ async fn console_shows_no_quorum_and_recovers_when_paused_servers_resume() {
     for id in lost {
         cluster.stop(id).await;
     }
-    says_who_is_missing(&console, primary, lost).await;
+    wait_for_no_quorum(&console, primary, lost).await;
     for id in lost {
         cluster.cont(id);
     }
-    console.panel("the whole cluster again", Panel::whole).await;
-    console.is_live().await;
+    console.panel("the whole cluster again", Panel::healthy_leader).await;
+    console.wait_until_live().await;
     console.page.wait_equal("colours again", GREYED, "none").await;
     console.page.wait_equal("the banner", BANNER, json!([null, null])).await;
 
     // No user left during the outage, and new events appear.
     let _bob = join(&cluster, primary, "bob").await;
     console.rows(&[("ann", "default"), ("bob", "default")]).await;
-    console.nothing_happened_but(&["joined ann", "joined bob"]).await;
-    console.complains_of_lost_servers_only().await;
+    console.assert_presence_events(&["joined ann", "joined bob"]).await;
+    console.assert_only_connection_errors().await;
 }
 
 #[tokio::test]
@@ -39,14 +39,14 @@ async fn console_shows_blank_servers_and_then_a_cluster_reset() {
     for id in lost {
         cluster.kill9(id);
     }
-    says_who_is_missing(&console, primary, lost).await;
+    wait_for_no_quorum(&console, primary, lost).await;
     // The server disconnects the page so that it can try another one, and the display stays the same.
     let state = "return document.body.dataset.state";
     console.page.wait_equal("a page without a link", state, "disconnected").await;
-    says_who_is_missing(&console, primary, lost).await;
-    asks_in_vain(&console).await;
-    fits_a_phone(&console).await;
-    is_for_everybody(&console.page, "no quorum").await;
+    wait_for_no_quorum(&console, primary, lost).await;
+    assert_lookup_refused(&console).await;
+    assert_fits_phone(&console).await;
+    assert_accessible(&console.page, "no quorum").await;
 
     for id in lost {
         cluster.restart(id).await;
@@ -66,12 +66,12 @@ async fn console_shows_blank_servers_and_then_a_cluster_reset() {
 
     cluster.kill9(primary);
     cluster.restart(primary).await;
-    console.panel("another life of the cluster", Panel::whole).await;
-    console.feed_says("The cluster was reset or restored from a backup").await;
+    console.panel("another life of the cluster", Panel::healthy_leader).await;
+    console.wait_for_feed_line("The cluster was reset or restored from a backup").await;
     // The client that is still running registers again automatically.
     console.rows(&[("ann", "default")]).await;
-    console.is_live().await;
-    console.complains_of_lost_servers_only().await;
+    console.wait_until_live().await;
+    console.assert_only_connection_errors().await;
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn console_opened_without_a_quorum_shows_the_banner() {
     for id in lost {
         cluster.stop(id).await;
     }
-    says_who_is_missing(&console, primary, lost).await;
+    wait_for_no_quorum(&console, primary, lost).await;
     console.page.reload().await;
     let banner = json!(["No quorum", missing(lost)]);
     console.page.wait_equal("the banner of a new page", BANNER, banner).await;
@@ -90,9 +90,9 @@ async fn console_opened_without_a_quorum_shows_the_banner() {
     for id in lost {
         cluster.cont(id);
     }
-    console.panel("the whole cluster again", Panel::whole).await;
+    console.panel("the whole cluster again", Panel::healthy_leader).await;
     console.rows(&[("ann", "default")]).await;
-    console.is_live().await;
+    console.wait_until_live().await;
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn console_of_a_starting_cluster_names_the_missing_servers() {
     page.wait_equal("the banner", BANNER, json!(["Waiting for servers 2 and 3", text])).await;
     let health = "return document.querySelector('#health span').textContent";
     page.wait_equal("health", health, "Starting: 1 of 3").await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 /// Starts a healthy cluster with a console. Also returns the console's server, the other two servers and ann's
@@ -117,20 +117,20 @@ async fn begin(name: &str) -> (Cluster, Console, u64, [u64; 2], Client) {
     console.rows(&[("ann", "default")]).await;
     console.page.assert_equal("colours", console.page.value(GREYED).await, json!("none")).await;
     // On a busy machine the page may have switched to another server.
-    let own = |panel: &Panel| panel.whole().and_then(|_| panel.own());
+    let own = |panel: &Panel| panel.healthy_leader().and_then(|_| panel.own());
     let primary = console.panel("the whole cluster and the page's server", own).await;
     let lost = cluster.others(primary).try_into().expect("two others");
     (cluster, console, primary, lost, ann)
 }
 
 /// Waits until the page names the two missing servers, shows the no-quorum banner and greys out the last list.
-async fn says_who_is_missing(console: &Console, primary: u64, lost: [u64; 2]) {
+async fn wait_for_no_quorum(console: &Console, primary: u64, lost: [u64; 2]) {
     console
         .panel("one of three", |panel| {
-            let says = format!("no connection from server {primary}");
+            let expected_text = format!("no connection from server {primary}");
             let right = panel.health == "No quorum: 1 of 3"
                 && panel.with_role("missing") == lost
-                && lost.iter().all(|id| panel.cards[id].figures == says)
+                && lost.iter().all(|id| panel.cards[id].figures == expected_text)
                 && panel.with_role("leader").is_empty();
             if right { Ok(()) } else { Err(format!("{panel:?}")) }
         })
@@ -139,7 +139,7 @@ async fn says_who_is_missing(console: &Console, primary: u64, lost: [u64; 2]) {
     console.page.wait_equal("the banner", BANNER, banner).await;
     console.page.wait_equal("a greyed list", GREYED, "grayscale(1)").await;
     console.rows(&[("ann", "default")]).await;
-    console.nothing_happened_but(&["joined ann"]).await;
+    console.assert_presence_events(&["joined ann"]).await;
 }
 
 fn missing([one, other]: [u64; 2]) -> String {
@@ -150,7 +150,7 @@ fn missing([one, other]: [u64; 2]) -> String {
 }
 
 /// Asserts that a narrow window has no horizontal scrolling and shows the health, banner and server cards.
-async fn fits_a_phone(console: &Console) {
+async fn assert_fits_phone(console: &Console) {
     console.page.resize(390, 800).await;
     let script = "const inside = id => { \
           const { left, right, top, bottom } = document.getElementById(id).getBoundingClientRect(); \
@@ -164,7 +164,7 @@ async fn fits_a_phone(console: &Console) {
 }
 
 /// Asserts that a lookup in the drawer shows the `no_quorum` error.
-async fn asks_in_vain(console: &Console) {
+async fn assert_lookup_refused(console: &Console) {
     console.try_it().await;
     console.page.fill("#lookup-form [name=usernames]", "ann").await;
     console.page.click("#lookup-form [type=submit]").await;

@@ -7,7 +7,7 @@ use crate::console::Console;
 
 #[tokio::test]
 async fn an_operator_ends_a_session_and_drains_the_server() {
-    let mut server = Server::patient();
+    let mut server = Server::with_long_timeouts();
     let mut mallory = Client::new(&server).await;
     mallory.register("mallory", 4711).await;
     let mut ann = Client::new(&server).await;
@@ -20,32 +20,33 @@ async fn an_operator_ends_a_session_and_drains_the_server() {
     page.wait_equal("what only an operator is offered", offers, 0).await;
 
     page.click("#operator").await;
-    let says = "return document.querySelector('#dialog .command code')?.textContent ?? ''";
+    let command_script =
+        "return document.querySelector('#dialog .command code')?.textContent ?? ''";
     let file = page
-        .wait("where the key is", says, |text| {
+        .wait("where the key is", command_script, |text| {
             let file = text.as_str().and_then(|text| text.strip_prefix("cat "));
             file.map(str::to_owned).ok_or_else(|| text.to_string())
         })
         .await;
     // The page learns the key file's path from a refused request to `/backup`.
-    let complaints = page.complaints().await;
+    let complaints = page.console_errors().await;
     assert!(complaints.iter().all(|text| text.contains("/backup")), "{complaints:?}");
-    show(&console, "0123456789abcdef0123456789abcdef").await;
+    submit_key(&console, "0123456789abcdef0123456789abcdef").await;
     page.wait("a refusal", RESULT, begins_with("The server does not accept this key")).await;
-    show(&console, &std::fs::read_to_string(file).expect("the key is there")).await;
+    submit_key(&console, &std::fs::read_to_string(file).expect("the key is there")).await;
     page.wait_equal("what an operator is offered", offers, 2).await;
 
     page.click("#detail .end").await;
     let exactly = "The client that registered mallory on device default is disconnected and does not reconnect automatically.";
-    page.wait("what will happen", ASKED, begins_with(exactly)).await;
+    page.wait("what will happen", CONFIRMATION, begins_with(exactly)).await;
     page.click("#dialog .danger").await;
     mallory.expect_close(4101).await;
     console.rows(&[("ann", "default")]).await;
-    console.feed_says("The session of mallory was ended").await;
+    console.wait_for_feed_line("The session of mallory was ended").await;
 
     page.click("#members .member > button").await;
-    page.wait("what will happen", ASKED, |asked| {
-        let words = asked.as_str().unwrap_or_default();
+    page.wait("what will happen", CONFIRMATION, |confirmation| {
+        let words = confirmation.as_str().unwrap_or_default();
         let right = words.contains(" connections gradually over this period")
             && words.contains("the cluster is unavailable");
         if right { Ok(()) } else { Err(words.to_owned()) }
@@ -53,7 +54,7 @@ async fn an_operator_ends_a_session_and_drains_the_server() {
     .await;
     page.fill("#dialog [name=over]", "1").await;
     page.click("#dialog .danger").await;
-    console.feed_says("Server 1 is draining and stops in 1 s").await;
+    console.wait_for_feed_line("Server 1 is draining and stops in 1 s").await;
     ann.expect_push("GoingAway").await;
     let card = "return document.querySelector('#members .figures').textContent";
     page.wait("the server's card", card, begins_with("draining: stops in")).await;
@@ -61,7 +62,7 @@ async fn an_operator_ends_a_session_and_drains_the_server() {
 }
 
 /// Submits an operator key in the dialog.
-async fn show(console: &Console, key: &str) {
+async fn submit_key(console: &Console, key: &str) {
     console.page.fill("#dialog [name=secret]", key).await;
     console.page.click("#dialog [type=submit]").await;
 }
@@ -74,4 +75,4 @@ fn begins_with(words: &str) -> impl Fn(&Value) -> Result<(), String> {
 }
 
 const RESULT: &str = "return document.querySelector('#dialog .result').textContent";
-const ASKED: &str = "return document.querySelector('#dialog p')?.textContent";
+const CONFIRMATION: &str = "return document.querySelector('#dialog p')?.textContent";

@@ -21,16 +21,16 @@ async fn the_served_module_agrees_with_the_rust_implementation() {
     let mut events = 0;
     for (at, scenario) in scenarios.iter().enumerate() {
         let expected = scenario.run();
-        for (step, said) in expected.iter().enumerate() {
+        for (step, output) in expected.iter().enumerate() {
             let given = &scenario.steps[..=step];
-            assert_eq!(&found[at][step], said, "{:?} {given:?}", scenario.config);
-            events += said[0].as_array().map_or(0, Vec::len);
+            assert_eq!(&found[at][step], output, "{:?} {given:?}", scenario.config);
+            events += output[0].as_array().map_or(0, Vec::len);
         }
     }
     assert!(events > 10_000, "only {events} events");
     let seen = json!(["Missing", "Message", true]);
     page.assert_equal("a loop that is left", page.value(LOOP).await, seen).await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 /// Time, operation, sender, previous number and number.
@@ -83,11 +83,11 @@ impl Scenario {
                 "end" => order.end(),
                 _ => {}
             }
-            let mut said: Vec<Value> = done.err().map(refusal).into_iter().collect();
+            let mut output: Vec<Value> = done.err().map(refusal).into_iter().collect();
             while kind != "quiet"
                 && let Some(event) = order.poll(now)
             {
-                said.push(match event {
+                output.push(match event {
                     Event::Message { number, from, .. } => json!(["Message", from, number, number]),
                     Event::Late { number, from, .. } => json!(["Late", from, number, number]),
                     Event::Missing(gap) => json!(["Missing", gap.from, gap.first, gap.last]),
@@ -96,7 +96,7 @@ impl Scenario {
             let missing = order.missing();
             let missing: Vec<Value> =
                 missing.iter().map(|gap| json!([gap.from, gap.first, gap.last])).collect();
-            json!([said, missing])
+            json!([output, missing])
         };
         self.steps.iter().map(step).collect()
     }

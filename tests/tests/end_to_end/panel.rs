@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rollcall_client::{Client, Ip, Registration};
-use rollcall_tests::{PATIENCE, browser::Browser, cluster::Cluster};
+use rollcall_tests::{TEST_TIMEOUT, browser::Browser, cluster::Cluster};
 use serde_json::{Value, json};
 
 use crate::console::Console;
@@ -55,7 +55,7 @@ impl Panel {
     }
 
     /// The leader, provided all three servers are up, in sync and in the same epoch.
-    pub(crate) fn whole(&self) -> Result<u64, String> {
+    pub(crate) fn healthy_leader(&self) -> Result<u64, String> {
         let leader = self.leader()?;
         let epoch = self.cards[&leader].figures.split(" · ").next().unwrap_or_default();
         let in_place = |(node, card): (&u64, &Card)| {
@@ -103,31 +103,31 @@ impl Console {
     }
 
     /// Asserts the exact sequence of presence events since the console was opened, each written like "joined ann".
-    pub(crate) async fn nothing_happened_but(&self, expected: &[&str]) {
+    pub(crate) async fn assert_presence_events(&self, expected: &[&str]) {
         let happened = self.page.value("return window.happened").await;
         self.page.assert_equal("what happened to people", happened, json!(expected)).await;
     }
 
-    /// Applies [`complains_of_lost_servers_only`] to this console's page.
-    pub(crate) async fn complains_of_lost_servers_only(&self) {
-        complains_of_lost_servers_only(&self.page).await;
+    /// Applies [`assert_only_connection_errors`] to this console's page.
+    pub(crate) async fn assert_only_connection_errors(&self) {
+        assert_only_connection_errors(&self.page).await;
     }
 }
 
 /// Asserts that the page logged no errors except the browser's own about failed or closed WebSocket connections.
-pub(crate) async fn complains_of_lost_servers_only(page: &Browser) {
+pub(crate) async fn assert_only_connection_errors(page: &Browser) {
     let lost = |text: &String| {
         text.contains("WebSocket connection to") && text.contains("net::ERR_")
             || text.contains("WebSocket is already in CLOSING or CLOSED state")
     };
-    let complaints = page.complaints().await;
+    let complaints = page.console_errors().await;
     let others: Vec<_> = complaints.iter().filter(|text| !lost(text)).collect();
     page.assert_equal("complaints besides lost servers", others, vec![]).await;
 }
 
 /// Registers a user on a server for as long as the returned client lives.
 pub(crate) async fn join(cluster: &Cluster, server: u64, username: &str) -> Client {
-    let builder = Client::builder().servers([cluster.url(server)]).timeout(PATIENCE);
+    let builder = Client::builder().servers([cluster.url(server)]).timeout(TEST_TIMEOUT);
     let client = builder.connect().await.expect("the server runs");
     let place = Registration::new(Ip::Literal([192, 0, 2, 1].into()), 4711);
     client.connect_user(username, place).await.expect("the name is free");

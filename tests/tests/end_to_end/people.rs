@@ -55,9 +55,10 @@ pub(crate) fn difference(expected: &People, found: &People) -> Option<String> {
     if differing.is_empty() {
         return None;
     }
-    let shown = differing.iter().take(SHOWN).map(|line| format!("\n  {line}")).collect::<String>();
+    let listed =
+        differing.iter().take(MAX_LISTED).map(|line| format!("\n  {line}")).collect::<String>();
     let (many, all, here) = (differing.len(), expected.len(), found.len());
-    Some(format!("{many} entries differ ({all} expected, {here} found):{shown}"))
+    Some(format!("{many} entries differ ({all} expected, {here} found):{listed}"))
 }
 
 fn insert(people: &mut People, username: &Value, address: &Value) {
@@ -68,4 +69,4 @@ fn insert(people: &mut People, username: &Value, address: &Value) {
 }
 
 /// The maximum number of differing entries listed in a failure message.
-const SHOWN: usize = 8;
+const MAX_LISTED: usize = 8;

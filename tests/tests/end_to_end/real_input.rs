@@ -11,7 +11,7 @@ use std::{
 
 use futures::future::try_join_all;
 use rollcall_client::{Client, ClientId, Ip, Registered};
-use rollcall_tests::{PATIENCE, model::Address, server::Server, wire::eventually};
+use rollcall_tests::{TEST_TIMEOUT, model::Address, server::Server, wire::eventually};
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
@@ -27,33 +27,34 @@ async fn console_matches_the_model_after_churn_of_200_clients() {
     eprintln!("the seed is {seed}; once more: {SEED}={seed} cargo xtask test end_to_end");
     let trace = Trace::new(seed, CLIENTS, LENGTH);
     assert!(trace == Trace::new(seed, CLIENTS, LENGTH), "the trace is a function of the seed");
-    has_everything(&trace);
+    assert_trace_coverage(&trace);
 
     let server = Server::with(&["--session-grace-ms", "2000"]);
     let console = Console::open("real-input", &server).await;
     console.page.value(COUNT_CHANGES).await;
     let start = Instant::now() + Duration::from_millis(200);
     let clients = trace.clients.iter().map(|steps| {
-        let part = Part { url: server.url(), start, client: None, standing: None, revision: 0 };
+        let part =
+            ScriptedClient { url: server.url(), start, client: None, standing: None, revision: 0 };
         tokio::spawn(part.play(steps.clone()))
     });
     let parts = try_join_all(clients).await.expect("no client panics");
-    let parts: Result<Vec<Part>, String> = parts.into_iter().collect();
+    let parts: Result<Vec<ScriptedClient>, String> = parts.into_iter().collect();
     let parts = parts.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
 
     let model: People = parts.iter().filter_map(|part| part.standing.clone()).collect();
     assert_eq!(without_revisions(&model), without_revisions(&expected(&trace)), "seed {seed}");
-    console.shows(&format!("the model's list (seed {seed})"), &model).await;
+    console.wait_for_people(&format!("the model's list (seed {seed})"), &model).await;
     lookup_agrees(&server, &model).await;
     // After all activity has stopped, the page still shows the same list.
-    console.shows("the same list a while later", &model).await;
+    console.wait_for_people("the same list a while later", &model).await;
     assert_eq!(console.drawn().await, addresses(&model), "the rows as they are drawn, seed {seed}");
-    saw_it_happen(&console, &trace, model.len()).await;
-    console.page.assert_no_complaints().await;
+    assert_event_counts(&console, &trace, model.len()).await;
+    console.page.assert_no_console_errors().await;
 }
 
 /// One client that executes its steps of the trace.
-struct Part {
+struct ScriptedClient {
     url: String,
     start: Instant,
     client: Option<Client>,
@@ -63,7 +64,7 @@ struct Part {
     revision: u64,
 }
 
-impl Part {
+impl ScriptedClient {
     async fn play(mut self, steps: Vec<Step>) -> Result<Self, String> {
         for step in steps {
             sleep_until(self.start + step.at).await;
@@ -77,7 +78,8 @@ impl Part {
         match action {
             Action::Connect(id, here) => {
                 let id = ClientId::new(&id).map_err(|error| error.to_string())?;
-                let client = Client::builder().servers([&self.url]).client_id(id).timeout(PATIENCE);
+                let client =
+                    Client::builder().servers([&self.url]).client_id(id).timeout(TEST_TIMEOUT);
                 self.client = Some(client.connect().await.map_err(|error| error.to_string())?);
                 self.register(here).await
             }
@@ -100,7 +102,7 @@ impl Part {
             wanted = wanted.meta(meta);
         }
         let answer = self.client()?.connect_user(&here.username, wanted).await;
-        let revision = self.told(answer.map_err(|error| error.to_string())?)?;
+        let revision = self.record_revision(answer.map_err(|error| error.to_string())?)?;
         self.standing = Some(standing(&here, revision));
         Ok(())
     }
@@ -108,7 +110,7 @@ impl Part {
     async fn leave(&mut self) -> Result<(), String> {
         let ((username, device), _) = self.standing.take().ok_or("nothing is registered")?;
         let answer = self.client()?.disconnect_user(&username, Some(&device)).await;
-        self.told(answer.map_err(|error| error.to_string())?).map(drop)
+        self.record_revision(answer.map_err(|error| error.to_string())?).map(drop)
     }
 
     /// Looks up names, and checks that the response covers them all and includes this client's current
@@ -143,7 +145,7 @@ impl Part {
     }
 
     /// Records a write's revision and checks that it does not decrease.
-    fn told(&mut self, answer: Registered) -> Result<u64, String> {
+    fn record_revision(&mut self, answer: Registered) -> Result<u64, String> {
         let revision = answer.revision.0;
         // An identical registration returns its existing revision, but never an earlier one.
         let least = self.standing.as_ref().map_or(0, |(_, address)| address.revision);
@@ -162,7 +164,7 @@ fn standing(here: &Registration, revision: u64) -> ((String, String), Address) {
 
 /// The users that the trace leaves online, without revisions.
 fn expected(trace: &Trace) -> People {
-    trace.left_over().values().map(|here| standing(here, 0)).collect()
+    trace.final_registrations().values().map(|here| standing(here, 0)).collect()
 }
 
 fn without_revisions(people: &People) -> BTreeMap<&(String, String), Address> {
@@ -172,11 +174,11 @@ fn without_revisions(people: &People) -> BTreeMap<&(String, String), Address> {
 
 /// Each registration's address, formatted as the console shows it.
 fn addresses(people: &People) -> BTreeMap<(String, String), String> {
-    let shown = |address: &Address| match address.ip.contains(':') {
+    let format_address = |address: &Address| match address.ip.contains(':') {
         true => format!("[{}]:{}", address.ip, address.port),
         false => format!("{}:{}", address.ip, address.port),
     };
-    people.iter().map(|(key, address)| (key.clone(), shown(address))).collect()
+    people.iter().map(|(key, address)| (key.clone(), format_address(address))).collect()
 }
 
 async fn lookup_agrees(server: &Server, model: &People) {
@@ -200,7 +202,7 @@ async fn lookup_agrees(server: &Server, model: &People) {
 }
 
 /// Asserts that the trace has enough of each kind of action for the test to be meaningful.
-fn has_everything(trace: &Trace) {
+fn assert_trace_coverage(trace: &Trace) {
     let least = [
         ("connects", trace.count(|action| matches!(action, Action::Connect(..))), 2 * CLIENTS),
         ("moves", trace.count(|action| matches!(action, Action::Move(_))), 2 * CLIENTS),
@@ -208,7 +210,7 @@ fn has_everything(trace: &Trace) {
         ("joins", trace.count(|action| matches!(action, Action::Join(_))), CLIENTS / 10),
         ("lookups", trace.count(|action| matches!(action, Action::LookUp(_))), CLIENTS),
         ("drops", trace.count(|action| matches!(action, Action::Drop)), CLIENTS),
-        ("registrations at the end", trace.left_over().len(), CLIENTS / 4),
+        ("registrations at the end", trace.final_registrations().len(), CLIENTS / 4),
     ];
     for (what, count, least) in least {
         eprintln!("{count} {what}");
@@ -217,7 +219,7 @@ fn has_everything(trace: &Trace) {
 }
 
 /// Asserts that the page's event counts match the trace and that it never needed a new snapshot.
-async fn saw_it_happen(console: &Console, trace: &Trace, online: usize) {
+async fn assert_event_counts(console: &Console, trace: &Trace, online: usize) {
     let seen = console.page.value("return window.seen").await;
     eprintln!("the page saw {seen}");
     let count = |what: &str| seen[what].as_u64().and_then(|count| usize::try_from(count).ok());

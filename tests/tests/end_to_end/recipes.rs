@@ -5,7 +5,7 @@ use serde_json::json;
 
 #[tokio::test]
 async fn rooms_recipe_lists_members_and_receives_its_message() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let (_site, page) = open("recipe-rooms", &server, recipe("## Rooms and messages")).await;
     page.wait_equal(
         "who is there, and her word",
@@ -13,12 +13,12 @@ async fn rooms_recipe_lists_members_and_receives_its_message() {
         json!([["ann"], ["ann", "hello"]]),
     )
     .await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 #[tokio::test]
 async fn ordering_recipe_receives_messages_from_every_tab() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let recipe = recipe("### Ordering peer-to-peer messages");
     let (site, page) = open("recipe-order", &server, recipe).await;
     page.wait_equal("its own word", "return said", json!([[1, "hello"]])).await;
@@ -28,7 +28,7 @@ async fn ordering_recipe_receives_messages_from_every_tab() {
     page.switch_to(&first).await;
     let all = json!([3, "hello,hello,again"]);
     page.wait_equal("the words of both", "return said.at(-1)", all).await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 /// The first JavaScript example after this heading in the JavaScript client docs.

@@ -15,11 +15,11 @@ async fn untrusted_certificate_gives_an_error_that_lists_likely_causes() {
     let url = format!("wss://{}/ws", tls.address());
     let (_site, page) = open("certificate", &server, std::slice::from_ref(&url)).await;
     let error = refused(&page, &server.http(), &url).await;
-    page.assert_equal("the error", &error, &unreachable(ANY)).await;
-    let complaints = page.complaints().await;
+    page.assert_equal("the error", &error, &unreachable(GENERIC_ADVICE)).await;
+    let complaints = page.console_errors().await;
     let authority = complaints.iter().any(|text| text.contains("ERR_CERT_AUTHORITY_INVALID"));
     page.assert_equal("whether the certificate was it", authority, true).await;
-    page.trust_everybody().await;
+    page.ignore_certificate_errors().await;
     connects(&page, &server.http(), &url).await;
 }
 
@@ -29,9 +29,9 @@ async fn unreachable_server_gives_an_error_that_lists_likely_causes() {
     let other = Server::start();
     let (_site, page) = open("nobody", &other, &[server.url()]).await;
     connects(&page, &other.http(), &server.url()).await;
-    let _port = ends(&mut server);
+    let _port = kill_and_reserve_port(&mut server);
     let error = refused(&page, &other.http(), &server.url()).await;
-    page.assert_equal("the error", &error, &unreachable(ANY)).await;
+    page.assert_equal("the error", &error, &unreachable(GENERIC_ADVICE)).await;
 }
 
 /// Vite's development server serves symlinked packages under `/@fs/` and refuses files there that are not scripts.
@@ -50,14 +50,14 @@ async fn symlinked_package_gives_an_error_with_install_advice() {
     let site = Site::serve(files, &[server.url()]).await;
     let page = Browser::open("linked", &site.url("/page.html")).await;
     let error = refused(&page, &site.url("/@fs"), &server.url()).await;
-    let says = error[1].as_str().is_some_and(|text| text.ends_with("with --install-links"));
-    page.assert_equal(&format!("the way out in {error}"), says, true).await;
+    let has_hint = error[1].as_str().is_some_and(|text| text.ends_with("with --install-links"));
+    page.assert_equal(&format!("the way out in {error}"), has_hint, true).await;
 }
 
 #[tokio::test]
 async fn csp_violation_is_named_in_the_error() {
     let (server, mut gone) = (Server::start(), Server::start());
-    let _port = ends(&mut gone);
+    let _port = kill_and_reserve_port(&mut gone);
     let (_site, page) = open("policy", &server, &[gone.url()]).await;
     let error = refused(&page, &server.http(), &server.url()).await;
     let policy =
@@ -65,7 +65,7 @@ async fn csp_violation_is_named_in_the_error() {
     page.assert_equal("the error", &error, &unreachable(&policy)).await;
     // The error for an allowed but unreachable server does not blame the CSP.
     let error = refused(&page, &server.http(), &gone.url()).await;
-    page.assert_equal("the other error", &error, &unreachable(ANY)).await;
+    page.assert_equal("the other error", &error, &unreachable(GENERIC_ADVICE)).await;
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn mixed_content_is_named_in_the_error() {
     let server = Server::start();
     let tls = Tls::before(server.address()).await;
     let page = Browser::open("mixed", &server.http()).await;
-    page.trust_everybody().await;
+    page.ignore_certificate_errors().await;
     let http = format!("https://{}", tls.address());
     page.goto(&format!("{http}/client/rollcall.d.ts")).await;
     let error = refused(&page, &http, "ws://rollcall.invalid/ws").await;
@@ -105,7 +105,7 @@ async fn mixed_content_is_named_in_the_error() {
 }
 
 /// Kills a server and reserves its port, so that no other server is assigned it.
-fn ends(server: &mut Server) -> TcpSocket {
+fn kill_and_reserve_port(server: &mut Server) -> TcpSocket {
     server.kill9();
     let socket = TcpSocket::new_v4().expect("there are sockets");
     // The killed server's connections may still be in `TIME_WAIT`.
@@ -150,5 +150,5 @@ fn unreachable(reason: &str) -> Value {
 }
 
 /// The generic advice in the error when the browser hides the cause of a failure.
-const ANY: &str = "check that the server is running, allows this page's origin \
+const GENERIC_ADVICE: &str = "check that the server is running, allows this page's origin \
                    (--allow-origin), has a trusted certificate, and is not blocked by a proxy or firewall";

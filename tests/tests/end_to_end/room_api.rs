@@ -7,17 +7,18 @@ use serde_json::json;
 
 #[tokio::test]
 async fn joins_are_reference_counted() {
-    check(&Server::patient(), &["strictMode", "sharedRegistration", "failedJoin"]).await;
+    check(&Server::with_long_timeouts(), &["strictMode", "sharedRegistration", "failedJoin"]).await;
 }
 
 #[tokio::test]
 async fn handlers_and_members_need_no_iteration() {
-    check(&Server::patient(), &["handlers", "members", "largeRoom"]).await;
+    check(&Server::with_long_timeouts(), &["handlers", "members", "largeRoom"]).await;
 }
 
 #[tokio::test]
 async fn arguments_are_converted_or_refused() {
-    check(&Server::patient(), &["integerNames", "invalidArguments", "unknownOptions"]).await;
+    check(&Server::with_long_timeouts(), &["integerNames", "invalidArguments", "unknownOptions"])
+        .await;
 }
 
 #[tokio::test]
@@ -29,7 +30,7 @@ async fn tokens_are_fixed_or_fetched() {
 
 #[tokio::test]
 async fn a_subscription_resumes_from_a_cursor() {
-    check(&Server::patient(), &["resume", "lostMessage"]).await;
+    check(&Server::with_long_timeouts(), &["resume", "lostMessage"]).await;
 }
 
 async fn check(server: &Server, cases: &[&str]) {
@@ -44,5 +45,5 @@ async fn check(server: &Server, cases: &[&str]) {
         let script = format!("return cases.{case}().then(() => 'passed', (error) => error.stack)");
         page.assert_equal(case, page.value(&script).await, json!("passed")).await;
     }
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }

@@ -30,21 +30,21 @@ fn empty(server: &Server) -> String {
     format!("{}/client/rollcall.d.ts", server.http())
 }
 
-async fn complains_of_no_icon_only(page: &Browser) {
-    let complaints = page.complaints().await;
+async fn assert_only_favicon_errors(page: &Browser) {
+    let complaints = page.console_errors().await;
     let others: Vec<_> = complaints.iter().filter(|text| !text.contains("/favicon.ico")).collect();
     page.assert_equal("complaints", others, vec![]).await;
 }
 
 #[tokio::test]
 async fn without_tokens_a_name_belongs_to_one_tab() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let page = Browser::open("rooms", &empty(&server)).await;
     let ann = page.value(&join(&server, None, "ann")).await;
     page.assert_equal("who is there", ann, json!([["ann", "calm", 1]])).await;
     page.value("await room.send({ n: 1 }); await room.send(null)").await;
-    let said = json!([["message", "ann", { "n": 1 }, true, null, "ann"], ["message", "ann", null, true, null, "ann"]]);
-    page.wait_equal("what she said", "return told", said).await;
+    let messages = json!([["message", "ann", { "n": 1 }, true, null, "ann"], ["message", "ann", null, true, null, "ann"]]);
+    page.wait_equal("what she said", "return told", messages).await;
 
     let [first, second] = page.open_window(&empty(&server)).await;
     let taken = page.value(&join(&server, None, "ann")).await;
@@ -52,8 +52,8 @@ async fn without_tokens_a_name_belongs_to_one_tab() {
     let bob = page.value(&join(&server, None, "bob")).await;
     page.assert_equal("who is there", bob, json!([["ann", "calm", 1], ["bob", "calm", 1]])).await;
     let before = "return told.map(([type, , data, , history]) => [type, data, history])";
-    let said = json!([["message", { "n": 1 }, true], ["message", null, true]]);
-    page.wait_equal("what was said before", before, said).await;
+    let messages = json!([["message", { "n": 1 }, true], ["message", null, true]]);
+    page.wait_equal("what was said before", before, messages).await;
     page.value("await room.leave()").await;
     page.wait_equal("the end", "return told.at(-1)", "over").await;
 
@@ -64,7 +64,7 @@ async fn without_tokens_a_name_belongs_to_one_tab() {
     ]);
     page.wait_equal("who came and went", "return told.slice(2)", seen).await;
     page.switch_to(&second).await;
-    complains_of_no_icon_only(&page).await;
+    assert_only_favicon_errors(&page).await;
 }
 
 #[tokio::test]
@@ -73,20 +73,21 @@ async fn with_tokens_each_tab_of_a_user_is_a_device_that_a_reload_keeps() {
     let page = Browser::open("rooms-tokens", &empty(&server)).await;
     page.value(&join(&server, Some("a"), "ann")).await;
     let device = "return rollcall.device";
-    let kept = page.value(device).await;
+    let stored_device = page.value(device).await;
     let [first, _] = page.open_window(&empty(&server)).await;
     let ann = page.value(&join(&server, Some("a"), "ann")).await;
     page.assert_equal("both tabs", ann, json!([["ann", "calm", 2]])).await;
-    assert_ne!(page.value(device).await, kept);
+    assert_ne!(page.value(device).await, stored_device);
 
     page.switch_to(&first).await;
     page.reload().await;
     let ann = page.value(&join(&server, Some("a"), "ann")).await;
     page.assert_equal("still both", ann, json!([["ann", "calm", 2]])).await;
-    page.assert_equal("the device after a reload", page.value(device).await, kept.clone()).await;
+    page.assert_equal("the device after a reload", page.value(device).await, stored_device.clone())
+        .await;
 
     // Another client takes over this tab's device, which ends the tab's membership.
-    let take = format!("await other.connectUser('hall/ann', {{ device: {kept} }})");
+    let take = format!("await other.connectUser('hall/ann', {{ device: {stored_device} }})");
     page.value(&format!(
         "const {{ Rollcall }} = await import('{}/client/rollcall.js'); \
          const other = await Rollcall.connect({{ servers: ['{}'], getToken: () => 'a' }}); {take}",
@@ -95,5 +96,5 @@ async fn with_tokens_each_tab_of_a_user_is_a_device_that_a_reload_keeps() {
     ))
     .await;
     page.wait_equal("the end", "return told.at(-1)", "not_owner").await;
-    complains_of_no_icon_only(&page).await;
+    assert_only_favicon_errors(&page).await;
 }

@@ -17,17 +17,17 @@ async fn a_page_recovers_from_a_killed_server() {
     native.connect_user("bob", place(1)).await.expect("bob is free");
     let both = [("ann", "phone"), ("bob", "default")];
     console.rows(&both).await;
-    console.page.assert_no_complaints().await;
+    console.page.assert_no_console_errors().await;
 
     server.kill9();
-    console.is_cut_off().await;
-    console.feed_says("Console disconnected").await;
+    console.wait_until_disconnected().await;
+    console.wait_for_feed_line("Console disconnected").await;
     // The last known list stays visible.
     console.rows(&both).await;
 
     server.restart();
-    console.is_live().await;
-    console.feed_says("Console reconnected").await;
+    console.wait_until_live().await;
+    console.wait_for_feed_line("Console reconnected").await;
     console.rows(&both).await;
     agrees_with_lookup(&console, &server, &["ann", "bob"]).await;
 
@@ -35,21 +35,21 @@ async fn a_page_recovers_from_a_killed_server() {
     native.connect_user("bob", place(2)).await.expect("bob is held");
     let carl = connect(&server).await;
     carl.connect_user("carl", place(3)).await.expect("carl is free");
-    console.feed_says("carl joined").await;
+    console.wait_for_feed_line("carl joined").await;
     // Renewed registrations differ only in their revision, which the feed must not report as a change.
-    console.feed_does_not_say("changed").await;
+    console.assert_not_in_feed("changed").await;
     agrees_with_lookup(&console, &server, &["ann", "bob", "carl"]).await;
     assert_eq!(console.take_number().await, 1, "this life of the cluster counts anew");
     console.leave("ann").await;
     console.rows(&[("bob", "default"), ("carl", "default")]).await;
 
-    let complaints = console.page.complaints().await;
+    let complaints = console.page.console_errors().await;
     let other: Vec<_> = complaints.iter().filter(|text| !is_refused_connection(text)).collect();
     console.page.assert_equal("complaints besides the lost server", other, vec![]).await;
 }
 
 async fn connect(server: &Server) -> Client {
-    let builder = Client::builder().servers([server.url()]).timeout(rollcall_tests::PATIENCE);
+    let builder = Client::builder().servers([server.url()]).timeout(rollcall_tests::TEST_TIMEOUT);
     builder.connect().await.expect("the server runs")
 }
 

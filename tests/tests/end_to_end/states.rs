@@ -4,7 +4,7 @@
 use rollcall_tests::{command::Running, server::Server, wire::Client};
 use serde_json::json;
 
-use crate::{console::Console, look::is_for_everybody};
+use crate::{accessibility::assert_accessible, console::Console};
 
 #[tokio::test]
 async fn empty_console_suggests_a_working_command() {
@@ -12,33 +12,33 @@ async fn empty_console_suggests_a_working_command() {
     let console = Console::open("first-start", &server).await;
     let page = &console.page;
     let text = "return document.getElementById('people-empty').innerText";
-    page.wait_true("the empty state", &shown("people-empty")).await;
+    page.wait_true("the empty state", &is_visible("people-empty")).await;
     let words = page.value(text).await;
     let words = words.as_str().expect("text of an element is text");
     assert!(words.contains("No users online"), "{words}");
     let command = page.value("return document.getElementById('empty-command').textContent").await;
     let command = command.as_str().expect("text of an element is text");
 
-    is_for_everybody(page, "nobody here").await;
+    assert_accessible(page, "nobody here").await;
 
     // The suggested command must really work.
     let mut arguments = command.split_whitespace();
     assert_eq!(arguments.next(), Some("rollcall"), "{command}");
     let joins = Running::start(&arguments.collect::<Vec<_>>());
     console.rows(&[("ann", "default")]).await;
-    page.wait_equal("the empty state", &shown("people-empty"), false).await;
+    page.wait_equal("the empty state", &is_visible("people-empty"), false).await;
 
     page.fill("#filter", "zzz").await;
-    page.wait_true("the state of no match", &shown("people-nomatch")).await;
-    let asked = "return document.getElementById('nomatch-text').textContent";
-    page.wait_equal("what was looked for", asked, "zzz").await;
+    page.wait_true("the state of no match", &is_visible("people-nomatch")).await;
+    let text_script = "return document.getElementById('nomatch-text').textContent";
+    page.wait_equal("what was looked for", text_script, "zzz").await;
     page.click("#nomatch-clear").await;
     console.rows(&[("ann", "default")]).await;
     joins.interrupt();
-    page.wait_true("the empty state again", &shown("people-empty")).await;
+    page.wait_true("the empty state again", &is_visible("people-empty")).await;
     page.click("#empty-tryit").await;
-    page.wait_true("the drawer", &shown("tryit")).await;
-    page.assert_no_complaints().await;
+    page.wait_true("the drawer", &is_visible("tryit")).await;
+    page.assert_no_console_errors().await;
 }
 
 #[tokio::test]
@@ -51,11 +51,11 @@ async fn console_shows_a_loading_state_until_it_connects() {
     let view = "return [document.body.dataset.view, document.body.dataset.health, \
                 document.querySelector('#health span').textContent]";
     page.wait_equal("the loading state", view, json!(["loading", "unknown", "Connecting"])).await;
-    page.wait_true("the skeleton of a list", &shown("people-loading")).await;
-    page.wait_equal("the empty state", &shown("people-empty"), false).await;
+    page.wait_true("the skeleton of a list", &is_visible("people-loading")).await;
+    page.wait_equal("the empty state", &is_visible("people-empty"), false).await;
     let count = "return document.getElementById('people-count').textContent";
     page.wait_equal("no count yet", count, "–").await;
-    is_for_everybody(page, "loading").await;
+    assert_accessible(page, "loading").await;
 }
 
 #[tokio::test]
@@ -67,7 +67,7 @@ async fn disconnected_console_greys_the_last_list_and_shows_a_countdown() {
     console.join("ann", "phone", "203.0.113.7", 4711).await;
     page.wait_equal("colours", GREYED, "none").await;
     server.kill9();
-    console.is_cut_off().await;
+    console.wait_until_disconnected().await;
     page.wait_equal("a greyed list", GREYED, "grayscale(1)").await;
     console.rows(&[("ann", "phone")]).await;
     page.wait("the banner's words", BANNER, |found| {
@@ -79,9 +79,9 @@ async fn disconnected_console_greys_the_last_list_and_shows_a_countdown() {
     })
     .await;
     server.restart();
-    console.is_live().await;
+    console.wait_until_live().await;
     page.wait_equal("colours again", GREYED, "none").await;
-    page.wait_equal("the banner", &shown("banner"), false).await;
+    page.wait_equal("the banner", &is_visible("banner"), false).await;
 }
 
 #[tokio::test]
@@ -91,7 +91,7 @@ async fn console_shows_access_denied_without_the_watch_permission() {
     let page = &console.page;
     page.run_before_pages(include_str!("scripts/forbidding.js")).await;
     page.reload().await;
-    page.wait_true("the notice", &shown("notice")).await;
+    page.wait_true("the notice", &is_visible("notice")).await;
     let words = "return [document.body.dataset.view, \
         document.querySelector('#health span').textContent, \
         document.getElementById('notice-title').innerText, \
@@ -105,7 +105,7 @@ async fn console_shows_access_denied_without_the_watch_permission() {
         true
     ]);
     page.wait_equal("what it says", words, expected).await;
-    is_for_everybody(page, "not allowed").await;
+    assert_accessible(page, "not allowed").await;
 }
 
 #[tokio::test]
@@ -114,14 +114,14 @@ async fn burst_of_joins_is_collapsed_into_one_feed_line() {
     let console = Console::open("storm", &server).await;
     let page = &console.page;
     page.value(APPLY_300).await;
-    console.feed_says("300 people joined in 1 s").await;
+    console.wait_for_feed_line("300 people joined in 1 s").await;
     let lines = "return document.querySelectorAll('#feed li').length";
     page.wait_equal("lines of the feed", lines, 1).await;
     page.wait_equal("some of the names", NAMES, "guest-0, guest-1, guest-2 and 297 more").await;
 
     // Repeat with real registrations. The counts in the feed must add up to all of them.
     page.reload().await;
-    console.is_live().await;
+    console.wait_until_live().await;
     let mut client = Client::new(&server).await;
     for number in 0..300 {
         let payload = json!({ "username": format!("guest-{number}"), "ip": "::1", "port": 1 });
@@ -130,17 +130,17 @@ async fn burst_of_joins_is_collapsed_into_one_feed_line() {
             client.reply(id).await;
         }
     }
-    page.wait_equal("everybody told", TOLD, 300).await;
+    page.wait_equal("everybody told", JOINS_IN_FEED, 300).await;
     page.wait_true(
         "a storm among the lines",
         "return document.querySelector('#feed .storm') !== null",
     )
     .await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 /// A script that returns whether an element is visible.
-fn shown(id: &str) -> String {
+fn is_visible(id: &str) -> String {
     format!("return document.getElementById('{id}').checkVisibility()")
 }
 
@@ -176,6 +176,6 @@ const APPLY_300: &str = "const now = Date.now(); \
 const NAMES: &str = "return document.querySelector('#feed .storm small').textContent";
 
 /// A script that sums the joins reported in the feed.
-const TOLD: &str = "return [...document.querySelectorAll('#feed li .words')].map(line => line.textContent) \
+const JOINS_IN_FEED: &str = "return [...document.querySelectorAll('#feed li .words')].map(line => line.textContent) \
     .map(line => /^([0-9,]+) (people )?joined/.exec(line)?.[1].replace(',', '') ?? (/ joined/.test(line) ? 1 : 0)) \
     .reduce((sum, n) => sum + Number(n), 0)";

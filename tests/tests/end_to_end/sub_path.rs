@@ -20,10 +20,10 @@ async fn the_console_and_the_examples_work_under_a_sub_path() {
     let key = http::operator_key(&server).await;
     page.goto(&format!("{}/#key={}", nginx.http(), key.trim())).await;
     let console = Console { page };
-    console.is_live().await;
+    console.wait_until_live().await;
     let page = &console.page;
     page.wait_true("the metrics", "return document.getElementById('load').checkVisibility()").await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
     page.click("#members .member > button").await;
     page.fill("#dialog [name=over]", "1").await;
     page.click("#dialog .danger").await;

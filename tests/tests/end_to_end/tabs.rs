@@ -7,35 +7,35 @@
 use rollcall_tests::{browser::Browser, cluster::Cluster, server::Server, wire::Client};
 use serde_json::{Value, json};
 
-use crate::life::{Life, registered};
 use crate::recipes;
+use crate::test_page::{TestPage, registered};
 
 #[tokio::test]
 async fn duplicated_tab_gets_its_own_session_and_reloads_keep_both() {
     let cluster = Cluster::start(3).await;
-    let mut life = Life::of_cluster("duplicated", &cluster).await;
-    let original = life.page.value(CLIENT).await;
-    let [first, _copy] = life.copy("copy").await;
-    let found = life.page.value("return life.found").await;
-    life.page.assert_equal("the id in the copied storage", &found, &original).await;
-    let copied = life.page.value(CLIENT).await;
+    let mut tab = TestPage::of_cluster("duplicated", &cluster).await;
+    let original = tab.page.value(CLIENT).await;
+    let [first, _copy] = tab.duplicate_tab("copy").await;
+    let found = tab.page.value("return life.found").await;
+    tab.page.assert_equal("the id in the copied storage", &found, &original).await;
+    let copied = tab.page.value(CLIENT).await;
     assert_ne!(copied, original, "two tabs have one session");
     // The original tab is unaffected.
-    life.page.switch_to(&first).await;
-    life.page.assert_equal("the first one's id", &life.page.value(CLIENT).await, &original).await;
-    life.goes_on(cluster.server(1)).await;
-    reload(&life.page, &original).await;
-    let windows = life.copy("another").await;
-    let another = life.page.value(CLIENT).await;
+    tab.page.switch_to(&first).await;
+    tab.page.assert_equal("the first one's id", &tab.page.value(CLIENT).await, &original).await;
+    tab.assert_unaffected(cluster.server(1)).await;
+    reload(&tab.page, &original).await;
+    let windows = tab.duplicate_tab("another").await;
+    let another = tab.page.value(CLIENT).await;
     assert!(![&original, &copied].contains(&&another), "two tabs have one session");
-    reload(&life.page, &another).await;
-    life.page.switch_to(&windows[0]).await;
-    life.is_registered(cluster.server(2)).await;
+    reload(&tab.page, &another).await;
+    tab.page.switch_to(&windows[0]).await;
+    tab.assert_registered(cluster.server(2)).await;
 }
 
 #[tokio::test]
 async fn tabs_share_a_session_as_the_docs_show() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let recipe = recipes::recipe("### Sharing one session between tabs");
     let (site, page) = recipes::open("shared", &server, recipe).await;
     page.wait_equal("ann in the first tab", USERS, json!(["ann"])).await;
@@ -45,7 +45,7 @@ async fn tabs_share_a_session_as_the_docs_show() {
     let [first, second] = page.open_window(&site.url("/page.html")).await;
     page.wait_equal("ann in the second tab", USERS, json!(["ann"])).await;
     guest.register("guest-1", 1).await;
-    page.wait_equal("who came", CAME, json!(["guest-1"])).await;
+    page.wait_equal("who came", JOINED, json!(["guest-1"])).await;
     page.assert_equal("sessions of this browser", sessions(&server).await, 2.0).await;
 
     page.switch_to(&first).await;
@@ -53,11 +53,11 @@ async fn tabs_share_a_session_as_the_docs_show() {
     page.switch_to(&second).await;
     page.wait_equal("who is here", USERS, json!(["ann", "guest-1"])).await;
     guest.register("guest-2", 1).await;
-    page.wait_equal("who came", CAME, json!(["guest-1", "guest-2"])).await;
+    page.wait_equal("who came", JOINED, json!(["guest-1", "guest-2"])).await;
     let after = guest.lookup(&["ann"]).await;
     let of_ann = |found: &Value| found["users"][0]["addresses"].clone();
     page.assert_equal("ann's registration", of_ann(&after), of_ann(&before)).await;
-    page.assert_no_complaints().await;
+    page.assert_no_console_errors().await;
 }
 
 /// Reloads a page and asserts that it resumes its session with the same registration, and that new requests are not
@@ -86,5 +86,5 @@ const USERS: &str =
     "return said.flat().findLast(({ users }) => users)?.users.map(({ username }) => username)";
 
 /// A script that returns the users, other than ann, whose joins the tab received.
-const CAME: &str = "return said.flat().flatMap(({ change }) => change?.type === 'UserConnected' ? [change.username] : []) \
+const JOINED: &str = "return said.flat().flatMap(({ change }) => change?.type === 'UserConnected' ? [change.username] : []) \
     .filter((name) => name !== 'ann')";

@@ -9,22 +9,22 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rollcall_client::User;
 use rollcall_tests::{
     browser::Browser,
-    chance::Chance,
     cluster::Cluster,
     crowd::{
         Crowd, Outcome,
-        follower::{Directory, FLEETING, difference, directory},
+        follower::{Directory, TEMPORARY_PREFIX, difference, directory},
         urls,
         waits::Call,
     },
     fault::Fault,
+    rng::SeededRng,
     setting,
     site::Site,
 };
 use serde_json::{Value, from_value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::panel::complains_of_lost_servers_only;
+use crate::panel::assert_only_connection_errors;
 
 const PAGES: [&str; 2] = ["page-ann", "page-bob"];
 
@@ -39,33 +39,33 @@ async fn clients_and_pages_survive_every_fault_of_every_server() {
     let mut cluster = Cluster::strict(3, &[]).await;
     let pages = Pages::open(&cluster).await;
     let crowd = Crowd::start(&cluster, callers, followers).await;
-    crowd.suffers("nothing");
-    all_go_on(&crowd, &pages).await;
+    crowd.label_period("nothing");
+    wait_for_all_progress(&crowd, &pages).await;
     let longest_ms = 1000 + 10 * seconds;
-    let (mut chance, start) = (Chance::new(seed), Instant::now());
+    let (mut rng, start) = (SeededRng::new(seed), Instant::now());
     let (mut faults, mut due) = (0, Vec::new());
     // Apply every fault to every server in random order, and repeat until the time is up.
     while faults < Fault::ALL.len() * 3 || start.elapsed() < Duration::from_secs(seconds) {
         if due.is_empty() {
-            due = everything(&mut chance);
+            due = shuffled_faults(&mut rng);
         }
         let (fault, id) = due.pop().expect("it has been filled");
         let at = start.elapsed().as_secs_f64();
         eprintln!("at {at:.1} s: {} of server {id}", fault.name());
-        crowd.suffers(fault.name());
+        crowd.label_period(fault.name());
         fault.begin(&mut cluster, id).await;
         // The fault lasts until every client has made progress or a random time has passed.
-        let moment = Instant::now() + Duration::from_millis(200 + chance.below(longest_ms));
-        let _ = timeout_at(moment, crowd.goes_on()).await;
+        let moment = Instant::now() + Duration::from_millis(200 + rng.below(longest_ms));
+        let _ = timeout_at(moment, crowd.wait_for_progress()).await;
         fault.end(&mut cluster, id).await;
-        all_go_on(&crowd, &pages).await;
+        wait_for_all_progress(&crowd, &pages).await;
         faults += 1;
     }
     let took = start.elapsed().as_secs_f64();
     pages.rest().await;
     let mut outcome = crowd.finish_with(&PAGES.map(str::to_owned)).await;
-    pages.judge(&mut outcome).await;
-    outcome.nothing_was_done_twice();
+    pages.verify(&mut outcome).await;
+    outcome.assert_applied_once();
     let resyncs: usize = outcome.followed.iter().map(|one| one.resyncs).sum();
     let changes: usize = outcome.followed.iter().map(|one| one.changes).sum();
     eprintln!(
@@ -77,15 +77,15 @@ async fn clients_and_pages_survive_every_fault_of_every_server() {
 }
 
 /// Every combination of fault and server, shuffled.
-fn everything(chance: &mut Chance) -> Vec<(Fault, u64)> {
+fn shuffled_faults(rng: &mut SeededRng) -> Vec<(Fault, u64)> {
     let mut all: Vec<_> =
         Fault::ALL.into_iter().flat_map(|fault| [1, 2, 3].map(|id| (fault, id))).collect();
-    chance.shuffle(&mut all);
+    rng.shuffle(&mut all);
     all
 }
 
-async fn all_go_on(crowd: &Crowd, pages: &Pages) {
-    tokio::join!(crowd.goes_on(), pages.go_on());
+async fn wait_for_all_progress(crowd: &Crowd, pages: &Pages) {
+    tokio::join!(crowd.wait_for_progress(), pages.wait_for_progress());
 }
 
 /// Two browsers, each with a page that sends requests and subscribes.
@@ -109,7 +109,7 @@ impl Pages {
     }
 
     /// Waits until each page has completed a request that started after this call.
-    async fn go_on(&self) {
+    async fn wait_for_progress(&self) {
         for page in &self.pages {
             let before = page.value("return served()").await.as_u64().expect("a count");
             // Require two, because the first may already have been in flight.
@@ -126,12 +126,12 @@ impl Pages {
 
     /// Checks each page's view against the final directory, and adds its sequence numbers and latencies to the
     /// outcome.
-    async fn judge(&self, outcome: &mut Outcome) {
+    async fn verify(&self, outcome: &mut Outcome) {
         for page in &self.pages {
             page.wait_equal("the last change", "return revision()", outcome.revision).await;
             let seen = page.value("return report()").await;
             page.assert_equal("failures", &seen["failures"], &json!([])).await;
-            let faults = faults_of(&seen);
+            let faults = violations(&seen);
             page.assert_equal("faults of the changes", faults, vec![]).await;
             for view in [by_changes(&seen["here"]), by_watch(&seen["users"])] {
                 if view != outcome.directory {
@@ -144,13 +144,13 @@ impl Pages {
                 page.assert_equal(&format!("{number} came once"), new, true).await;
             }
             outcome.waits.add("page", calls(&seen["calls"], outcome.start_of_day));
-            complains_of_lost_servers_only(page).await;
+            assert_only_connection_errors(page).await;
         }
     }
 }
 
 /// Lists a page's violations: missing, duplicate or reordered events, and leaves of users who should have stayed.
-fn faults_of(seen: &Value) -> Vec<String> {
+fn violations(seen: &Value) -> Vec<String> {
     let mut faults = Vec::new();
     // After a resync the client synthesizes events from a snapshot, so their revisions are not consecutive.
     let resync = seen["resync"].as_u64().map_or(usize::MAX, |at| at as usize);
@@ -161,7 +161,7 @@ fn faults_of(seen: &Value) -> Vec<String> {
         if !follows {
             faults.push(format!("after revision {last} came {revision}: {kind} {name}"));
         }
-        if kind == "UserDisconnected" && !name.starts_with(FLEETING) {
+        if kind == "UserDisconnected" && !name.starts_with(TEMPORARY_PREFIX) {
             faults.push(format!("{name} was told to be gone at {revision}"));
         }
         last = revision;

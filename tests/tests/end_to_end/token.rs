@@ -17,15 +17,15 @@ async fn the_console_asks_for_a_token() {
         table(&[("open-sesame", "ann")]).replace("rights = {", "rights = { admin = true,");
     let server = Server::with_auth(&operators, &[], &[]);
     let page = Browser::open("token", &server.http()).await;
-    page.wait_equal("the question", ASKED, json!(["Authentication required", true])).await;
+    page.wait_equal("the question", PROMPT, json!(["Authentication required", true])).await;
 
-    give(&page, "open-sesam").await;
+    submit_token(&page, "open-sesam").await;
     let refused = json!(["Invalid or expired token", true]);
-    page.wait_equal("the refusal", ASKED, refused).await;
+    page.wait_equal("the refusal", PROMPT, refused).await;
 
-    give(&page, "open-sesame").await;
+    submit_token(&page, "open-sesame").await;
     let console = Console { page };
-    console.is_live().await;
+    console.wait_until_live().await;
     let command = "return document.getElementById('empty-command').innerText";
     let command = console.page.value(command).await;
     let command = command.as_str().expect("text of an element is text");
@@ -39,16 +39,16 @@ async fn the_console_asks_for_a_token() {
     console.page.wait_equal("an operator", pressed, "true").await;
     let load = "return document.getElementById('load').checkVisibility()";
     console.page.wait_true("the load of the server", load).await;
-    console.page.assert_no_complaints().await;
+    console.page.assert_no_console_errors().await;
 }
 
-async fn give(page: &Browser, token: &str) {
+async fn submit_token(page: &Browser, token: &str) {
     page.fill("#token-form [name=token]", token).await;
     page.click("#token-form [type=submit]").await;
 }
 
 /// A script that returns the prompt's title and whether the token field has the focus.
-const ASKED: &str = "const notice = document.getElementById('notice'); \
+const PROMPT: &str = "const notice = document.getElementById('notice'); \
     return [notice.checkVisibility() && document.getElementById('notice-title').innerText, \
             document.activeElement.name === 'token']";
 

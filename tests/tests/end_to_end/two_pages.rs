@@ -13,21 +13,21 @@ async fn console_shows_the_joins_updates_and_leaves_of_another() {
         Console::open("two-pages-acting", &server)
     );
     watching.rows(&[]).await;
-    watching.fits_its_window().await;
+    watching.assert_fits_window().await;
 
     acting.try_it().await;
     acting.join("bea", "laptop", "2001:db8::7", 443).await;
     acting.join("ann", "phone", "203.0.113.7", 4711).await;
     watching.rows(&[("ann", "phone"), ("bea", "laptop")]).await;
-    watching.feed_says("ann joined").await;
-    watching.feed_says("bea joined").await;
+    watching.wait_for_feed_line("ann joined").await;
+    watching.wait_for_feed_line("bea joined").await;
     let people = watching.people().await;
     let of_ann = &people[&("ann".to_owned(), "phone".to_owned())];
     assert_eq!((of_ann.ip.as_str(), of_ann.port), ("203.0.113.7", 4711));
-    acting.shows("the same list where it was joined", &people).await;
+    acting.wait_for_people("the same list where it was joined", &people).await;
 
     acting.join("ann", "phone", "203.0.113.8", 4712).await;
-    watching.feed_says("ann moved to").await;
+    watching.wait_for_feed_line("ann moved to").await;
     watching.page.reload().await;
     let since = "return document.querySelector('[data-user=ann] .since')?.textContent";
     watching
@@ -38,17 +38,17 @@ async fn console_shows_the_joins_updates_and_leaves_of_another() {
         })
         .await;
     acting.leave("bea").await;
-    watching.feed_says("bea left").await;
+    watching.wait_for_feed_line("bea left").await;
     watching.rows(&[("ann", "phone")]).await;
     acting.traces(&["ConnectUser", "Connected", "DisconnectUser", "Disconnected"]).await;
 
     for console in [&watching, &acting] {
-        console.page.assert_no_complaints().await;
+        console.page.assert_no_console_errors().await;
     }
     acting.page.kill().await;
-    watching.feed_says("ann timed out").await;
+    watching.wait_for_feed_line("ann timed out").await;
     watching.rows(&[]).await;
-    watching.page.assert_no_complaints().await;
+    watching.page.assert_no_console_errors().await;
 }
 
 #[tokio::test]
@@ -57,7 +57,7 @@ async fn drawer_looks_up_users_and_requests_sequence_numbers() {
     let console = Console::open("drawer", &server).await;
     console.try_it().await;
     console.join("ann", "phone", "203.0.113.7", 4711).await;
-    console.fits_its_window().await;
+    console.assert_fits_window().await;
 
     let (users, unknown, words) = console.look_up("ann bob").await;
     assert_eq!((users, unknown), (json!(["ann"]), json!(["bob"])));
@@ -65,19 +65,19 @@ async fn drawer_looks_up_users_and_requests_sequence_numbers() {
     assert_eq!(console.take_number().await, 1);
     assert_eq!(console.take_number().await, 2);
     console.traces(&["GetUserAddress", "UserAddress", "GetSequenceNumber", "SequenceNumber"]).await;
-    keeps_its_secret(&console).await;
+    assert_client_id_hidden(&console).await;
 
     console.page.fill("#join-form [name=username]", "white space").await;
     console.page.click("#join-form [type=submit]").await;
     let refused = "const result = document.getElementById('join-result'); \
                    return result.dataset.tone === 'bad' && result.innerText.includes('invalid_argument')";
     console.page.wait_true("the refusal of a name with white space", refused).await;
-    console.page.assert_no_complaints().await;
-    runs_nothing_inline(&console).await;
+    console.page.assert_no_console_errors().await;
+    assert_inline_script_blocked(&console).await;
 }
 
 /// Asserts that the protocol trace omits the client id, which is a secret.
-async fn keeps_its_secret(console: &Console) {
+async fn assert_client_id_hidden(console: &Console) {
     let script = "for (const details of document.querySelectorAll('#trace details')) details.open = true; \
         const id = sessionStorage.getItem('rollcall.clientId'); \
         const bodies = [...document.querySelectorAll('#trace pre')].map(body => body.textContent); \
@@ -88,13 +88,13 @@ async fn keeps_its_secret(console: &Console) {
 }
 
 /// Asserts that the console's CSP blocks inline scripts, which also proves that the test would notice violations.
-async fn runs_nothing_inline(console: &Console) {
+async fn assert_inline_script_blocked(console: &Console) {
     let inject = "const script = document.createElement('script'); \
         script.textContent = 'window.ranInline = true'; \
         document.body.append(script); \
         return window.ranInline === undefined";
     console.page.wait_true("inline script refused", inject).await;
-    let complaints = console.page.complaints().await;
-    let told = complaints.iter().any(|complaint| complaint.contains("Content Security Policy"));
-    console.page.assert_equal(&format!("a violation told: {complaints:?}"), told, true).await;
+    let complaints = console.page.console_errors().await;
+    let reported = complaints.iter().any(|complaint| complaint.contains("Content Security Policy"));
+    console.page.assert_equal(&format!("a violation told: {complaints:?}"), reported, true).await;
 }

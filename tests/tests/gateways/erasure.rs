@@ -4,8 +4,8 @@ use rollcall_tests::{
     api,
     disk::{files_with, is_erased},
     for_both,
-    keeper::Keeper,
-    server::Keeps,
+    log_store::LogStore,
+    server::StorageMode,
     wire::{Client, eventually, revision},
 };
 use serde_json::json;
@@ -16,10 +16,11 @@ for_both! {
     a_quiet_directory_erases_deleted_and_transient_messages
 }
 
-async fn a_quiet_directory_erases_deleted_and_transient_messages(keeper: &impl Keeper) {
-    let (store, flags) = (keeper.address("it"), ["--erase-within-s=1", "--store-retention-ms=100"]);
-    let first = start(&store, Keeps::OnDisk, &flags).await;
-    let second = start(&store, Keeps::OnDisk, &flags).await;
+async fn a_quiet_directory_erases_deleted_and_transient_messages(log_store: &impl LogStore) {
+    let (store, flags) =
+        (log_store.address("it"), ["--erase-within-s=1", "--store-retention-ms=100"]);
+    let first = start(&store, StorageMode::OnDisk, &flags).await;
+    let second = start(&store, StorageMode::OnDisk, &flags).await;
     let mut client = Client::new(&second).await;
     let secret = call(&mut client, "Publish", json!({ "room": "room", "data": "secret" })).await;
     becomes_positive(&first, TRIMS).await;
@@ -39,13 +40,13 @@ async fn a_quiet_directory_erases_deleted_and_transient_messages(keeper: &impl K
         is_erased(&gateway.data_dir(), "secret", "retained").await;
     }
     eventually("the store has erased the messages", async || {
-        (!keeper.contains("secret").await).then_some(()).ok_or_else(|| first.log())
+        (!log_store.contains("secret").await).then_some(()).ok_or_else(|| first.log())
     })
     .await;
-    assert!(keeper.contains("retained").await);
+    assert!(log_store.contains("retained").await);
 
     drop((first, second));
-    let empty = start(&store, Keeps::Memory, &[]).await;
+    let empty = start(&store, StorageMode::Memory, &[]).await;
     let history = api::send(&empty, "GET /v1/messages?room=room", "", "").await.expect(200);
     assert_eq!(history["messages"][0]["data"], "retained");
 }

@@ -10,11 +10,11 @@ use rollcall_tests::{
     etcd::Etcd,
     for_both,
     http::{self, Metrics},
-    keeper::Keeper,
+    log_store::LogStore,
     postgres::Postgres,
     proxy::Network,
     rounds,
-    server::{Keeps, Server, new_directory, parse_ready_line},
+    server::{Server, StorageMode, new_directory, parse_ready_line},
     wire::{Client, eventually},
     witness::Witness,
 };
@@ -31,25 +31,25 @@ mod webhooks;
 const ALL: [u64; 3] = [1, 2, 3];
 
 /// Starts three gateways that share one directory in the log store.
-async fn gateways(keeper: &impl Keeper, keeps: Keeps) -> Cluster {
-    Cluster::of_gateways(&vec![keeper.address("it"); 3], keeps).await
+async fn gateways(log_store: &impl LogStore, storage: StorageMode) -> Cluster {
+    Cluster::of_gateways(&vec![log_store.address("it"); 3], storage).await
 }
 
 #[tokio::test]
 async fn gateways_survive_a_killed_or_paused_etcd_leader() {
     let mut etcd = Etcd::start(3).await;
-    let cluster = gateways(&etcd, Keeps::Memory).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let cluster = gateways(&etcd, StorageMode::Memory).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for _ in 0..rounds(1) {
         let leader = etcd.leader().await;
         etcd.kill(leader);
-        witness.goes_on(&ALL).await;
-        etcd.start_again(leader).await;
+        witness.wait_for_progress(&ALL).await;
+        etcd.restart_member(leader).await;
         let leader = etcd.leader().await;
         etcd.pause(leader);
-        witness.goes_on(&ALL).await;
+        witness.wait_for_progress(&ALL).await;
         etcd.resume(leader);
-        witness.goes_on(&ALL).await;
+        witness.wait_for_progress(&ALL).await;
     }
     witness.finish(&ALL).await;
 }
@@ -57,20 +57,20 @@ async fn gateways_survive_a_killed_or_paused_etcd_leader() {
 #[tokio::test]
 async fn gateways_recover_after_all_etcd_members_are_killed() {
     let mut etcd = Etcd::start(3).await;
-    let cluster = gateways(&etcd, Keeps::Memory).await;
-    let mut witness = Witness::start(cluster.places()).await;
-    let clients = one_at_each(&cluster).await;
+    let cluster = gateways(&etcd, StorageMode::Memory).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
+    let clients = client_per_gateway(&cluster).await;
     (0..3).for_each(|member| etcd.kill(member));
-    all_give_up(&cluster, clients).await;
+    wait_until_all_unavailable(&cluster, clients).await;
     for member in 0..3 {
-        etcd.start_again(member).await;
+        etcd.restart_member(member).await;
     }
-    witness.goes_on(&ALL).await;
+    witness.wait_for_progress(&ALL).await;
     witness.finish(&ALL).await;
 }
 
 /// Connects one client with a session to each gateway.
-async fn one_at_each(cluster: &Cluster) -> Vec<Client> {
+async fn client_per_gateway(cluster: &Cluster) -> Vec<Client> {
     let mut clients = Vec::new();
     for id in ALL {
         let mut client = Client::new(cluster.server(id)).await;
@@ -82,16 +82,16 @@ async fn one_at_each(cluster: &Cluster) -> Vec<Client> {
 
 /// Waits until every gateway reports not ready and has disconnected its client, after which the gateways rejoin the
 /// log.
-async fn all_give_up(cluster: &Cluster, clients: Vec<Client>) {
+async fn wait_until_all_unavailable(cluster: &Cluster, clients: Vec<Client>) {
     for id in ALL {
-        is_not_ready(cluster.server(id)).await;
+        wait_until_not_ready(cluster.server(id)).await;
     }
     for mut client in clients {
         client.expect_close(4002).await;
     }
 }
 
-async fn is_not_ready(server: &Server) {
+async fn wait_until_not_ready(server: &Server) {
     eventually("the gateway says that it is not ready", async || {
         match http::get(server, "/readyz").await.status {
             503 => Ok(()),
@@ -104,15 +104,15 @@ async fn is_not_ready(server: &Server) {
 #[tokio::test]
 async fn writes_resume_after_a_postgresql_crash() {
     let mut server = Postgres::start().await;
-    let cluster = gateways(&server, Keeps::Memory).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let cluster = gateways(&server, StorageMode::Memory).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     for _ in 0..rounds(1) {
-        let clients = one_at_each(&cluster).await;
+        let clients = client_per_gateway(&cluster).await;
         server.crash();
-        all_give_up(&cluster, clients).await;
+        wait_until_all_unavailable(&cluster, clients).await;
         server.start_again().await;
     }
-    witness.goes_on(&ALL).await;
+    witness.wait_for_progress(&ALL).await;
     witness.finish(&ALL).await;
 }
 
@@ -120,20 +120,20 @@ async fn writes_resume_after_a_postgresql_crash() {
 #[tokio::test]
 async fn gateways_follow_a_postgresql_failover_to_the_standby() {
     let mut server = Postgres::start().await;
-    let copy = server.copy().await;
-    let both = format!("postgres://{},{}/postgres/it", server.members(), copy.members());
-    let cluster = Cluster::of_gateways(&vec![both.clone(); 3], Keeps::Memory).await;
-    let mut witness = Witness::start(cluster.places()).await;
-    witness.goes_on(&ALL).await;
+    let standby = server.start_standby().await;
+    let both = format!("postgres://{},{}/postgres/it", server.members(), standby.members());
+    let cluster = Cluster::of_gateways(&vec![both.clone(); 3], StorageMode::Memory).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
+    witness.wait_for_progress(&ALL).await;
     server.crash();
-    copy.execute("SELECT pg_promote()");
-    witness.goes_on(&ALL).await;
+    standby.execute("SELECT pg_promote()");
+    witness.wait_for_progress(&ALL).await;
     server.start_again().await;
     let mut client = Client::new(cluster.server(1)).await;
     client.register("ann", 7).await;
-    let newcomer = Cluster::of_gateways(&[both], Keeps::Memory).await;
+    let newcomer = Cluster::of_gateways(&[both], StorageMode::Memory).await;
     assert!(Client::new(newcomer.server(1)).await.is_online("ann").await);
-    witness.goes_on(&ALL).await;
+    witness.wait_for_progress(&ALL).await;
     witness.finish(&ALL).await;
 }
 
@@ -146,9 +146,9 @@ for_both! {
 
 /// A user connected only to the killed gateway expires once, after the grace period. A user with another connection
 /// stays online.
-async fn killed_gateway_expires_only_its_own_users_once(keeper: &impl Keeper) {
-    let mut cluster = gateways(keeper, Keeps::Memory).await;
-    let mut witness = Witness::start(cluster.places()).await;
+async fn killed_gateway_expires_only_its_own_users_once(log_store: &impl LogStore) {
+    let mut cluster = gateways(log_store, StorageMode::Memory).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let mut watcher = Client::new(cluster.server(1)).await;
     watcher.call("Subscribe", json!({ "prefix": "of-2/" })).await;
     let mut lone = Client::new(cluster.server(2)).await;
@@ -162,27 +162,29 @@ async fn killed_gateway_expires_only_its_own_users_once(keeper: &impl Keeper) {
         watcher.expect_push("UserConnected").await;
     }
     cluster.kill9(2);
-    witness.goes_on(&[1, 3]).await;
+    witness.wait_for_progress(&[1, 3]).await;
     let gone = watcher.expect_push("UserDisconnected").await;
     assert_eq!((&gone["username"], &gone["reason"]), (&json!("of-2/lone"), &json!("expired")));
     assert!(other.is_online("of-2/both").await);
     cluster.restart(2).await;
     cluster.wait_ready().await;
-    witness.goes_on(&ALL).await;
+    witness.wait_for_progress(&ALL).await;
     assert_eq!(watcher.unread().count(), 0);
     witness.finish(&ALL).await;
 }
 
 /// The gateway is paused for longer than its lease, and the entries it has not read are trimmed meanwhile.
-async fn resumed_gateway_serves_no_stale_reads_and_applies_no_late_writes(keeper: &impl Keeper) {
-    let mut cluster = gateways(keeper, Keeps::Memory).await;
-    let mut witness = Witness::start(cluster.places()).await;
+async fn resumed_gateway_serves_no_stale_reads_and_applies_no_late_writes(
+    log_store: &impl LogStore,
+) {
+    let mut cluster = gateways(log_store, StorageMode::Memory).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let mut sleeper = Client::new(cluster.server(3)).await;
     sleeper.register("sleeper", 1).await;
     cluster.stop(3).await;
     let late =
         sleeper.submit("ConnectUser", json!({ "username": "late", "ip": "::1", "port": 1 })).await;
-    witness.goes_on(&[1, 2]).await;
+    witness.wait_for_progress(&[1, 2]).await;
     let mut other = Client::new(cluster.server(1)).await;
     eventually("the sleeper's session ends", async || match other.is_online("sleeper").await {
         true => Err("it is there".to_owned()),
@@ -190,31 +192,32 @@ async fn resumed_gateway_serves_no_stale_reads_and_applies_no_late_writes(keeper
     })
     .await;
     other.register("late", 2).await;
-    keeper.forget().await;
+    log_store.trim_all().await;
     cluster.cont(3);
     // The write sent during the pause must fail, because another client has taken the name.
     if let Some(reply) = sleeper.reply_unless_closed(late).await {
         assert_eq!(reply["type"], "Error", "{reply}");
     }
-    witness.goes_on(&ALL).await;
+    witness.wait_for_progress(&ALL).await;
     let mut again = Client::new(cluster.server(3)).await;
     let found = again.lookup(&["late"]).await;
     assert_eq!(found["users"][0]["addresses"][0]["port"], 2, "{found}");
     witness.finish(&ALL).await;
 }
 
-async fn partitioned_gateway_reports_not_ready_and_recovers(keeper: &impl Keeper) {
+async fn partitioned_gateway_reports_not_ready_and_recovers(log_store: &impl LogStore) {
     let network = Network::new();
-    let way = network.open();
-    way.lead_to(keeper.members().parse().expect("it is one"));
-    let direct = keeper.address("it");
-    let by_way = direct.replace(&keeper.members(), &way.address().to_string());
-    let cluster = Cluster::of_gateways(&[direct.clone(), direct, by_way], Keeps::Memory).await;
-    let mut witness = Witness::start(cluster.places()).await;
+    let proxy = network.open();
+    proxy.set_target(log_store.members().parse().expect("it is one"));
+    let direct = log_store.address("it");
+    let proxied = direct.replace(&log_store.members(), &proxy.address().to_string());
+    let cluster =
+        Cluster::of_gateways(&[direct.clone(), direct, proxied], StorageMode::Memory).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
     let mut client = Client::new(cluster.server(3)).await;
     client.register("ann", 1).await;
     assert!(client.is_online("ann").await);
-    way.cut();
+    proxy.cut();
     let write = client.submit("GetSequenceNumber", json!({})).await;
     for _ in 0..LOOKUPS {
         client.refused("GetUserAddress", json!({ "usernames": ["ann"] }), "no_quorum").await;
@@ -222,42 +225,42 @@ async fn partitioned_gateway_reports_not_ready_and_recovers(keeper: &impl Keeper
     // The write may have reached the log store, in which case its outcome is unknown.
     let code = client.reply(write).await["payload"]["code"].clone();
     assert!(code == "outcome_unknown" || code == "no_quorum", "{code}");
-    is_not_ready(cluster.server(3)).await;
+    wait_until_not_ready(cluster.server(3)).await;
     let behind = Metrics::of(cluster.server(3)).await.value("rollcall_log_behind_seconds");
     assert!(behind > 1.0, "{behind}");
-    witness.goes_on(&[1, 2]).await;
-    way.heal();
+    witness.wait_for_progress(&[1, 2]).await;
+    proxy.heal();
     cluster.wait_ready().await;
-    witness.goes_on(&ALL).await;
+    witness.wait_for_progress(&ALL).await;
     witness.finish(&ALL).await;
 }
 
 /// The number of lookups that are refused before the gateway disconnects its clients.
 const LOOKUPS: u32 = 2;
 
-async fn state_is_recovered_after_all_gateways_are_killed(keeper: &impl Keeper) {
-    let mut cluster = gateways(keeper, Keeps::OnDisk).await;
-    let mut witness = Witness::start(cluster.places()).await;
-    witness.goes_on(&ALL).await;
+async fn state_is_recovered_after_all_gateways_are_killed(log_store: &impl LogStore) {
+    let mut cluster = gateways(log_store, StorageMode::OnDisk).await;
+    let mut witness = Witness::start(cluster.endpoints()).await;
+    witness.wait_for_progress(&ALL).await;
     ALL.into_iter().for_each(|id| cluster.kill9(id));
     // Each gateway also recovers its node id, which the witness relies on.
     for id in ALL {
         cluster.restart(id).await;
     }
     cluster.wait_ready().await;
-    witness.goes_on(&ALL).await;
+    witness.wait_for_progress(&ALL).await;
     witness.finish(&ALL).await;
 }
 
 #[tokio::test]
 async fn gateway_waiting_for_its_lease_exits_on_sigterm() {
     let etcd = Etcd::start(1).await;
-    let _first = gateways(&etcd, Keeps::Memory).await;
+    let _first = gateways(&etcd, StorageMode::Memory).await;
     // With a `NOSPACE` alarm, etcd refuses writes but serves reads.
     let full = json!({ "action": "ACTIVATE", "alarm": "NOSPACE" });
-    etcd.ask(0, "maintenance/alarm", &full).await;
+    etcd.request(0, "maintenance/alarm", &full).await;
     let mut late = Server::begin(9, vec![format!("--log={}", etcd.address("it"))]);
-    late.says("cannot join the log yet").await;
+    late.wait_for_log("cannot join the log yet").await;
     late.terminate();
     assert_eq!(late.exited().await.code(), Some(1));
 }

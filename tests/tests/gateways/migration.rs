@@ -7,7 +7,7 @@ use rollcall_tests::{
     http::Metrics,
     postgres::Postgres,
     released::{Recording, data, lay_out, unpack},
-    server::{Keeps, Server, new_directory},
+    server::{Server, StorageMode, new_directory},
     wire::Client,
 };
 use serde_json::{Value, json};
@@ -18,10 +18,10 @@ use crate::support::{
     take_numbers, try_resume,
 };
 
-fn data_directory(format: &str, kind: &str) -> (TempDir, Keeps) {
+fn data_directory(format: &str, kind: &str) -> (TempDir, StorageMode) {
     let directory = new_directory();
     lay_out(&data(format).join(format!("gateway/{kind}/data")), directory.path());
-    let keeps = Keeps::In(directory.path().to_owned());
+    let keeps = StorageMode::In(directory.path().to_owned());
     (directory, keeps)
 }
 
@@ -47,7 +47,7 @@ async fn released_etcd(format: &str) -> Etcd {
     for together in events.chunk_by(|a, b| a["kv"]["mod_revision"] == b["kv"]["mod_revision"]) {
         let pair = &together[0]["kv"];
         for _ in revision + 1..number(&pair["mod_revision"]) {
-            etcd.ask(0, "kv/put", &json!({ "key": "AQ==" })).await;
+            etcd.request(0, "kv/put", &json!({ "key": "AQ==" })).await;
         }
         let operation = |event: &Value| {
             let name =
@@ -55,14 +55,14 @@ async fn released_etcd(format: &str) -> Etcd {
             json!({ name: { "key": event["kv"]["key"], "value": event["kv"]["value"] } })
         };
         let success: Vec<_> = together.iter().map(operation).collect();
-        let done = etcd.ask(0, "kv/txn", &json!({ "success": success })).await;
+        let done = etcd.request(0, "kv/txn", &json!({ "success": success })).await;
         revision = number(&done["header"]["revision"]);
         assert_eq!(revision, number(&pair["mod_revision"]));
     }
-    etcd.ask(0, "kv/compaction", &json!({ "revision": dump["compacted"] })).await;
+    etcd.request(0, "kv/compaction", &json!({ "revision": dump["compacted"] })).await;
     // Simulate the expiry of the killed gateway's lease.
     for event in events.iter().filter(|event| event["kv"]["lease"].is_string()) {
-        etcd.ask(0, "kv/deleterange", &json!({ "key": event["kv"]["key"] })).await;
+        etcd.request(0, "kv/deleterange", &json!({ "key": event["kv"]["key"] })).await;
     }
     etcd
 }
@@ -87,10 +87,10 @@ async fn migrates(kind: &str, store: &str) {
     let (_directory, data) = data_directory("3", kind);
     let upgraded = start(store, data, &[]).await;
     has_recorded_state(&upgraded, 1011).await;
-    upgraded.says(SNAPSHOT_WRITTEN).await;
+    upgraded.wait_for_log(SNAPSHOT_WRITTEN).await;
     assert!(Metrics::of(&upgraded).await.has("rollcall_log_behind_seconds"));
     drop(upgraded);
-    has_recorded_state(&start(store, Keeps::OnDisk, &[]).await, 1012).await;
+    has_recorded_state(&start(store, StorageMode::OnDisk, &[]).await, 1012).await;
 }
 
 #[tokio::test]
@@ -107,13 +107,13 @@ async fn a_trimmed_postgresql_needs_the_old_data_directory_only_once() {
 
 /// Checks the recorded state on a gateway that opens a format 4 store, and again on a replacement with an empty
 /// data directory.
-async fn opens_whole(kind: &str, store: &str, keeps: Keeps) {
+async fn opens_whole(kind: &str, store: &str, keeps: StorageMode) {
     let recording = Recording::new(&format!("gateway/{kind}/state.json.gz"));
     let first = start(store, keeps, &[&recording.flag()]).await;
     recording.assert_webhooks(&first).await;
     recording.assert_state(&first).await;
     stop(first).await;
-    recording.assert_state(&start(store, Keeps::OnDisk, &[&recording.flag()]).await).await;
+    recording.assert_state(&start(store, StorageMode::OnDisk, &[&recording.flag()]).await).await;
 }
 
 #[tokio::test]
@@ -138,11 +138,11 @@ async fn a_backup_of_format_4_is_restored_into_gateways() {
     let restored = run_with(&["restore", "backup", "--data-dir", "data"], &[], home.path()).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
     let (store, flag) = (etcd.address("it"), recording.flag());
-    let first = start(&store, Keeps::In(home.path().join("data")), &[&flag]).await;
+    let first = start(&store, StorageMode::In(home.path().join("data")), &[&flag]).await;
     recording.assert_webhooks(&first).await;
-    first.says(SNAPSHOT_WRITTEN).await;
+    first.wait_for_log(SNAPSHOT_WRITTEN).await;
     stop(first).await;
-    recording.assert_state(&start(&store, Keeps::OnDisk, &[&flag]).await).await;
+    recording.assert_state(&start(&store, StorageMode::OnDisk, &[&flag]).await).await;
 }
 
 #[tokio::test]
@@ -150,7 +150,7 @@ async fn a_data_directory_without_a_checkpoint_detects_a_shorter_log() {
     let (postgres, (_directory, data)) =
         (released_postgres("3").await, data_directory("3", "postgres"));
     postgres.execute("DELETE FROM rollcall.entry; UPDATE rollcall.directory SET newest = 1");
-    spawn(&postgres.address("it"), data, &[]).says(FENCED).await;
+    spawn(&postgres.address("it"), data, &[]).wait_for_log(FENCED).await;
 }
 
 #[tokio::test]
@@ -163,7 +163,7 @@ async fn a_failed_trim_is_counted_and_retried() {
     );
     let gateway = start(&postgres.address("it"), data, TRIM_SOON).await;
     becomes_positive(&gateway, "rollcall_store_trim_failures_total").await;
-    assert!(gateway.says("log trim failed").await.contains("not today"));
+    assert!(gateway.wait_for_log("log trim failed").await.contains("not today"));
     postgres.execute("DROP TRIGGER deny ON rollcall.entry");
     becomes_positive(&gateway, TRIMS).await;
 }

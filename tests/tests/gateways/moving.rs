@@ -7,17 +7,18 @@ use rollcall_tests::{
     cluster::Cluster,
     command::run_with,
     etcd::Etcd,
-    server::{Keeps, Server, new_directory},
+    server::{Server, StorageMode, new_directory},
     wire::{Client, eventually},
 };
 use serde_json::json;
 
 use crate::{
-    ALL, all_give_up, gateways, one_at_each,
+    ALL, client_per_gateway, gateways,
     support::{FENCED, spawn},
+    wait_until_all_unavailable,
 };
 
-async fn done(folder: &Path, arguments: &[&str]) {
+async fn run_ok(folder: &Path, arguments: &[&str]) {
     let finished = run_with(arguments, &[], folder).await;
     assert_eq!(finished.code, Some(0), "{arguments:?}: {}", finished.stderr);
 }
@@ -38,25 +39,25 @@ async fn next_number(server: &Server) -> u64 {
 async fn a_backup_moves_a_directory_to_an_etcd_and_back() {
     let folder = new_directory();
     let folder = folder.path();
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Client::new(&server).await;
     client.register("ann", 7).await;
     let first = client.call("GetSequenceNumber", json!({ "count": 5 })).await["first"].clone();
-    done(folder, &["backup", "one", "--server", &server.url()]).await;
-    done(folder, &["restore", "one", "--data-dir", "for-gateway"]).await;
+    run_ok(folder, &["backup", "one", "--server", &server.url()]).await;
+    run_ok(folder, &["restore", "one", "--data-dir", "for-gateway"]).await;
 
     let etcd = Etcd::start(1).await;
-    let data = Keeps::In(folder.join("for-gateway"));
+    let data = StorageMode::In(folder.join("for-gateway"));
     let gateway = Cluster::of_gateways(&[etcd.address("it")], data).await;
     // A later gateway gets the restored state from the first gateway, not from the log.
-    let others = Cluster::of_gateways(&[etcd.address("it")], Keeps::Memory).await;
+    let others = Cluster::of_gateways(&[etcd.address("it")], StorageMode::Memory).await;
     let number = next_number(others.server(1)).await;
     assert!(Some(number) >= first.as_u64().map(|first| first + 5), "{number} after {first}");
     assert!(next_number(gateway.server(1)).await > number);
 
-    done(folder, &["backup", "two", "--server", &gateway.url(1)]).await;
-    done(folder, &["restore", "two", "--data-dir", "for-server"]).await;
-    let server = Server::keeping(Keeps::In(folder.join("for-server")), &[]);
+    run_ok(folder, &["backup", "two", "--server", &gateway.url(1)]).await;
+    run_ok(folder, &["restore", "two", "--data-dir", "for-server"]).await;
+    let server = Server::with_storage(StorageMode::In(folder.join("for-server")), &[]);
     assert!(next_number(&server).await > number + 1);
 }
 
@@ -65,13 +66,13 @@ async fn a_backup_moves_a_directory_to_an_etcd_and_back() {
 async fn new_gateway_gets_a_snapshot_and_keeps_it_across_restarts() {
     let etcd = Etcd::start(1).await;
     let log = [etcd.address("it")];
-    let first = Cluster::of_gateways(&log, Keeps::Memory).await;
+    let first = Cluster::of_gateways(&log, StorageMode::Memory).await;
     let mut client = Client::new(first.server(1)).await;
     client.register("ann", 7).await;
     for _ in 0..1_100 {
         client.call("GetSequenceNumber", json!({})).await;
     }
-    let mut other = Cluster::of_gateways(&log, Keeps::OnDisk).await;
+    let mut other = Cluster::of_gateways(&log, StorageMode::OnDisk).await;
     assert!(first.log(1).contains("sending a snapshot to another gateway"));
     let mut number = next_number(other.server(1)).await;
     drop(first);
@@ -91,20 +92,20 @@ async fn new_gateway_gets_a_snapshot_and_keeps_it_across_restarts() {
 async fn gateway_persists_a_snapshot_received_from_another_gateway() {
     let folder = new_directory();
     let folder = folder.path();
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     Client::new(&server).await.register("ann", 7).await;
-    done(folder, &["backup", "one", "--server", &server.url()]).await;
-    done(folder, &["restore", "one", "--data-dir", "for-gateway"]).await;
+    run_ok(folder, &["backup", "one", "--server", &server.url()]).await;
+    run_ok(folder, &["restore", "one", "--data-dir", "for-gateway"]).await;
 
     let etcd = Etcd::start(1).await;
-    let data = Keeps::In(folder.join("for-gateway"));
+    let data = StorageMode::In(folder.join("for-gateway"));
     let first = Cluster::of_gateways(&[etcd.address("it")], data).await;
-    let mut other = Cluster::of_gateways(&[etcd.address("it")], Keeps::OnDisk).await;
+    let mut other = Cluster::of_gateways(&[etcd.address("it")], StorageMode::OnDisk).await;
     next_number(other.server(1)).await;
-    let kept = other.server(1).data_dir().join("gateway");
-    eventually("it is written down", async || match kept.exists() {
+    let saved_path = other.server(1).data_dir().join("gateway");
+    eventually("it is written down", async || match saved_path.exists() {
         true => Ok(()),
-        false => Err(format!("there is no {}", kept.display())),
+        false => Err(format!("there is no {}", saved_path.display())),
     })
     .await;
     drop(first);
@@ -119,24 +120,24 @@ async fn backup_recovers_a_directory_after_an_etcd_rollback() {
     let folder = new_directory();
     let folder = folder.path();
     let mut etcd = Etcd::start(1).await;
-    let cluster = gateways(&etcd, Keeps::Memory).await;
-    let copy = etcd.copy().await;
+    let cluster = gateways(&etcd, StorageMode::Memory).await;
+    let copy = etcd.backup().await;
     let mut ann = Client::new(cluster.server(1)).await;
     ann.register("ann", 7).await;
-    done(folder, &["backup", "it", "--server", &cluster.url(2)]).await;
+    run_ok(folder, &["backup", "it", "--server", &cluster.url(2)]).await;
     // Issue sequence numbers that the backup does not include.
     let first = ann.call("GetSequenceNumber", json!({ "count": 5 })).await["first"].as_u64();
-    let clients = one_at_each(&cluster).await;
-    etcd.put_back(&copy).await;
-    all_give_up(&cluster, clients).await;
+    let clients = client_per_gateway(&cluster).await;
+    etcd.restore(&copy).await;
+    wait_until_all_unavailable(&cluster, clients).await;
     for id in ALL {
-        cluster.server(id).says(FENCED).await;
+        cluster.server(id).wait_for_log(FENCED).await;
     }
 
-    done(folder, &["restore", "it", "--data-dir", "anew"]).await;
+    run_ok(folder, &["restore", "it", "--data-dir", "anew"]).await;
     drop(cluster);
-    spawn(&etcd.address("it"), Keeps::Memory, &[]).says(FENCED).await;
-    let data = Keeps::In(folder.join("anew"));
+    spawn(&etcd.address("it"), StorageMode::Memory, &[]).wait_for_log(FENCED).await;
+    let data = StorageMode::In(folder.join("anew"));
     let cluster = Cluster::of_gateways(&[etcd.address("anew")], data).await;
     assert!(next_number(cluster.server(1)).await >= first.expect("a number") + 5);
     let mut again = Client::with_id(cluster.server(1), ann.id()).await;

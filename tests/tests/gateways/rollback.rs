@@ -6,10 +6,10 @@ use rollcall_tests::{
     command::run_with,
     etcd::Etcd,
     for_both, http,
-    keeper::Keeper,
+    log_store::LogStore,
     postgres::Postgres,
     proxy::Network,
-    server::{Keeps, Server, new_directory},
+    server::{Server, StorageMode, new_directory},
     wire::{Client, eventually},
 };
 use serde_json::json;
@@ -21,7 +21,7 @@ use crate::support::{
 
 /// Waits until a running gateway has halted, and checks that it serves nothing.
 async fn halts(gateway: &Server) {
-    gateway.says(FENCED).await;
+    gateway.wait_for_log(FENCED).await;
     becomes_positive(gateway, "rollcall_store_rolled_back").await;
     assert_eq!(http::get(gateway, "/readyz").await.status, 503);
     let mut client = Client::new(gateway).await;
@@ -34,9 +34,9 @@ async fn halts(gateway: &Server) {
 }
 
 /// Starts a gateway and checks that it is fenced without ever having served.
-async fn is_refused(store: &str, keeps: Keeps) -> Server {
+async fn is_refused(store: &str, keeps: StorageMode) -> Server {
     let gateway = spawn(store, keeps, &[]);
-    assert!(!gateway.says(FENCED).await.contains("gateway is up to date"));
+    assert!(!gateway.wait_for_log(FENCED).await.contains("gateway is up to date"));
     gateway
 }
 
@@ -56,11 +56,11 @@ async fn all_resume(gateways: &mut [Server], mut issued: u64) -> u64 {
 #[tokio::test]
 async fn failover_to_a_lagging_standby_halts_old_and_new_gateways() {
     let mut primary = Postgres::start().await;
-    let mut standby = primary.copy().await;
+    let mut standby = primary.start_standby().await;
     let store = format!("postgres://{},{}/postgres/it", primary.members(), standby.members());
     let mut gateways = Vec::new();
     for _ in 0..3 {
-        gateways.push(start(&store, Keeps::Memory, &[]).await);
+        gateways.push(start(&store, StorageMode::Memory, &[]).await);
     }
     let mut clients = Vec::new();
     for gateway in &gateways {
@@ -79,7 +79,7 @@ async fn failover_to_a_lagging_standby_halts_old_and_new_gateways() {
     }
     standby.start_again().await;
     standby.execute("SELECT pg_promote()");
-    let fourth = is_refused(&store, Keeps::Memory).await;
+    let fourth = is_refused(&store, StorageMode::Memory).await;
     futures::future::join_all(gateways.iter().map(halts)).await;
     gateways.push(fourth);
     resume(&store, &[]).await;
@@ -90,9 +90,9 @@ async fn failover_to_a_lagging_standby_halts_old_and_new_gateways() {
 #[tokio::test]
 async fn a_primary_restart_without_its_synchronous_standby_is_detected_after_failover() {
     let mut primary = Postgres::start().await;
-    let mut standby = primary.copy().await;
+    let mut standby = primary.start_standby().await;
     let store = format!("postgres://{},{}/postgres/it", primary.members(), standby.members());
-    let gateway = start(&store, Keeps::Memory, &[]).await;
+    let gateway = start(&store, StorageMode::Memory, &[]).await;
     let mut client = Client::new(&gateway).await;
     client.register("bob", 1).await;
     standby.crash();
@@ -109,29 +109,30 @@ async fn a_primary_restart_without_its_synchronous_standby_is_detected_after_fai
 #[tokio::test]
 async fn a_restored_etcd_stays_fenced_across_restarts_and_after_a_second_restore() {
     let (mut etcd, directory) = (Etcd::start(1).await, new_directory());
-    let (store, data) = (etcd.address("it"), Keeps::In(directory.path().join("data")));
+    let (store, data) = (etcd.address("it"), StorageMode::In(directory.path().join("data")));
     let old = start(&store, data.clone(), &[]).await;
     register(&old, "bob").await;
     assert_eq!(take_numbers(&old, 1).await, 1);
-    let copy = etcd.copy().await;
+    let copy = etcd.backup().await;
     register(&old, "ann").await;
     assert_eq!(take_numbers(&old, 50).await, 2);
-    etcd.put_back(&copy).await;
+    etcd.restore(&copy).await;
     halts(&old).await;
     drop(old);
-    let mut gateways = [is_refused(&store, Keeps::Memory).await, is_refused(&store, data).await];
+    let mut gateways =
+        [is_refused(&store, StorageMode::Memory).await, is_refused(&store, data).await];
     let too_low = try_resume(&store, &["--next-number=51"]).await;
     assert!(too_low.code == Some(1) && too_low.stderr.contains("at least 52"), "{too_low:?}");
     resume(&store, &[]).await;
     let issued = all_resume(&mut gateways, 51).await;
 
-    etcd.put_back(&copy).await;
+    etcd.restore(&copy).await;
     eventually("the store is fenced again", async || match gateways[0].log() {
         log if log.matches(FENCED).count() > 1 => Ok(()),
         log => Err(log),
     })
     .await;
-    let _third = is_refused(&store, Keeps::Memory).await;
+    let _third = is_refused(&store, StorageMode::Memory).await;
     resume(&store, &[]).await;
     all_resume(&mut gateways, issued).await;
 }
@@ -139,16 +140,16 @@ async fn a_restored_etcd_stays_fenced_across_restarts_and_after_a_second_restore
 #[tokio::test]
 async fn a_data_directory_exposes_a_log_that_was_refilled_and_compacted() {
     let (mut etcd, directory) = (Etcd::start(1).await, new_directory());
-    let (store, data) = (etcd.address("it"), Keeps::In(directory.path().join("data")));
+    let (store, data) = (etcd.address("it"), StorageMode::In(directory.path().join("data")));
     let old = start(&store, data.clone(), &[]).await;
     register(&old, "bob").await;
-    let copy = etcd.copy().await;
+    let copy = etcd.backup().await;
     take_numbers(&old, 50).await;
     drop(old);
-    etcd.put_back(&copy).await;
+    etcd.restore(&copy).await;
     etcd.leader().await;
     // The only gateway with evidence of the rollback is offline, so the new one cannot detect it.
-    let unaware = start(&store, Keeps::Memory, &[]).await;
+    let unaware = start(&store, StorageMode::Memory, &[]).await;
     for _ in 0..20 {
         take_numbers(&unaware, 1).await;
     }
@@ -161,10 +162,10 @@ async fn a_data_directory_exposes_a_log_that_was_refilled_and_compacted() {
 async fn a_new_gateway_gets_the_evidence_of_one_that_cannot_reach_the_store() {
     let (postgres, network) = (Postgres::start().await, Network::new());
     let (store, proxy) = (postgres.address("it"), network.open());
-    proxy.lead_to(postgres.members().parse().expect("it is one address"));
+    proxy.set_target(postgres.members().parse().expect("it is one address"));
     let old = start(
         &store.replace(&postgres.members(), &proxy.address().to_string()),
-        Keeps::Memory,
+        StorageMode::Memory,
         &[],
     )
     .await;
@@ -173,19 +174,19 @@ async fn a_new_gateway_gets_the_evidence_of_one_that_cannot_reach_the_store() {
     postgres.execute(
         "DELETE FROM rollcall.entry WHERE at > 2; UPDATE rollcall.directory SET newest = 2",
     );
-    is_refused(&store, Keeps::Memory).await;
+    is_refused(&store, StorageMode::Memory).await;
 }
 
 #[tokio::test]
 async fn a_database_that_lost_the_whole_directory_does_not_restart_the_sequence() {
     let postgres = Postgres::start().await;
     let store = postgres.address("it");
-    let mut gateway = start(&store, Keeps::OnDisk, &[]).await;
+    let mut gateway = start(&store, StorageMode::OnDisk, &[]).await;
     take_numbers(&gateway, 50).await;
     postgres.execute("SET deadlock_timeout = '20s'; DROP SCHEMA rollcall CASCADE");
-    gateway.says("the tables are missing").await;
-    gateway.begin_again();
-    gateway.says(FENCED).await;
+    gateway.wait_for_log("the tables are missing").await;
+    gateway.begin_restart();
+    gateway.wait_for_log(FENCED).await;
     resume(&store, &[]).await;
     becomes_ready(&mut gateway).await;
     assert!(take_numbers(&gateway, 1).await > 50);
@@ -194,15 +195,15 @@ async fn a_database_that_lost_the_whole_directory_does_not_restart_the_sequence(
 #[tokio::test]
 async fn a_waiting_gateway_starts_when_the_lost_entries_return() {
     let mut etcd = Etcd::start(1).await;
-    let mut gateway = start(&etcd.address("it"), Keeps::OnDisk, &[]).await;
-    let older = etcd.copy().await;
+    let mut gateway = start(&etcd.address("it"), StorageMode::OnDisk, &[]).await;
+    let older = etcd.backup().await;
     take_numbers(&gateway, 50).await;
     gateway.kill9();
-    let complete = etcd.copy().await;
-    etcd.put_back(&older).await;
-    gateway.begin_again();
-    gateway.says(FENCED).await;
-    etcd.put_back(&complete).await;
+    let complete = etcd.backup().await;
+    etcd.restore(&older).await;
+    gateway.begin_restart();
+    gateway.wait_for_log(FENCED).await;
+    etcd.restore(&complete).await;
     becomes_ready(&mut gateway).await;
     assert_eq!(take_numbers(&gateway, 1).await, 51);
 }
@@ -211,33 +212,33 @@ async fn a_waiting_gateway_starts_when_the_lost_entries_return() {
 async fn a_planned_restore_needs_no_evidence() {
     let mut etcd = Etcd::start(1).await;
     let store = etcd.address("it");
-    let gateway = start(&store, Keeps::Memory, &[]).await;
+    let gateway = start(&store, StorageMode::Memory, &[]).await;
     register(&gateway, "bob").await;
-    let copy = etcd.copy().await;
+    let copy = etcd.backup().await;
     register(&gateway, "ann").await;
     take_numbers(&gateway, 50).await;
     drop(gateway);
-    etcd.put_back(&copy).await;
+    etcd.restore(&copy).await;
     etcd.leader().await;
     // The second run starts from the snapshot that the first one wrote.
     for _ in 0..2 {
         resume(&store, &["--force"]).await;
     }
-    all_resume(&mut [spawn(&store, Keeps::Memory, &[])], 50).await;
+    all_resume(&mut [spawn(&store, StorageMode::Memory, &[])], 50).await;
 }
 
 for_both! {
     resume_changes_a_healthy_store_only_with_force
 }
 
-async fn resume_changes_a_healthy_store_only_with_force(keeper: &impl Keeper) {
-    let store = keeper.address("it");
+async fn resume_changes_a_healthy_store_only_with_force(log_store: &impl LogStore) {
+    let store = log_store.address("it");
     let missing = try_resume(&store, &["--force"]).await;
     assert!(
         missing.code == Some(1) && missing.stderr.contains("no directory found"),
         "{missing:?}"
     );
-    let mut gateway = start(&store, Keeps::OnDisk, &[]).await;
+    let mut gateway = start(&store, StorageMode::OnDisk, &[]).await;
     register(&gateway, "bob").await;
     take_numbers(&gateway, 50).await;
     for (flags, advice) in [(&[][..], "--force"), (&["--force", "--next-number=7"], "at least 51")]

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use rollcall_tests::{
     for_both,
-    keeper::Keeper,
+    log_store::LogStore,
     proxy::Network,
-    server::{Keeps, Server},
+    server::{Server, StorageMode},
     wire::{Client, eventually},
 };
 use serde_json::json;
@@ -20,10 +20,10 @@ for_both! {
 }
 
 async fn empty_gateways_recover_after_a_trim_and_after_a_kill_in_mid_snapshot(
-    keeper: &impl Keeper,
+    log_store: &impl LogStore,
 ) {
-    let (store, network) = (keeper.address("it"), Network::new());
-    let first = start(&store, Keeps::Memory, TRIM_SOON).await;
+    let (store, network) = (log_store.address("it"), Network::new());
+    let first = start(&store, StorageMode::Memory, TRIM_SOON).await;
     let mut client = Client::new(&first).await;
     for user in 0..USERS {
         call(
@@ -39,7 +39,7 @@ async fn empty_gateways_recover_after_a_trim_and_after_a_kill_in_mid_snapshot(
     assert_eq!(take_numbers(&first, 1).await, 1);
     stop(first).await;
 
-    let second = start(&store, Keeps::Memory, &[]).await;
+    let second = start(&store, StorageMode::Memory, &[]).await;
     has_everything(&second, 2).await;
     // Enough log to make another snapshot worthwhile.
     let mut client = Client::new(&second).await;
@@ -54,9 +54,9 @@ async fn empty_gateways_recover_after_a_trim_and_after_a_kill_in_mid_snapshot(
     }
 
     let proxy = network.open();
-    proxy.lead_to(keeper.members().parse().expect("it is one address"));
-    let proxied = store.replace(&keeper.members(), &proxy.address().to_string());
-    let mut third = start(&proxied, Keeps::Memory, TRIM_SOON).await;
+    proxy.set_target(log_store.members().parse().expect("it is one address"));
+    let proxied = store.replace(&log_store.members(), &proxy.address().to_string());
+    let mut third = start(&proxied, StorageMode::Memory, TRIM_SOON).await;
     assert_eq!(take_numbers(&third, 1).await, 3);
     let stalls_at = proxy.carried() + PART_BYTES;
     proxy.stall_after(PART_BYTES);
@@ -69,13 +69,13 @@ async fn empty_gateways_recover_after_a_trim_and_after_a_kill_in_mid_snapshot(
     third.kill9();
     assert_eq!(uploads(&store).await, (2, 1));
 
-    let fourth = start(&store, Keeps::Memory, TRIM_SOON).await;
+    let fourth = start(&store, StorageMode::Memory, TRIM_SOON).await;
     has_everything(&fourth, 4).await;
-    fourth.says(SNAPSHOT_WRITTEN).await;
+    fourth.wait_for_log(SNAPSHOT_WRITTEN).await;
     becomes_positive(&fourth, TRIMS).await;
     assert_eq!(uploads(&store).await, (1, 1), "old and abandoned chunks are deleted");
     drop(fourth);
-    has_everything(&start(&store, Keeps::OnDisk, &[]).await, 5).await;
+    has_everything(&start(&store, StorageMode::OnDisk, &[]).await, 5).await;
 }
 
 async fn has_everything(gateway: &Server, next_number: u64) {

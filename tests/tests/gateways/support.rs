@@ -4,13 +4,13 @@ use rollcall_log_store::{Log, Settings, open_existing};
 use rollcall_tests::{
     command::{Finished, run},
     http::{self, Metrics},
-    server::{Keeps, Server, free_port},
+    server::{Server, StorageMode, free_port},
     wire::{Client, eventually},
 };
 use serde_json::{Value, json};
 
 /// Starts a gateway whose sessions outlive the test, without waiting for readiness.
-pub(crate) fn spawn(store: &str, keeps: Keeps, flags: &[&str]) -> Server {
+pub(crate) fn spawn(store: &str, keeps: StorageMode, flags: &[&str]) -> Server {
     let store = format!("--log={store}");
     let usual = [
         &store,
@@ -26,7 +26,7 @@ pub(crate) fn spawn(store: &str, keeps: Keeps, flags: &[&str]) -> Server {
     )
 }
 
-pub(crate) async fn start(store: &str, keeps: Keeps, flags: &[&str]) -> Server {
+pub(crate) async fn start(store: &str, keeps: StorageMode, flags: &[&str]) -> Server {
     let mut gateway = spawn(store, keeps, flags);
     becomes_ready(&mut gateway).await;
     gateway

@@ -5,8 +5,8 @@ use std::fs;
 use rollcall_tests::{
     command::run_with,
     for_both,
-    keeper::Keeper,
-    server::{Keeps, Server, new_directory},
+    log_store::LogStore,
+    server::{Server, StorageMode, new_directory},
     webhooks::{HEALTHY, Mode, Receiver, status_when},
     wire::{Client, revision},
 };
@@ -18,40 +18,42 @@ for_both! {
     pending_events_keep_their_cluster_through_restore_rescue_and_resume
 }
 
-async fn pending_events_keep_their_cluster_through_restore_rescue_and_resume(keeper: &impl Keeper) {
+async fn pending_events_keep_their_cluster_through_restore_rescue_and_resume(
+    log_store: &impl LogStore,
+) {
     let (receiver, home) = (Receiver::start(Mode::Down), new_directory());
     let config = home.path().join("hooks.toml");
     fs::write(&config, receiver.table("app", &["message"])).unwrap();
     let flags = ["--webhooks", config.to_str().unwrap()];
-    let data = |name| Keeps::In(home.path().join(name));
+    let data = |name| StorageMode::In(home.path().join(name));
     let run = async |line: &str| {
         let finished = run_with(&line.split(' ').collect::<Vec<_>>(), &[], home.path()).await;
         assert_eq!(finished.code, Some(0), "{line}: {}", finished.stderr);
     };
     let mut expected = Vec::new();
 
-    let server = Server::keeping(data("first"), &flags);
+    let server = Server::with_storage(data("first"), &flags);
     expected.push(publish(&server).await);
     run(&format!("backup a --server {}", server.url())).await;
     drop(server);
     run("restore a --data-dir second").await;
-    expected.push(publish(&Server::keeping(data("second"), &flags)).await);
+    expected.push(publish(&Server::with_storage(data("second"), &flags)).await);
 
     run("rescue b --data-dir second --outdated").await;
     run("restore b --data-dir third").await;
-    let store = keeper.address("it");
+    let store = log_store.address("it");
     let gateway = start(&store, data("third"), &flags).await;
     expected.push(publish(&gateway).await);
-    gateway.says(SNAPSHOT_WRITTEN).await;
+    gateway.wait_for_log(SNAPSHOT_WRITTEN).await;
     stop(gateway).await;
 
     resume(&store, &["--force"]).await;
-    let gateway = start(&store, Keeps::Memory, &flags).await;
+    let gateway = start(&store, StorageMode::Memory, &flags).await;
     expected.push(publish(&gateway).await);
     run(&format!("backup c --server {}", gateway.url())).await;
     drop(gateway);
     run("restore c --data-dir fifth").await;
-    let server = Server::keeping(data("fifth"), &flags);
+    let server = Server::with_storage(data("fifth"), &flags);
     expected.push(publish(&server).await);
     assert!(
         expected.windows(2).all(|pair| pair[0].0 != pair[1].0 && pair[0].1 < pair[1].1),

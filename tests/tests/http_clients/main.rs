@@ -19,7 +19,7 @@ use tokio::process::Command;
 async fn event_source_resumes_through_nginx_when_its_server_is_killed() {
     let mut cluster = Cluster::start(3).await;
     for id in cluster.running() {
-        cluster.takes_part(id).await;
+        cluster.wait_voting(id).await;
     }
     let leader = cluster.leader().await;
     let others = cluster.others(leader);

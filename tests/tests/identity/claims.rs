@@ -32,13 +32,13 @@ async fn a_refusal_names_the_claim_with_its_actual_and_expected_value() {
     ] {
         let token = token(claim, value);
         assert_eq!(refusal(&server, &token, "unauthenticated").await["field"], field, "{reason}");
-        server.says(reason).await;
+        server.wait_for_log(reason).await;
         let finished = explain(AUTH, SECRET, &token).await;
         assert!(finished.code == Some(1) && finished.stderr.contains(reason), "{finished:?}");
     }
     let unsigned = Issuer::with_secret("k1", b"other").sign(&json!({ "sub": "ann", "exp": 5 }));
     assert_eq!(refusal(&server, &unsigned, "unauthenticated").await["field"], "token");
-    assert!(!server.says("invalid signature").await.contains(SECRET));
+    assert!(!server.wait_for_log("invalid signature").await.contains(SECRET));
 }
 
 #[tokio::test]
@@ -52,7 +52,7 @@ async fn a_null_permission_does_not_get_the_permissive_default() {
 async fn an_expiry_in_milliseconds_is_accepted_with_a_warning() {
     let server = Server::with_auth(AUTH, &[("key", SECRET)], &[]);
     log_in(&server, &token("exp", json!(now() * 1000))).await;
-    server.says("it looks like milliseconds").await;
+    server.wait_for_log("it looks like milliseconds").await;
     for exp in [json!(now() * 1000), json!(1e300)] {
         let finished = explain(AUTH, SECRET, &token("exp", exp)).await;
         assert!(finished.stdout.contains("it looks like milliseconds"), "{finished:?}");
@@ -67,7 +67,7 @@ async fn permissive_defaults_are_reported_and_a_reload_withdraws_them() {
         assert_eq!((finished.code, finished.stderr.contains("default_rights")), (Some(0), warns));
     }
     let server = Server::with_auth(AUTH, &[("key", SECRET)], &[]);
-    server.says("permissive default rights").await;
+    server.wait_for_log("permissive default rights").await;
     let sign = ["token", "ann", "--secret-file=key", "--issuer=app", "--audience=ios"];
     let mut client = log_in(&server, command(AUTH, SECRET, &sign).await.stdout.trim()).await;
     client.call("Subscribe", json!({ "prefix": "team/" })).await;

@@ -14,7 +14,7 @@ async fn an_unknown_key_id_fetches_the_rotated_keys() {
     let (old, new) = (Issuer::new("old"), Issuer::new("new"));
     let provider = KeyServer::start(&keys(&[&old])).await;
     let server = Server::with_auth(&provider.config(), &[], &[]);
-    server.says("loaded JWKS").await;
+    server.wait_for_log("loaded JWKS").await;
     let mut before = log_in(&server, &old.token("ann")).await;
     provider.respond(200, &keys(&[&new]));
     // `Hello` and the HTTP request both wait for the key fetch instead of failing, and the request after `Hello`
@@ -32,7 +32,7 @@ async fn an_unknown_key_id_fetches_the_rotated_keys() {
         refusal(&server, &Issuer::new(id).token("eve"), "unauthenticated").await;
     }
     assert_eq!(provider.requests(), 2);
-    server.says(r#"`kid` is "a" and `alg` is ES256; expected "new" with [ES256]"#).await;
+    server.wait_for_log(r#"`kid` is "a" and `alg` is ES256; expected "new" with [ES256]"#).await;
 }
 
 #[tokio::test]
@@ -40,7 +40,7 @@ async fn the_last_good_keys_survive_outages_and_reloads() {
     let issuer = Issuer::new("k1");
     let provider = KeyServer::start(&keys(&[&issuer])).await;
     let server = Server::with_auth(&provider.config(), &[], &[]);
-    server.says("loaded JWKS").await;
+    server.wait_for_log("loaded JWKS").await;
     let mut client = log_in(&server, &issuer.token("ann")).await;
     let other = keys(&[&Issuer::new("k2")]);
     let oversized = format!("{other}{}", " ".repeat(1 << 20));
@@ -54,14 +54,14 @@ async fn the_last_good_keys_survive_outages_and_reloads() {
     ] {
         provider.respond(status, body);
         server.reload().await;
-        server.says(cause).await;
+        server.wait_for_log(cause).await;
         log_in(&server, &issuer.token("bob")).await;
         client.call("Ping", json!({})).await;
     }
     provider.stall();
     server.reload().await;
     log_in(&server, &issuer.token("bob")).await;
-    server.says("timed out after 5s").await;
+    server.wait_for_log("timed out after 5s").await;
     log_in(&server, &issuer.token("bob")).await;
     assert!(!server.log().contains("hunter2"));
 }
@@ -72,7 +72,7 @@ async fn a_server_starts_during_an_outage_and_tells_clients_to_retry() {
     let server = Server::with_auth(&provider.config(), &[], &[]);
     assert_eq!(refusal(&server, &issuer.token("ann"), "overloaded").await["retry"], true);
     provider.respond(200, &keys(&[&issuer]));
-    server.says("loaded JWKS").await;
+    server.wait_for_log("loaded JWKS").await;
     log_in(&server, &issuer.token("ann")).await;
 }
 

@@ -48,7 +48,7 @@ async fn check(signer: &mut Command) {
     let provider = KeyServer::start(&json!({ "keys": jwks }).to_string()).await;
     let config = format!("{}secret_file = 'secret'\n{CLAIMS}", provider.config());
     let server = Server::with_auth(&config, &[("secret", &format!("{secret}\n"))], &[]);
-    server.says("the key \"broken\" has a missing or invalid field").await;
+    server.wait_for_log("the key \"broken\" has a missing or invalid field").await;
     for token in signed.iter().map(|it| &it.token).chain([&hs256]) {
         let mut client = log_in(&server, token).await;
         client.register("team/42", 1).await;

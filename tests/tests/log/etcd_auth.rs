@@ -50,13 +50,14 @@ async fn a_rotated_password_file_is_picked_up() {
     fs::write(&file, PASSWORD).unwrap();
     let store = format!("--log=etcd://rollcall@{}", etcd.members());
     let gateway = Server::with(&[&store, "--store-password-file", file.to_str().unwrap()]);
-    let root =
-        etcd.ask(0, "auth/authenticate", &json!({ "name": "root", "password": PASSWORD })).await;
+    let root = etcd
+        .request(0, "auth/authenticate", &json!({ "name": "root", "password": PASSWORD }))
+        .await;
     let (token, body) =
         (root["token"].as_str().unwrap(), r#"{"name":"rollcall","password":"hunter3"}"#);
     let head = format!("Authorization: {token}\r\nContent-Length: {}", body.len());
     http(&etcd, &format!("POST /v3/auth/user/changepw HTTP/1.0\r\n{head}\r\n\r\n{body}")).await;
-    gateway.says("invalid user ID or password").await;
+    gateway.wait_for_log("invalid user ID or password").await;
     fs::write(&file, "hunter3\n").unwrap();
     accepts_writes(&gateway).await;
     assert!(!gateway.log().contains(PASSWORD), "{}", gateway.log());

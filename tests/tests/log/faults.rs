@@ -19,11 +19,13 @@ async fn writes_resume_after_a_postgresql_crash() {
         for _ in 0..rounds(2) {
             both_write(written).await;
             server.crash();
-            watcher.hears("it is away", |event| matches!(event, Event::Unreachable { .. })).await;
+            watcher
+                .wait_for_event("it is away", |event| matches!(event, Event::Unreachable { .. }))
+                .await;
             server.start_again().await;
         }
         both_write(written).await;
-        watcher.hears("it is back", |event| *event == Event::Reachable).await;
+        watcher.wait_for_event("it is back", |event| *event == Event::Reachable).await;
     })
     .await;
 }
@@ -34,13 +36,13 @@ async fn gateway_halts_after_postgresql_loses_committed_entries() {
     let server = Postgres::start().await;
     let (mut ann, _) = Gateway::join(settings(&server, "it"), "ann").await;
     ann.append("one").await;
-    ann.hears("it", is_batch("one")).await;
+    ann.wait_for_event("it", is_batch("one")).await;
     server.execute(
         "DELETE FROM rollcall.entry WHERE at > 2; UPDATE rollcall.directory SET newest = 2",
     );
-    ann.hears("that something is lost", has_lost).await;
+    ann.wait_for_event("that something is lost", has_lost).await;
     Gateway::follow(settings(&server, "it")).await.append("one").await;
-    ann.ask(Request::ReadPoint { ticket: 7 }).await;
+    ann.send(Request::ReadPoint { ticket: 7 }).await;
     let mut other = Gateway::follow(settings(&server, "other")).await;
     other.read_point(1).await;
     assert_eq!(ann.count(|event| matches!(event, Event::ReadPoint { ticket: 7, .. })), 0);
@@ -52,17 +54,17 @@ async fn gateway_halts_after_etcd_is_restored_from_an_older_backup() {
     let mut etcd = Etcd::start(1).await;
     let (mut ann, _) = Gateway::join(settings(&etcd, "it"), "ann").await;
     ann.append("one").await;
-    let copy = etcd.copy().await;
+    let copy = etcd.backup().await;
     // Taking the backup only restarted etcd without losing data, so the gateway continues.
     ann.append("two").await;
-    ann.hears("it", is_batch("two")).await;
-    etcd.put_back(&copy).await;
-    ann.hears("that something is lost", has_lost).await;
+    ann.wait_for_event("it", is_batch("two")).await;
+    etcd.restore(&copy).await;
+    ann.wait_for_event("that something is lost", has_lost).await;
     let mut other = Gateway::follow(settings(&etcd, "other")).await;
     for text in ["as", "much", "as", "there", "was"] {
         other.append(text).await;
     }
-    ann.ask(Request::ReadPoint { ticket: 7 }).await;
+    ann.send(Request::ReadPoint { ticket: 7 }).await;
     other.read_point(1).await;
     assert_eq!(ann.count(|event| matches!(event, Event::ReadPoint { ticket: 7, .. })), 0);
 }
@@ -88,11 +90,11 @@ async fn log_stays_consistent_while_etcd_members_are_paused_and_killed() {
         let other = etcd.leader().await;
         etcd.kill(other);
         let is_away = |event: &Event| matches!(event, Event::Unreachable { .. });
-        watcher.hears("etcd does not answer", is_away).await;
-        etcd.start_again(leader).await;
-        etcd.start_again(other).await;
+        watcher.wait_for_event("etcd does not answer", is_away).await;
+        etcd.restart_member(leader).await;
+        etcd.restart_member(other).await;
         both_write(written).await;
-        watcher.hears("etcd answers", |event| *event == Event::Reachable).await;
+        watcher.wait_for_event("etcd answers", |event| *event == Event::Reachable).await;
     })
     .await;
 }
@@ -100,19 +102,19 @@ async fn log_stays_consistent_while_etcd_members_are_paused_and_killed() {
 /// Appends batches until `is_over` is set. Returns the read point after each batch.
 async fn write(
     gateway: &mut Gateway,
-    who: usize,
+    writer: usize,
     written: &[Cell<u64>; 2],
     is_over: &Cell<bool>,
 ) -> Vec<u64> {
     let mut points = Vec::new();
     while !is_over.get() {
-        let number = written[who].get();
-        let text = format!("{who} {number}");
+        let number = written[writer].get();
+        let text = format!("{writer} {number}");
         gateway.append(text.clone()).await;
         points.push(gateway.read_point(number).await);
         // The batch must arrive even if the watched etcd member has stalled silently.
-        gateway.hears("its batch", is_batch(&text)).await;
-        written[who].set(number + 1);
+        gateway.wait_for_event("its batch", is_batch(&text)).await;
+        written[writer].set(number + 1);
     }
     points
 }
@@ -148,7 +150,7 @@ async fn under_load(
     );
     ann.append("the end").await;
     for gateway in [&mut ann, &mut bob, &mut watcher] {
-        gateway.hears("the end", is_batch("the end")).await;
+        gateway.wait_for_event("the end", is_batch("the end")).await;
     }
     let entries = ann.entries();
     assert!(entries == bob.entries(), "gateways have heard different things");
@@ -161,19 +163,23 @@ async fn under_load(
 fn check(entries: &[(u64, Entry)], points: &[Vec<u64>]) {
     assert!(entries.is_sorted_by(|(a, _), (b, _)| a < b), "positions do not grow");
     // A batch may be duplicated, so only its first occurrence must be in order.
-    let mut places = BTreeMap::new();
+    let mut positions = BTreeMap::new();
     for (at, entry) in entries {
         if let Entry::Batch { bytes } = entry {
-            places.entry(bytes.clone()).or_insert(*at);
+            positions.entry(bytes.clone()).or_insert(*at);
         }
     }
-    for (who, points) in points.iter().enumerate() {
-        let place = |number| places.get(format!("{who} {number}").as_bytes()).copied();
-        let places: Vec<_> = (0..points.len()).map(place).collect();
-        assert!(places.is_sorted_by(|a, b| a < b), "batches of {who} are missing or out of order");
-        let is_behind = |(place, point): (&Option<u64>, &u64)| place.is_none_or(|it| it > *point);
-        let behind = places.iter().zip(points).filter(|both| is_behind(*both)).count();
-        assert_eq!(behind, 0, "read points of {who} behind what it had appended before");
+    for (writer, points) in points.iter().enumerate() {
+        let position = |number| positions.get(format!("{writer} {number}").as_bytes()).copied();
+        let positions: Vec<_> = (0..points.len()).map(position).collect();
+        assert!(
+            positions.is_sorted_by(|a, b| a < b),
+            "batches of {writer} are missing or out of order"
+        );
+        let is_behind =
+            |(position, point): (&Option<u64>, &u64)| position.is_none_or(|it| it > *point);
+        let behind = positions.iter().zip(points).filter(|both| is_behind(*both)).count();
+        assert_eq!(behind, 0, "read points of {writer} behind what it had appended before");
     }
 }
 
@@ -183,7 +189,7 @@ async fn the_postgresql_fixture_waits_for_a_slow_recovery() {
     let primary = Postgres::start().await;
     // The standby inherits this command, and runs it before it accepts logins.
     primary.configure("restore_command", "sleep 0.3; false").await;
-    let mut standby = primary.copy().await;
+    let mut standby = primary.start_standby().await;
     assert_eq!(primary.execute("SELECT sync_state FROM pg_stat_replication"), "sync\n");
     standby.crash();
     standby.start_again().await;

@@ -1,7 +1,7 @@
 //! Entry identity: every kind of request detects a log that was rolled back and refilled.
 
 use rollcall_log_store::{Entry, Event, Evidence, Log, Request, Settings, open};
-use rollcall_tests::{etcd::Etcd, for_both, keeper::Keeper, postgres::Postgres, wire::within};
+use rollcall_tests::{etcd::Etcd, for_both, log_store::LogStore, postgres::Postgres, wire::within};
 use serde_json::json;
 
 use crate::{
@@ -9,24 +9,24 @@ use crate::{
     order::settings,
 };
 
-async fn log_of(keeper: &impl Keeper) -> Log {
-    open(settings(keeper, "it"), b"base".to_vec()).await.expect("the store is running")
+async fn log_of(log_store: &impl LogStore) -> Log {
+    open(settings(log_store, "it"), b"base".to_vec()).await.expect("the store is running")
 }
 
 /// Appends a batch. Returns its position, and the evidence of a process that has only read it.
-async fn append(keeper: &impl Keeper, text: &str) -> (u64, Evidence) {
-    let mut writer = Gateway::run(log_of(keeper).await);
+async fn append(log_store: &impl LogStore, text: &str) -> (u64, Evidence) {
+    let mut writer = Gateway::run(log_of(log_store).await);
     writer.append(text).await;
-    let (at, log) = (writer.read_point(1).await, log_of(keeper).await);
+    let (at, log) = (writer.read_point(1).await, log_of(log_store).await);
     let mut reader = Gateway::run(log.clone());
-    reader.ask(Request::Follow { after: at - 1 }).await;
-    reader.hears("the batch", is_batch(text)).await;
+    reader.send(Request::Follow { after: at - 1 }).await;
+    reader.wait_for_event("the batch", is_batch(text)).await;
     (at, log.evidence())
 }
 
 /// Checks that every kind of request halts a log that holds this evidence, with no result and no effect.
-async fn every_request_halts(keeper: &impl Keeper, (after, evidence): &(u64, Evidence)) {
-    let mut observer = Gateway::run(log_of(keeper).await);
+async fn every_request_halts(log_store: &impl LogStore, (after, evidence): &(u64, Evidence)) {
+    let mut observer = Gateway::run(log_of(log_store).await);
     let length = observer.read_point(1).await;
     for request in [
         Request::Append { number: 1, batch: "late".into() },
@@ -34,10 +34,10 @@ async fn every_request_halts(keeper: &impl Keeper, (after, evidence): &(u64, Evi
         Request::Follow { after: *after },
         Request::Join { about: Vec::new() },
     ] {
-        let log = log_of(keeper).await;
+        let log = log_of(log_store).await;
         log.adopt(evidence);
         let gateway = Gateway::run(log.clone());
-        gateway.ask(request.clone()).await;
+        gateway.send(request.clone()).await;
         within(&format!("halting at {request:?}"), log.halted()).await;
         assert_eq!(
             gateway.count(|event| !matches!(event, Event::Unreachable { .. } | Event::Reachable)),
@@ -48,36 +48,40 @@ async fn every_request_halts(keeper: &impl Keeper, (after, evidence): &(u64, Evi
 }
 
 /// Refills the lost position with identical bytes, as a retry does, and checks that the rollback is still detected.
-async fn refilling_is_detected(keeper: &impl Keeper, kept: &Evidence, lost: &(u64, Evidence)) {
-    let mut records = log_of(keeper).await.records();
-    while append(keeper, "lost").await.0 <= lost.0 {}
-    assert!(records.contains(kept).await.unwrap());
-    every_request_halts(keeper, lost).await;
+async fn refilling_is_detected(
+    log_store: &impl LogStore,
+    retained: &Evidence,
+    lost: &(u64, Evidence),
+) {
+    let mut records = log_of(log_store).await.records();
+    while append(log_store, "lost").await.0 <= lost.0 {}
+    assert!(records.contains(retained).await.unwrap());
+    every_request_halts(log_store, lost).await;
     records.trim(lost.0).await.unwrap();
-    assert!(records.contains(kept).await.unwrap());
-    every_request_halts(keeper, lost).await;
+    assert!(records.contains(retained).await.unwrap());
+    every_request_halts(log_store, lost).await;
 }
 
 #[tokio::test]
 async fn a_refilled_etcd_is_detected() {
     let mut etcd = Etcd::start(1).await;
-    let (_, kept) = append(&etcd, "kept").await;
-    let copy = etcd.copy().await;
+    let (_, retained) = append(&etcd, "kept").await;
+    let copy = etcd.backup().await;
     let lost = append(&etcd, "lost").await;
-    etcd.put_back(&copy).await;
+    etcd.restore(&copy).await;
     etcd.leader().await;
-    refilling_is_detected(&etcd, &kept, &lost).await;
+    refilling_is_detected(&etcd, &retained, &lost).await;
 }
 
 #[tokio::test]
 async fn a_refilled_postgresql_is_detected() {
     let postgres = Postgres::start().await;
-    let (at, kept) = append(&postgres, "kept").await;
+    let (at, retained) = append(&postgres, "kept").await;
     let lost = append(&postgres, "lost").await;
     postgres.execute(&format!(
         "DELETE FROM rollcall.entry WHERE at > {at}; UPDATE rollcall.directory SET newest = {at}"
     ));
-    refilling_is_detected(&postgres, &kept, &lost).await;
+    refilling_is_detected(&postgres, &retained, &lost).await;
 }
 
 #[tokio::test]
@@ -86,18 +90,18 @@ async fn a_batch_in_place_of_a_lost_lease_expiry_is_detected() {
     let log = log_of(&etcd).await;
     // The etcd key `/rollcall/it/gateway/1`, in Base64.
     let key = json!({ "key": "L3JvbGxjYWxsL2l0L2dhdGV3YXkvMQ==" });
-    etcd.ask(0, "kv/put", &key).await;
-    let copy = etcd.copy().await;
-    etcd.ask(0, "kv/deleterange", &key).await;
+    etcd.request(0, "kv/put", &key).await;
+    let copy = etcd.backup().await;
+    etcd.request(0, "kv/deleterange", &key).await;
     let mut reader = Gateway::run(log.clone());
-    reader.ask(Request::Follow { after: log.begins_at }).await;
+    reader.send(Request::Follow { after: log.begins_at }).await;
     reader
-        .hears("the expiry", |event| {
+        .wait_for_event("the expiry", |event| {
             matches!(event, Event::Entry { entry: Entry::Gone { .. }, .. })
         })
         .await;
     let paused = reader.stop();
-    etcd.put_back(&copy).await;
+    etcd.restore(&copy).await;
     etcd.leader().await;
     append(&etcd, "would be skipped").await;
     drop(paused);
@@ -114,7 +118,7 @@ async fn pruned_writer_keys_are_not_taken_for_a_rollback() {
     log.records().trim(append(&etcd, "last").await.0).await.unwrap();
     // The range of all keys below `/rollcall/it/id/`, in Base64.
     let writers = json!({ "key": "L3JvbGxjYWxsL2l0L2lkLw==", "range_end": "L3JvbGxjYWxsL2l0L2lkMA==", "count_only": true });
-    assert_eq!(etcd.ask(0, "kv/range", &writers).await["count"], "128");
+    assert_eq!(etcd.request(0, "kv/range", &writers).await["count"], "128");
     assert!(log.records().contains(&old).await.unwrap());
 }
 
@@ -122,8 +126,8 @@ for_both! {
     writes_stop_when_the_previous_record_is_lost
 }
 
-async fn writes_stop_when_the_previous_record_is_lost(keeper: &impl Keeper) {
-    let ((at, _), log) = (append(keeper, "one").await, log_of(keeper).await);
+async fn writes_stop_when_the_previous_record_is_lost(log_store: &impl LogStore) {
+    let ((at, _), log) = (append(log_store, "one").await, log_of(log_store).await);
     let mut records = log.records();
     records.put("chunk", b"1").await.unwrap();
     log.records().delete("a", "z").await.unwrap();
@@ -132,7 +136,7 @@ async fn writes_stop_when_the_previous_record_is_lost(keeper: &impl Keeper) {
     assert_eq!(records.list("").await.unwrap(), []);
     assert!(records.retains(log.begins_at).await.unwrap());
     log.records().replace_base(b"another base", b"new").await.unwrap_err();
-    assert_eq!(log_of(keeper).await.base, "base");
+    assert_eq!(log_of(log_store).await.base, "base");
 }
 
 #[tokio::test]
@@ -145,7 +149,7 @@ async fn postgresql_may_deny_the_wal_functions() {
         let (mut gateway, _) =
             Gateway::join(Settings { user, ..settings(&postgres, "it") }, "ann").await;
         gateway.append(function).await;
-        gateway.hears("the batch", is_batch(function)).await;
+        gateway.wait_for_event("the batch", is_batch(function)).await;
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) async fn enable_authentication(etcd: &Etcd) {
         ("auth/user/grant", json!({ "user": "rollcall", "role": "rollcall" })),
         ("auth/enable", json!({})),
     ] {
-        let answer = etcd.ask(0, request, &body).await;
+        let answer = etcd.request(0, request, &body).await;
         assert!(answer.get("error").is_none(), "{request}: {answer}");
     }
 }
@@ -66,7 +66,7 @@ async fn etcd_login_is_checked_and_repeated_after_a_restart() {
     gateway.append("hello").await;
     // A restarted etcd forgets the auth tokens that it issued.
     etcd.kill(0);
-    etcd.start_again(0).await;
+    etcd.restart_member(0).await;
     gateway.append("hello again").await;
     assert!(gateway.read_point(1).await > 0);
 }
@@ -111,7 +111,7 @@ async fn etcd_mutual_tls_works_and_misconfigurations_are_explained() {
 #[tokio::test]
 async fn postgresql_tls_login_works_and_misconfigurations_are_explained() {
     let folder = certificates();
-    let server = Postgres::guarded(folder.path(), PASSWORD).await;
+    let server = Postgres::with_tls(folder.path(), PASSWORD).await;
     let address = |text: &str| text.parse().expect("it is an address");
     let right = Settings {
         user: Some(("rollcall".to_owned(), PASSWORD.to_owned().into())),

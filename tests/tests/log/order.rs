@@ -7,12 +7,12 @@ use rollcall_log_store::{
     BATCH_BYTES_MAX, Entry, Event, Gateway as Known, Request, Settings, open,
 };
 use rollcall_shared::id::NodeId;
-use rollcall_tests::{for_both, keeper::Keeper, wire::eventually};
+use rollcall_tests::{for_both, log_store::LogStore, wire::eventually};
 
 use crate::gateway::{Gateway, is_batch};
 
-pub(crate) fn settings(keeper: &impl Keeper, name: &str) -> Settings {
-    let address = keeper.address(name).parse().expect("it is an address");
+pub(crate) fn settings(log_store: &impl LogStore, name: &str) -> Settings {
+    let address = log_store.address(name).parse().expect("it is an address");
     Settings { lease: Duration::from_secs(2), ..Settings::new(address) }
 }
 
@@ -22,93 +22,97 @@ for_both! {
     following_from_a_trimmed_position_reports_trimmed
 }
 
-async fn all_gateways_receive_the_same_entries_in_the_same_order(keeper: &impl Keeper) {
-    let (mut ann, first) = Gateway::join(settings(keeper, "a"), "ann").await;
-    let (mut bob, second) = Gateway::join(settings(keeper, "a"), "bob").await;
+async fn all_gateways_receive_the_same_entries_in_the_same_order(log_store: &impl LogStore) {
+    let (mut ann, first) = Gateway::join(settings(log_store, "a"), "ann").await;
+    let (mut bob, second) = Gateway::join(settings(log_store, "a"), "bob").await;
     assert_eq!((first, second), (NodeId(1), NodeId(2)));
     // A second directory in the same log store is independent.
-    let (mut other, first) = Gateway::join(settings(keeper, "b"), "other").await;
+    let (mut other, first) = Gateway::join(settings(log_store, "b"), "other").await;
     assert_eq!(first, NodeId(1));
     other.append("of another directory").await;
 
-    let say = async |gateway: &mut Gateway, who: &str| {
+    let append_all = async |gateway: &mut Gateway, label: &str| {
         for number in 1..=40 {
-            gateway.append(format!("{who} {number}")).await;
+            gateway.append(format!("{label} {number}")).await;
         }
     };
-    tokio::join!(say(&mut ann, "ann"), say(&mut bob, "bob"));
+    tokio::join!(append_all(&mut ann, "ann"), append_all(&mut bob, "bob"));
     ann.append(vec![7; BATCH_BYTES_MAX]).await;
     ann.append(vec![8; BATCH_BYTES_MAX]).await;
     ann.append("the end").await;
-    let Event::Entry { at: end, .. } = ann.hears("the end", is_batch("the end")).await else {
+    let Event::Entry { at: end, .. } = ann.wait_for_event("the end", is_batch("the end")).await
+    else {
         panic!("no entry")
     };
     assert_eq!(bob.read_point(1).await, end);
 
-    let mut late = Gateway::follow(settings(keeper, "a")).await;
+    let mut late = Gateway::follow(settings(log_store, "a")).await;
     for gateway in [&mut bob, &mut late] {
-        gateway.hears("the end", is_batch("the end")).await;
+        gateway.wait_for_event("the end", is_batch("the end")).await;
         assert!(gateway.entries() == ann.entries(), "they have heard different things");
     }
     let entries = ann.entries();
     assert!(entries.is_sorted_by(|(a, _), (b, _)| a < b), "positions do not grow");
     assert_eq!(entries.len(), 2 + 80 + 3);
-    for who in ["ann", "bob"] {
-        let said = entries.iter().filter_map(|(_, entry)| match entry {
+    for label in ["ann", "bob"] {
+        let numbers = entries.iter().filter_map(|(_, entry)| match entry {
             Entry::Batch { bytes } => {
-                str::from_utf8(bytes).ok()?.strip_prefix(who)?.trim().parse::<u64>().ok()
+                str::from_utf8(bytes).ok()?.strip_prefix(label)?.trim().parse::<u64>().ok()
             }
             _ => None,
         });
-        assert!(said.eq(1..=40), "what {who} said is not in order");
+        assert!(numbers.eq(1..=40), "what {label} said is not in order");
     }
 }
 
-async fn lease_ends_with_its_gateway_and_frees_the_node_id(keeper: &impl Keeper) {
-    let (mut ann, _) = Gateway::join(settings(keeper, ""), "ann").await;
-    let (mut bob, second) = Gateway::join(settings(keeper, ""), "bob").await;
-    let log = open(settings(keeper, ""), b"too late".to_vec()).await.expect("it is there");
+async fn lease_ends_with_its_gateway_and_frees_the_node_id(log_store: &impl LogStore) {
+    let (mut ann, _) = Gateway::join(settings(log_store, ""), "ann").await;
+    let (mut bob, second) = Gateway::join(settings(log_store, ""), "bob").await;
+    let log = open(settings(log_store, ""), b"too late".to_vec()).await.expect("it is there");
     assert_eq!(log.base, "base");
     let known = log.gateways().await.expect("it is there");
-    let says =
+    let describe =
         |gateway: &Known| (gateway.node.0, String::from_utf8_lossy(&gateway.about).into_owned());
-    assert_eq!(known.iter().map(says).collect::<Vec<_>>(), [(1, "ann".into()), (2, "bob".into())]);
+    assert_eq!(
+        known.iter().map(describe).collect::<Vec<_>>(),
+        [(1, "ann".into()), (2, "bob".into())]
+    );
 
     let is_gone = |event: &Event| {
         matches!(event, Event::Entry { entry: Entry::Gone { node: NodeId(2) }, .. })
     };
     // Pause bob's gateway for longer than its lease.
     let stopped = bob.stop();
-    ann.hears("bob is gone", is_gone).await;
-    let (_eve, third) = Gateway::join(settings(keeper, ""), "eve").await;
+    ann.wait_for_event("bob is gone", is_gone).await;
+    let (_eve, third) = Gateway::join(settings(log_store, ""), "eve").await;
     assert_eq!(third, second);
     drop(stopped);
-    bob.hears("it is gone itself", is_gone).await;
-    assert_eq!(bob.take_place("bob again").await, NodeId(3));
+    bob.wait_for_event("it is gone itself", is_gone).await;
+    assert_eq!(bob.acquire_lease("bob again").await, NodeId(3));
 
     // On shutdown, bob releases his second lease.
     bob.leave();
     let is_gone = |event: &Event| {
         matches!(event, Event::Entry { entry: Entry::Gone { node: NodeId(3) }, .. })
     };
-    ann.hears("bob has left", is_gone).await;
+    ann.wait_for_event("bob has left", is_gone).await;
     assert_eq!(
         ann.count(|event| matches!(event, Event::Entry { entry: Entry::Gone { .. }, .. })),
         2
     );
 }
 
-async fn following_from_a_trimmed_position_reports_trimmed(keeper: &impl Keeper) {
-    let (mut ann, _) = Gateway::join(settings(keeper, "x"), "ann").await;
+async fn following_from_a_trimmed_position_reports_trimmed(log_store: &impl LogStore) {
+    let (mut ann, _) = Gateway::join(settings(log_store, "x"), "ann").await;
     for text in ["one", "two", "three"] {
         ann.append(text).await;
     }
     let through = ann.read_point(1).await;
-    ann.ask(Request::Trim { through }).await;
-    let mut late = Gateway::follow(settings(keeper, "x")).await;
+    ann.send(Request::Trim { through }).await;
+    let mut late = Gateway::follow(settings(log_store, "x")).await;
     eventually("the log is trimmed", async || {
-        late.ask(Request::Follow { after: through - 1 }).await;
-        late.ask(Request::ReadPoint { ticket: 1 }).await;
+        late.send(Request::Follow { after: through - 1 }).await;
+        late.send(Request::ReadPoint { ticket: 1 }).await;
         match late.count(|event| *event == Event::Trimmed) {
             0 => Err("nobody says so".to_owned()),
             _ => Ok(()),
@@ -116,19 +120,19 @@ async fn following_from_a_trimmed_position_reports_trimmed(keeper: &impl Keeper)
     })
     .await;
     // Following from the trim point misses nothing.
-    late.ask(Request::Follow { after: through }).await;
+    late.send(Request::Follow { after: through }).await;
     ann.append("four").await;
-    late.hears("what comes next", is_batch("four")).await;
+    late.wait_for_event("what comes next", is_batch("four")).await;
 
     // A trim does not affect a follower that is up to date.
     let through = ann.read_point(2).await;
-    ann.ask(Request::Trim { through }).await;
+    ann.send(Request::Trim { through }).await;
     ann.append("five").await;
-    late.hears("what comes next", is_batch("five")).await;
-    let later = Gateway::follow(settings(keeper, "x")).await;
+    late.wait_for_event("what comes next", is_batch("five")).await;
+    let later = Gateway::follow(settings(log_store, "x")).await;
     eventually("all of it is trimmed", async || {
-        later.ask(Request::Follow { after: through - 1 }).await;
-        later.ask(Request::ReadPoint { ticket: 1 }).await;
+        later.send(Request::Follow { after: through - 1 }).await;
+        later.send(Request::ReadPoint { ticket: 1 }).await;
         match later.count(|event| *event == Event::Trimmed) {
             0 => Err("nobody says so".to_owned()),
             _ => Ok(()),

@@ -28,7 +28,10 @@ async fn acknowledged_writes_survive_a_crash_with_synchronous_commit_off() {
     }
     server.crash();
     server.start_again().await;
-    Gateway::follow(settings(server, "it")).await.hears("the last write", is_batch("20")).await;
+    Gateway::follow(settings(server, "it"))
+        .await
+        .wait_for_event("the last write", is_batch("20"))
+        .await;
 }
 
 #[tokio::test]
@@ -51,8 +54,8 @@ async fn session_settings_apply_directly_and_through_pgbouncer() {
     let (mut direct, _) = Gateway::join(settings(server, "it"), "ann").await;
     let (mut pooled, _) = Gateway::join(Settings::new(url(&pooler).parse().unwrap()), "bob").await;
     tokio::join!(direct.append("direct"), pooled.append("pooled"));
-    direct.hears("the other gateway's write", is_batch("pooled")).await;
-    pooled.hears("the other gateway's write", is_batch("direct")).await;
+    direct.wait_for_event("the other gateway's write", is_batch("pooled")).await;
+    pooled.wait_for_event("the other gateway's write", is_batch("direct")).await;
     server.execute(
         "DO $$ BEGIN ASSERT (SELECT array_agg(DISTINCT settings) FROM seen) = ARRAY['on/read committed/5s']; END $$",
     );
@@ -83,8 +86,8 @@ async fn a_rotated_password_file_is_picked_up_with_backoff() {
     database
         .server
         .execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'");
-    gateway.says("password authentication failed for user").await;
-    gateway.says("retry_ms=400").await;
+    gateway.wait_for_log("password authentication failed for user").await;
+    gateway.wait_for_log("retry_ms=400").await;
     fs::write(&file, "\u{feff}# Rotated monthly\r\nhunter3\r\n\r\n").unwrap();
     crate::etcd_auth::accepts_writes(&gateway).await;
     assert!(!gateway.log().contains("hunter"), "{}", gateway.log());

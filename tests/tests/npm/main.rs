@@ -5,7 +5,7 @@
 
 use std::{fs, process::Stdio};
 
-use rollcall_tests::{PATIENCE, cluster::Cluster, packaged, server::Server};
+use rollcall_tests::{TEST_TIMEOUT, cluster::Cluster, packaged, server::Server};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, BufReader, Lines},
@@ -32,8 +32,8 @@ async fn package_works_in_bun() {
 #[tokio::test]
 async fn package_works_in_older_node_with_a_websocket_polyfill() {
     let bare = command("bare node").arg("ws://127.0.0.1:1/ws").output().await;
-    let said = String::from_utf8(bare.expect("it starts").stderr).expect("it says UTF-8");
-    assert!(said.contains("use Node.js 22 or newer, or set globalThis.WebSocket"), "{said}");
+    let stderr = String::from_utf8(bare.expect("it starts").stderr).expect("it says UTF-8");
+    assert!(stderr.contains("use Node.js 22 or newer, or set globalThis.WebSocket"), "{stderr}");
     works_in("node with ws").await;
 }
 
@@ -45,11 +45,12 @@ async fn an_esbuild_bundle_for_node_asks_for_wasm_url_and_works_with_it() {
           console.log(JSON.stringify([message, await work(servers, 'esbuild/copied.wasm')])))";
     let mut node = Command::new(command("node").as_std().get_program());
     node.args(["--eval", script, &server.url()]).current_dir(packaged::folder()).kill_on_drop(true);
-    let output = timeout(PATIENCE, node.output()).await.expect("node exits").expect("node starts");
+    let output =
+        timeout(TEST_TIMEOUT, node.output()).await.expect("node exits").expect("node starts");
     let (error, seen): (String, Value) =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
     assert!(error.ends_with("as wasmUrl"), "{error}");
-    assert_eq!(seen, packaged::seen());
+    assert_eq!(seen, packaged::expected_result());
 }
 
 async fn works_in(runtime: &str) {
@@ -63,16 +64,16 @@ async fn works_in(runtime: &str) {
         .spawn()
         .unwrap_or_else(|error| panic!("{runtime} does not start: {error}"));
     let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-    assert_eq!(said(runtime, &mut lines).await, packaged::seen(), "{runtime}");
-    let serving = said(runtime, &mut lines).await;
+    assert_eq!(read_json_line(runtime, &mut lines).await, packaged::expected_result(), "{runtime}");
+    let serving = read_json_line(runtime, &mut lines).await;
     let node = serving["node"].as_u64().unwrap_or_else(|| panic!("{runtime}: {serving}"));
     cluster.kill9(node);
     assert_eq!(
-        said(runtime, &mut lines).await,
+        read_json_line(runtime, &mut lines).await,
         json!({ "moved": true, "grew": true }),
         "{runtime}"
     );
-    let Ok(ended) = timeout(PATIENCE, child.wait()).await else {
+    let Ok(ended) = timeout(TEST_TIMEOUT, child.wait()).await else {
         panic!("{runtime} did not end, though its client was closed");
     };
     let status = ended.expect("it can be waited for");
@@ -95,8 +96,8 @@ fn command(runtime: &str) -> Command {
 }
 
 /// Reads the program's next output line as JSON.
-async fn said(runtime: &str, lines: &mut Lines<BufReader<ChildStdout>>) -> Value {
-    let Ok(line) = timeout(PATIENCE, lines.next_line()).await else {
+async fn read_json_line(runtime: &str, lines: &mut Lines<BufReader<ChildStdout>>) -> Value {
+    let Ok(line) = timeout(TEST_TIMEOUT, lines.next_line()).await else {
         panic!("{runtime} says nothing");
     };
     let line = line.expect("it says UTF-8").unwrap_or_else(|| panic!("{runtime} ended early"));

@@ -9,7 +9,7 @@ use crate::shipped;
 
 /// Asserts that each dashboard query parses and returns data, and that each metric in the dashboard and the rules
 /// has series.
-pub(crate) async fn shows_something(prometheus: &Prometheus) {
+pub(crate) async fn assert_queries_have_data(prometheus: &Prometheus) {
     let dashboard = fs::read(shipped("grafana/rollcall.json")).expect("it is there");
     let dashboard: Value = serde_json::from_slice(&dashboard).expect("it is JSON");
     let panels = dashboard["panels"].as_array().expect("it has panels").iter();

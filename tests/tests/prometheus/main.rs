@@ -31,7 +31,7 @@ fn store_alerts_fire_only_for_lasting_failures() {
 async fn each_alert_fires_for_its_cause_and_each_panel_has_data() {
     let mut scene = Scene::new().await;
     let rules = fs::read_to_string(shipped("prometheus/rules.yml")).expect("it is there");
-    let prometheus = Prometheus::start(&scene.jobs().await, &hurried(&rules)).await;
+    let prometheus = Prometheus::start(&scene.jobs().await, &speed_up(&rules)).await;
     eventually("no alert is even near", async || match prometheus.alerts(true).await {
         none if none.is_empty() => Ok(()),
         some => Err(format!("{some:?}")),
@@ -39,11 +39,11 @@ async fn each_alert_fires_for_its_cause_and_each_panel_has_data() {
     .await;
 
     // Trigger the causes together, to show that each alert fires only for the affected servers.
-    scene.fill_the_server_alone().await;
-    let _slow = scene.slow_it_down(&prometheus).await;
-    scene.let_the_certificate_end_soon();
-    scene.take_etcd_away();
-    scene.part_two_followers().await;
+    scene.fill_single_server().await;
+    let _slow = scene.slow_down_disk(&prometheus).await;
+    scene.install_expiring_certificate();
+    scene.kill_etcd();
+    scene.partition_two_followers().await;
     let lasting = [
         "RollcallNearlyFull of rollcall-alone",
         "RollcallDiskNearlyFull of rollcall-alone",
@@ -55,23 +55,23 @@ async fn each_alert_fires_for_its_cause_and_each_panel_has_data() {
         "RollcallServerDown of rollcall-gateways",
     ];
     let apart = "RollcallServersApart of rollcall";
-    fire(&prometheus, &[&lasting[..], &[apart]].concat()).await;
-    dashboard::shows_something(&prometheus).await;
+    wait_for_alerts(&prometheus, &[&lasting[..], &[apart]].concat()).await;
+    dashboard::assert_queries_have_data(&prometheus).await;
 
     scene.cluster.heal();
-    fire(&prometheus, &lasting).await;
+    wait_for_alerts(&prometheus, &lasting).await;
     scene.change_the_leader_often().await;
     let changes = "RollcallLeaderChanges of rollcall";
-    fire(&prometheus, &[&lasting[..], &[changes]].concat()).await;
+    wait_for_alerts(&prometheus, &[&lasting[..], &[changes]].concat()).await;
     let leader = scene.cluster.leader().await;
     let others = scene.cluster.others(leader);
     scene.cluster.kill9(others[0]);
     let down = "RollcallServerDown of rollcall";
-    fire(&prometheus, &[&lasting[..], &[changes, down]].concat()).await;
+    wait_for_alerts(&prometheus, &[&lasting[..], &[changes, down]].concat()).await;
     scene.cluster.kill9(others[1]);
-    let nobody = "RollcallUnavailable of rollcall";
-    let all = [&lasting[..], &[changes, down, nobody]].concat();
-    fire(&prometheus, &all).await;
+    let unavailable_alert = "RollcallUnavailable of rollcall";
+    let all = [&lasting[..], &[changes, down, unavailable_alert]].concat();
+    wait_for_alerts(&prometheus, &all).await;
 
     let expected = all.into_iter().chain([apart]).map(str::to_owned).collect::<BTreeSet<_>>();
     let fired = eventually("the last one is written down", async || {
@@ -82,7 +82,7 @@ async fn each_alert_fires_for_its_cause_and_each_panel_has_data() {
 }
 
 /// Waits until exactly these alerts are firing.
-async fn fire(prometheus: &Prometheus, expected: &[&str]) {
+async fn wait_for_alerts(prometheus: &Prometheus, expected: &[&str]) {
     let expected: BTreeSet<_> = expected.iter().map(ToString::to_string).collect();
     eventually("the alerts that have a cause fire", async || {
         match prometheus.alerts(false).await {
@@ -93,13 +93,13 @@ async fn fire(prometheus: &Prometheus, expected: &[&str]) {
     .await;
 }
 
-/// The alert rules with each `for` duration divided by [`HURRY`].
-fn hurried(rules: &str) -> String {
+/// The alert rules with each `for` duration divided by [`SPEED_UP`].
+fn speed_up(rules: &str) -> String {
     let hurry = |line: &str| match line.trim().strip_prefix("for: ") {
         Some(time) => {
             let minutes = time.strip_suffix('m').and_then(|minutes| minutes.parse().ok());
             let minutes: u32 = minutes.unwrap_or_else(|| panic!("{line:?} is not in minutes"));
-            let time = Duration::from_secs(60) * minutes / HURRY;
+            let time = Duration::from_secs(60) * minutes / SPEED_UP;
             format!("        for: {}ms\n", time.as_millis())
         }
         None => format!("{line}\n"),
@@ -108,7 +108,7 @@ fn hurried(rules: &str) -> String {
 }
 
 /// The speed-up of alerts: one minute of `for` becomes one second. Range selectors are unchanged.
-const HURRY: u32 = 60;
+const SPEED_UP: u32 = 60;
 
 /// The path of a file under `packaging`.
 fn shipped(name: &str) -> PathBuf {

@@ -14,7 +14,7 @@ use rollcall_tests::{
     http::{self, Metrics},
     prometheus::{Job, Prometheus},
     raw::{BINARY, FINAL, RawLink, upgrade_request},
-    server::{Keeps, Server, new_directory},
+    server::{Server, StorageMode, new_directory},
     strace::Injection,
     webhooks::{Mode, Receiver},
     wire::{Client, eventually},
@@ -25,7 +25,7 @@ use tempfile::TempDir;
 /// The monitored servers: a cluster, a single server, a TLS server and gateways.
 pub(crate) struct Scene {
     pub(crate) cluster: Cluster,
-    alone: Server,
+    single: Server,
     disk: SmallDisk,
     /// A dead webhook endpoint of the single server.
     _receiver: Receiver,
@@ -41,10 +41,10 @@ impl Scene {
     pub(crate) async fn new() -> Self {
         let etcd = Etcd::start(1).await;
         let disk = SmallDisk::new(ENOUGH_MIB);
-        let keeps = Keeps::In(disk.path().join("data"));
+        let keeps = StorageMode::In(disk.path().join("data"));
         let most = LINKS.to_string();
         let certificate = new_directory();
-        certify(&certificate, 90);
+        write_certificate(&certificate, 90);
         let [cert, key] = ["cert.pem", "key.pem"].map(|name| certificate.path().join(name));
         let [cert, key] = [cert, key].map(|file| file.display().to_string());
         let (receiver, webhooks) =
@@ -54,13 +54,13 @@ impl Scene {
         let webhooks = format!("--webhooks={}", webhooks.display());
         Self {
             cluster: Cluster::on_disk(3, &[]).await,
-            alone: Server::keeping(keeps, &["--max-connections", &most, &webhooks]),
+            single: Server::with_storage(keeps, &["--max-connections", &most, &webhooks]),
             disk,
             _receiver: receiver,
             links: Vec::new(),
             tls: Server::on_disk(&["--tls-cert", &cert, "--tls-key", &key]),
             certificate,
-            gateways: Cluster::of_gateways(&vec![etcd.address("it"); 2], Keeps::Memory).await,
+            gateways: Cluster::of_gateways(&vec![etcd.address("it"); 2], StorageMode::Memory).await,
             etcd,
         }
     }
@@ -77,36 +77,36 @@ impl Scene {
         let tls = vec![(self.tls.address(), key.expect("it is there from the start"))];
         [
             job("rollcall", all(&self.cluster)).await,
-            job("rollcall-alone", vec![&self.alone]).await,
+            job("rollcall-alone", vec![&self.single]).await,
             Job { name: "rollcall-tls", tls: true, servers: tls },
             job("rollcall-gateways", all(&self.gateways)).await,
         ]
     }
 
     /// Brings the single server to its connection limit and shrinks its disk.
-    pub(crate) async fn fill_the_server_alone(&mut self) {
+    pub(crate) async fn fill_single_server(&mut self) {
         self.disk.resize(TOO_FEW_MIB);
         // Send an invalid frame, so that the server counts a closed connection.
-        let mut rude = RawLink::upgrade(&self.alone).await;
+        let mut rude = RawLink::upgrade(&self.single).await;
         rude.send_frame(FINAL | BINARY, b"?").await;
         assert!(rude.close_code().await.is_some());
         drop(rude);
         while self.links.len() < LINKS {
             let linked = self.links.len() as f64;
             eventually("there is room", async || {
-                match Metrics::of(&self.alone).await.value("rollcall_connections") {
+                match Metrics::of(&self.single).await.value("rollcall_connections") {
                     links if links == linked => Ok(()),
                     links => Err(format!("{links} links")),
                 }
             })
             .await;
-            self.links.push(Client::new(&self.alone).await);
+            self.links.push(Client::new(&self.single).await);
         }
-        assert_eq!(http::upgrade(&self.alone, "").await.status, 503);
+        assert_eq!(http::upgrade(&self.single, "").await.status, 503);
     }
 
     /// Delays the single server's disk syncs enough to trigger the latency alert.
-    pub(crate) async fn slow_it_down(&mut self, prometheus: &Prometheus) -> Injection {
+    pub(crate) async fn slow_down_disk(&mut self, prometheus: &Prometheus) -> Injection {
         let client = self.links.first_mut().expect("there are links");
         client.register("ann", 1).await;
         client.refused("DisconnectUser", json!({ "username": "bob" }), "not_found").await;
@@ -117,7 +117,7 @@ impl Scene {
             answer => Err(format!("{answer:?}")),
         })
         .await;
-        let slow = Injection::begin(self.alone.pid(), "fdatasync", "delay_enter=400000");
+        let slow = Injection::begin(self.single.pid(), "fdatasync", "delay_enter=400000");
         for port in 2..5 {
             client.register("ann", port).await;
         }
@@ -125,16 +125,16 @@ impl Scene {
     }
 
     /// Replaces the TLS certificate with one that expires in five days.
-    pub(crate) fn let_the_certificate_end_soon(&self) {
-        certify(&self.certificate, 5);
+    pub(crate) fn install_expiring_certificate(&self) {
+        write_certificate(&self.certificate, 5);
     }
 
-    pub(crate) fn take_etcd_away(&mut self) {
+    pub(crate) fn kill_etcd(&mut self) {
         self.etcd.kill(0);
     }
 
     /// Partitions two followers from each other but not from the leader, and makes one invalid peer connection.
-    pub(crate) async fn part_two_followers(&self) {
+    pub(crate) async fn partition_two_followers(&self) {
         let leader = self.cluster.leader().await;
         let others = self.cluster.others(leader);
         self.cluster.cut(&others[..1], &others[1..]);
@@ -160,7 +160,7 @@ fn all(cluster: &Cluster) -> Vec<&Server> {
 }
 
 /// Overwrites the certificate with one that expires in `days` days.
-fn certify(folder: &TempDir, days: u64) {
+fn write_certificate(folder: &TempDir, days: u64) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
     let key = KeyPair::generate().expect("it is made");
     let mut wanted = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a valid name");

@@ -5,9 +5,9 @@ use std::{fs, net::SocketAddr};
 use rollcall_tests::{
     cluster::Cluster,
     for_both, http,
-    keeper::Keeper,
+    log_store::LogStore,
     nginx::Nginx,
-    server::{Keeps, Server, free_port, new_directory},
+    server::{Server, StorageMode, free_port, new_directory},
     webhooks::status_when,
     wire::eventually,
 };
@@ -21,7 +21,7 @@ async fn sockets_survive_the_loss_of_the_leader() {
     let setup = Setup::new();
     let mut cluster = Cluster::with(3, &setup.flags().each_ref().map(String::as_str)).await;
     for id in cluster.running() {
-        cluster.takes_part(id).await;
+        cluster.wait_voting(id).await;
     }
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
@@ -34,11 +34,11 @@ async fn sockets_survive_the_loss_of_the_leader() {
 
 for_both!(sockets_survive_the_loss_of_the_coordinator);
 
-async fn sockets_survive_the_loss_of_the_coordinator(store: &impl Keeper) {
+async fn sockets_survive_the_loss_of_the_coordinator(store: &impl LogStore) {
     let (setup, mut gateways) = (Setup::new(), Vec::new());
     let flags = [&setup.flags()[..], &[format!("--log={}", store.address("pusher"))]].concat();
     for id in 1..=3 {
-        let mut gateway = Server::begin_keeping(id, Keeps::Memory, flags.clone());
+        let mut gateway = Server::begin_with_storage(id, StorageMode::Memory, flags.clone());
         gateway.listens().await;
         eventually("the gateway is ready", async || {
             match http::get(&gateway, "/readyz").await.status {

@@ -44,7 +44,7 @@ async fn refused_http_requests_apply_nothing() {
     Script::node("refusals.mjs", &settings).succeeds().await;
     let sample = r#"rollcall_requests_total{type="Publish",outcome="too_large"}"#;
     assert_eq!(Metrics::of(&server).await.value(sample), 3.0);
-    assert!(!server.says("refused a Pusher API request").await.contains("secret-1"));
+    assert!(!server.wait_for_log("refused a Pusher API request").await.contains("secret-1"));
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn echo_and_pusher_js_run_in_chromium_with_the_credentials_of_dev() {
         "whisper": [{ "typing": true }], "leaving": [{ "name": "bob" }],
     });
     browser.wait_equal("the page receives every event", "return seen", expected).await;
-    browser.assert_no_complaints().await;
+    browser.assert_no_console_errors().await;
     browser.close().await;
     dev.interrupt();
     assert_eq!(dev.finished().await.code, Some(0));

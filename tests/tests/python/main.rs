@@ -12,7 +12,7 @@ use std::{
 
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rollcall_tests::{
-    PATIENCE,
+    TEST_TIMEOUT,
     cluster::Cluster,
     crowd,
     fault::Fault,
@@ -30,38 +30,38 @@ use tokio::{
 
 #[tokio::test]
 async fn no_request_fails_during_a_rolling_restart() {
-    each_in_turn(Fault::Restart).await;
+    fail_each_server(Fault::Restart).await;
 }
 
 #[tokio::test]
 async fn no_request_fails_while_each_server_is_killed() {
-    each_in_turn(Fault::Kill).await;
+    fail_each_server(Fault::Kill).await;
 }
 
 #[tokio::test]
 async fn no_request_fails_while_each_server_is_paused() {
-    each_in_turn(Fault::Stop).await;
+    fail_each_server(Fault::Stop).await;
 }
 
 #[tokio::test]
 async fn no_request_fails_while_each_server_is_partitioned() {
-    each_in_turn(Fault::Cut).await;
+    fail_each_server(Fault::Cut).await;
 }
 
 /// Injects and repairs the fault on each of three servers while clients send requests, subscribe and exchange
 /// messages.
-async fn each_in_turn(fault: Fault) {
+async fn fail_each_server(fault: Fault) {
     let mut cluster = Cluster::strict(3, &[]).await;
     let mut program = Program::start("crowd.py", &crowd::urls(&cluster));
     let served = json!({ "faults": [] });
-    assert_eq!(program.answers("go on").await, served);
+    assert_eq!(program.request("go on").await, served);
     for id in cluster.running() {
         fault.begin(&mut cluster, id).await;
-        assert_eq!(program.answers("go on").await, served, "{} of {id}", fault.name());
+        assert_eq!(program.request("go on").await, served, "{} of {id}", fault.name());
         fault.end(&mut cluster, id).await;
-        assert_eq!(program.answers("go on").await, served, "after {} of {id}", fault.name());
+        assert_eq!(program.request("go on").await, served, "after {} of {id}", fault.name());
     }
-    let outcome = program.ends().await;
+    let outcome = program.finish().await;
     assert_eq!(outcome["faults"], json!([]));
     // Resynced clients are checked less strictly, so only a few are allowed.
     assert!(outcome["resynced"].as_u64() <= Some(3), "{outcome}");
@@ -70,7 +70,7 @@ async fn each_in_turn(fault: Fault) {
 #[tokio::test]
 async fn rooms_support_handlers_cancellation_and_many_members() {
     let server = Server::with(&["--session-messages-s", "1000"]);
-    assert_eq!(Program::start("rooms.py", &[server.url()]).ends().await, true);
+    assert_eq!(Program::start("rooms.py", &[server.url()]).finish().await, true);
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn client_connects_over_tls_with_a_trusted_certificate() {
     let flags = [&cert, &key].map(|file| file.to_str().expect("it is UTF-8"));
     let server = Server::with(&["--tls-cert", flags[0], "--tls-key", flags[1]]);
     let url = server.url().replace("ws://", "wss://");
-    assert_eq!(Program::trusting(Some(&cert), "work.py", &[url]).ends().await, expected_report());
+    assert_eq!(Program::trusting(Some(&cert), "work.py", &[url]).finish().await, expected_report());
 }
 
 #[tokio::test]
@@ -105,46 +105,49 @@ async fn readme_chat_example_receives_its_message() {
 async fn registration_is_renewed_after_an_in_memory_cluster_restarts() {
     let mut cluster = Cluster::strict(3, &[]).await;
     let mut program = Program::start("outage.py", &crowd::urls(&cluster));
-    let before = program.answers("before").await;
+    let before = program.request("before").await;
     assert_eq!((&before["told"], &before["port"]), (&json!(["marker"]), &json!(7)));
-    end_and_restart(&mut cluster).await;
-    let after = program.answers("renewed").await;
+    kill_and_restart(&mut cluster).await;
+    let after = program.request("renewed").await;
     assert_eq!((&after["port"], &after["is_right"]), (&json!(7), &json!(true)), "{after}");
-    assert_eq!(program.ends().await, "closed");
+    assert_eq!(program.finish().await, "closed");
 }
 
 #[tokio::test]
 async fn registration_survives_killing_all_servers_of_a_durable_cluster() {
     let mut cluster = Cluster::on_disk(3, &[]).await;
     let mut program = Program::start("outage.py", &crowd::urls(&cluster));
-    let before = program.answers("before").await;
-    end_and_restart(&mut cluster).await;
-    let after = program.answers("after").await;
+    let before = program.request("before").await;
+    kill_and_restart(&mut cluster).await;
+    let after = program.request("after").await;
     assert_eq!((&after["revision"], &after["told"]), (&before["revision"], &json!(["marker"])));
     assert!(after["number"].as_u64() > before["number"].as_u64(), "{before}, then {after}");
-    assert_eq!(program.ends().await, "closed");
+    assert_eq!(program.finish().await, "closed");
 }
 
 #[tokio::test]
 async fn registration_survives_an_outage_shorter_than_the_grace_period() {
     let network = Network::new();
-    let ways: Vec<_> = (0..3).map(|_| network.open()).collect();
-    let urls: Vec<_> = ways.iter().map(|way| format!("ws://{}/ws", way.address())).collect();
+    let proxies: Vec<_> = (0..3).map(|_| network.open()).collect();
+    let urls: Vec<_> = proxies.iter().map(|proxy| format!("ws://{}/ws", proxy.address())).collect();
     let names = (1..).zip(urls.iter().cloned()).collect();
     let cluster = Cluster::advertised(3, &names, &["--heartbeat-ms", "400"]).await;
-    ways.iter().zip(cluster.places()).for_each(|(way, place)| way.lead_to(place.address));
+    proxies
+        .iter()
+        .zip(cluster.endpoints())
+        .for_each(|(proxy, place)| proxy.set_target(place.address));
     let mut program = Program::start("outage.py", &urls[..1]);
-    let before = program.answers("before").await;
-    ways.iter().for_each(Proxy::cut);
+    let before = program.request("before").await;
+    proxies.iter().for_each(Proxy::cut);
     // The client must detect by itself that all its connections are silent.
-    assert_ne!(program.answers("lost").await, "connected");
-    ways.iter().for_each(Proxy::heal);
-    let after = program.answers("after").await;
+    assert_ne!(program.request("lost").await, "connected");
+    proxies.iter().for_each(Proxy::heal);
+    let after = program.request("after").await;
     assert_eq!((&after["revision"], &after["told"]), (&before["revision"], &json!(["marker"])));
-    assert_eq!(program.ends().await, "closed");
+    assert_eq!(program.finish().await, "closed");
 }
 
-async fn end_and_restart(cluster: &mut Cluster) {
+async fn kill_and_restart(cluster: &mut Cluster) {
     for id in [1, 2, 3] {
         cluster.kill9(id);
     }
@@ -157,7 +160,7 @@ async fn tokens_are_sent_renewed_and_group_devices_into_one_user() {
     const SECRET: &str = "that nobody else knows, of 32 bytes or more";
     let keys = tokens::keys(&[&Issuer::with_secret("python", SECRET.as_bytes())]);
     let server = Server::with_auth("[auth]\nkeys = \"keys.json\"\n", &[("keys.json", &keys)], &[]);
-    let seen = Program::start("tokens.py", &[server.url(), SECRET.to_owned()]).ends().await;
+    let seen = Program::start("tokens.py", &[server.url(), SECRET.to_owned()]).finish().await;
     let room = json!([
         [["joined", "ann"], ["updated", "ann"], ["message", "ann"], ["updated", "ann"]],
         "not_owner",
@@ -205,30 +208,30 @@ impl Program {
     }
 
     /// Writes a line to the program and returns its JSON reply.
-    async fn answers(&mut self, line: &str) -> Value {
+    async fn request(&mut self, line: &str) -> Value {
         let input = self.input.as_mut().expect("it is open");
         input.write_all(format!("{line}\n").as_bytes()).await.expect("it reads");
-        self.says().await
+        self.read_json().await
     }
 
     /// Reads the program's next output line as JSON.
-    async fn says(&mut self) -> Value {
+    async fn read_json(&mut self) -> Value {
         let line = self.line().await;
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"))
     }
 
     async fn line(&mut self) -> String {
-        let Ok(line) = timeout(PATIENCE, self.lines.next_line()).await else {
+        let Ok(line) = timeout(TEST_TIMEOUT, self.lines.next_line()).await else {
             panic!("it says nothing");
         };
         line.expect("it says UTF-8").expect("it has not ended")
     }
 
     /// Closes the program's input, waits for a clean exit and returns its last output line.
-    async fn ends(mut self) -> Value {
+    async fn finish(mut self) -> Value {
         drop(self.input.take());
-        let last = self.says().await;
-        let Ok(ended) = timeout(PATIENCE, self.child.wait()).await else {
+        let last = self.read_json().await;
+        let Ok(ended) = timeout(TEST_TIMEOUT, self.child.wait()).await else {
             panic!("it did not end, though its clients were closed");
         };
         let status = ended.expect("it can be waited for");
@@ -239,7 +242,7 @@ impl Program {
 
 /// The JavaScript application's report, without the deprecated `order` module, which Python never had.
 fn expected_report() -> Value {
-    let mut report = packaged::seen();
+    let mut report = packaged::expected_result();
     report.as_object_mut().expect("an object").remove("ordered");
     report
 }

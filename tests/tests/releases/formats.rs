@@ -8,20 +8,23 @@ use rollcall_tests::{
     cluster::Cluster,
     command::run,
     released::{Recording, data, lay_out, unpack},
-    server::{Keeps, Server, new_directory},
+    server::{Server, StorageMode, new_directory},
     wire::Client,
 };
 use serde_json::{Value, json};
 
 /// Flags that keep the stored sessions from expiring during a test.
-const LASTING: &[&str] = &["--session-grace-ms", "3600000"];
+const LONG_GRACE: &[&str] = &["--session-grace-ms", "3600000"];
 
 /// Starts three servers on copies of a format's data directories.
 async fn cluster_of(format: &str, home: &Path, flags: &[&str]) -> Cluster {
     for id in 1..=3 {
         lay_out(&data(format).join(format!("server-{id}")), &home.join(id.to_string()));
     }
-    Cluster::keeping(3, &[LASTING, flags].concat(), |id| Keeps::In(home.join(id.to_string()))).await
+    Cluster::with_storage(3, &[LONG_GRACE, flags].concat(), |id| {
+        StorageMode::In(home.join(id.to_string()))
+    })
+    .await
 }
 
 /// Restores a format's backup of this many users and starts a server on it.
@@ -31,7 +34,7 @@ async fn restored(format: &str, users: u32, home: &Path, flags: &[&str]) -> Serv
     let [backup, into] = [&backup, &folder].map(|path| path.display().to_string());
     let restored = run(&["restore", &backup, "--data-dir", &into]).await;
     assert!(restored.stdout.contains(&format!("{users} users")), "{restored:?}");
-    Server::keeping(Keeps::In(folder), &[LASTING, flags].concat())
+    Server::with_storage(StorageMode::In(folder), &[LONG_GRACE, flags].concat())
 }
 
 /// Compares all users and messages with those that the release reported.
@@ -140,8 +143,8 @@ fn check_frames(format: Format) {
         let frame =
             wire::decode(format, bytes).unwrap_or_else(|error| panic!("{error}: {bytes:?}"));
         assert_eq!(wire::encode(format, &frame).as_deref(), Ok(bytes), "it is written the same");
-        let said = format!("{:?}", frame.message);
-        kinds.insert(said.split([' ', '(']).next().unwrap_or_default().to_owned());
+        let printed = format!("{:?}", frame.message);
+        kinds.insert(printed.split([' ', '(']).next().unwrap_or_default().to_owned());
         rest = more;
     }
     assert_eq!(kinds.len(), if format == Format(2) { 19 } else { 18 }, "{kinds:?}");

@@ -62,11 +62,11 @@ const LANGUAGES: [&str; 6] = ["js", "html", "sh", "toml", "python", "rust"];
 #[test]
 fn every_sample_is_run_or_marked_with_a_reason() {
     let samples: Vec<Sample> = PAGES.concat().into_iter().flat_map(page::samples).collect();
-    for Sample { place, language, mark, .. } in &samples {
+    for Sample { location, language, mark, .. } in &samples {
         let is_covered = LANGUAGES.contains(&language.as_str()) || !mark.is_empty();
-        assert!(is_covered, "{place}: no test runs {language:?}");
+        assert!(is_covered, "{location}: no test runs {language:?}");
         let is_known = mark.is_empty() || NOT_RUN.iter().any(|(known, _)| known == mark);
-        assert!(is_known, "{place}: {mark:?} is no reason");
+        assert!(is_known, "{location}: {mark:?} is no reason");
     }
     for (mark, why) in NOT_RUN {
         assert!(samples.iter().any(|sample| sample.mark == mark), "no sample is marked: {why}");
@@ -87,7 +87,7 @@ fn samples(languages: &[&str]) -> Vec<Sample> {
 #[tokio::test]
 async fn browser_samples_print_the_documented_output() {
     for sample in samples(&["js", "html"]) {
-        let server = Server::patient();
+        let server = Server::with_long_timeouts();
         let (_site, ann) = open("ann", &server, &sample).await;
         if sample.code.contains(".join(") {
             eventually("ann is there", async || {
@@ -102,9 +102,12 @@ async fn browser_samples_print_the_documented_output() {
             bob.fill("input", "hello\u{e007}").await;
         }
         let printed = "return document.body.innerText.trim()";
-        ann.wait(&sample.place, printed, |said| is_said(said.as_str(), sample.prints.trim())).await;
+        ann.wait(&sample.location, printed, |text| {
+            check_output(text.as_str(), sample.prints.trim())
+        })
+        .await;
         for page in [ann, bob] {
-            page.assert_no_complaints().await;
+            page.assert_no_console_errors().await;
         }
     }
 }
@@ -113,17 +116,17 @@ async fn browser_samples_print_the_documented_output() {
 async fn the_curl_command_of_the_readme_appears_in_its_page() {
     let samples = page::samples("README.md");
     let find = |code| samples.iter().find(|it| it.code.contains(code)).expect(code);
-    let (server, curl) = (Server::patient(), find("curl "));
+    let (server, curl) = (Server::with_long_timeouts(), find("curl "));
     let (_site, ann) = open("curl", &server, find(".join(")).await;
     let last_line = "return document.body.innerText.trim().split('\\n').pop()";
     ann.wait_equal("the page's own message", last_line, "curl hello").await;
     let command = curl.code.replace("127.0.0.1:7101", &server.address().to_string());
-    output(&curl.place, Command::new("bash").args(["-euc", &command])).await;
+    output(&curl.location, Command::new("bash").args(["-euc", &command])).await;
     ann.wait_equal("the published message", last_line, "server order shipped").await;
 }
 
 /// Compares actual with documented output, in which `…` matches any text.
-fn is_said(found: Option<&str>, prints: &str) -> Result<(), String> {
+fn check_output(found: Option<&str>, prints: &str) -> Result<(), String> {
     let found = found.unwrap_or_default();
     let is_same = match prints.split_once('…') {
         Some((start, end)) => found.starts_with(start) && found.ends_with(end),
@@ -134,18 +137,18 @@ fn is_said(found: Option<&str>, prints: &str) -> Result<(), String> {
 
 /// Opens a sample as a page of another origin. A script without its own HTML gets a page that displays its
 /// `console.log` output.
-async fn open(who: &str, server: &Server, sample: &Sample) -> (Site, Browser) {
+async fn open(label: &str, server: &Server, sample: &Sample) -> (Site, Browser) {
     let host = server.address().to_string();
     let code = sample.code.replace("127.0.0.1:7101", &host);
     let (before, rest) = code.split_once(SCRIPT).unwrap_or((PAGE, &code));
     let script = rest.split("</script>").next().unwrap_or_default();
-    let script = format!("window.prompt = () => '{who}';\n{script}");
+    let script = format!("window.prompt = () => '{label}';\n{script}");
     let page = format!("{before}{ICON}<script type=\"module\" src=\"./sample.js\"></script>\n");
     let log = "console.log = (...words) => document.querySelector('pre').append(words.join(' ').trim(), '\\n');\n";
     let script = if before == PAGE { format!("{log}{script}") } else { script };
     let files = vec![("/page.html", page), ("/sample.js", script)];
     let site = Site::serve(files, &[server.http(), format!("ws://{host}")]).await;
-    let name = format!("sample-{who}-{}", sample.place.replace(['/', ':'], "-"));
+    let name = format!("sample-{label}-{}", sample.location.replace(['/', ':'], "-"));
     let browser = Browser::open(&name, &site.url("/page.html")).await;
     (site, browser)
 }
@@ -161,8 +164,8 @@ async fn shell_samples_succeed_with_the_documented_output() {
     let samples = samples(&["sh", "toml"]);
     for pages in PAGES {
         let of_pages =
-            samples.iter().filter(|it| pages.iter().any(|page| it.place.starts_with(page)));
-        let script: String = of_pages.map(typed).collect();
+            samples.iter().filter(|it| pages.iter().any(|page| it.location.starts_with(page)));
+        let script: String = of_pages.map(shell_commands).collect();
         if script.is_empty() {
             continue;
         }
@@ -185,7 +188,7 @@ async fn shell_samples_succeed_with_the_documented_output() {
 #[tokio::test]
 async fn documented_operator_commands_parse() {
     let folder = new_directory();
-    let run = async |place: &str, line: &str| {
+    let run = async |location: &str, line: &str| {
         let mut shell = Command::new("bash");
         let line = line.replacen("rollcall", "\"$ROLLCALL\"", 1);
         shell
@@ -193,7 +196,7 @@ async fn documented_operator_commands_parse() {
             .env("ROLLCALL", binary())
             .envs([("token", "token"), ("server", "ws://127.0.0.1:7101")])
             .current_dir(&folder);
-        output(&format!("{place}: {line}"), &mut shell).await
+        output(&format!("{location}: {line}"), &mut shell).await
     };
     run("before", "rollcall token ann").await;
     for (name, text) in [
@@ -204,7 +207,7 @@ async fn documented_operator_commands_parse() {
     }
     let pages = OPERATORS.into_iter().flat_map(page::pages_in);
     let samples = pages.flat_map(|page| page::samples(&page)).filter(|it| it.language == "sh");
-    for Sample { place, code, .. } in samples {
+    for Sample { location, code, .. } in samples {
         // Join continued lines and drop the `…` placeholders.
         let lines = code.replace("\\\n", "").replace(" …", "");
         let lines = lines.lines().map(|line| line.split(" #").next().unwrap_or_default().trim());
@@ -212,19 +215,19 @@ async fn documented_operator_commands_parse() {
             let line = line.split(" |").next().unwrap_or_default();
             match line.strip_prefix("rollcall serve ") {
                 Some(flags) if !flags.contains("tls") => {
-                    run(&place, &format!("rollcall check-config {flags}")).await
+                    run(&location, &format!("rollcall check-config {flags}")).await
                 }
-                _ => run(&place, &format!("{line} --help")).await,
+                _ => run(&location, &format!("{line} --help")).await,
             };
         }
     }
 }
 
 /// The shell commands that run a sample and check its output.
-fn typed(Sample { language, code, prints, place, .. }: &Sample) -> String {
+fn shell_commands(Sample { language, code, prints, location, .. }: &Sample) -> String {
     if !prints.is_empty() {
         let pattern = prints.trim().replace('\'', r"'\''").replace('…', "'*'");
-        let fail = format!("echo \"{place} printed: $printed\"; exit 1");
+        let fail = format!("echo \"{location} printed: $printed\"; exit 1");
         return format!("printed=$({code})\n[[ $printed == '{pattern}' ]] || {{ {fail}; }}\n");
     }
     match language.as_str() {
@@ -253,7 +256,7 @@ async fn python_samples_print_the_documented_output() {
         let mut python = Command::new(root.join("target/tools/python/bin/python"));
         python.args(["-c", &sample.code.replace("ws://127.0.0.1:7101/ws", &server.url())]);
         python.env("PYTHONPATH", root.join("client-python/src"));
-        assert_eq!(output(&sample.place, &mut python).await, sample.prints);
+        assert_eq!(output(&sample.location, &mut python).await, sample.prints);
     }
 }
 
@@ -263,17 +266,17 @@ async fn rust_sample_prints_the_documented_output() {
     let mut program = Command::new(env!("CARGO_BIN_EXE_sample"));
     program.env("SERVER", server.url());
     let sample = &samples(&["rust"])[0];
-    assert_eq!(output(&sample.place, &mut program).await, sample.prints);
+    assert_eq!(output(&sample.location, &mut program).await, sample.prints);
 }
 
 /// Runs a program that must exit successfully, and returns its standard output.
-async fn output(place: &str, program: &mut Command) -> String {
-    let ended = within(place, program.kill_on_drop(true).output()).await;
+async fn output(location: &str, program: &mut Command) -> String {
+    let ended = within(location, program.kill_on_drop(true).output()).await;
     let ended = ended.unwrap_or_else(|error| {
-        panic!("{place}: {error}; `cargo xtask test samples` makes all be there")
+        panic!("{location}: {error}; `cargo xtask test samples` makes all be there")
     });
-    let [said, complaints] =
+    let [text, errors] =
         [ended.stdout, ended.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
-    assert!(ended.status.success(), "{place}: {}\n{said}\n{complaints}", ended.status);
-    said
+    assert!(ended.status.success(), "{location}: {}\n{text}\n{errors}", ended.status);
+    text
 }

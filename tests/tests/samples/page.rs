@@ -6,7 +6,7 @@ use std::{fs, path::Path};
 #[derive(Debug)]
 pub(crate) struct Sample {
     /// The sample's file and line number.
-    pub(crate) place: String,
+    pub(crate) location: String,
     pub(crate) language: String,
     /// The reason that the sample is not run, if any: a word after the fence's language, invisible to readers.
     pub(crate) mark: String,
@@ -36,7 +36,7 @@ pub(crate) fn samples(page: &str) -> Vec<Sample> {
         let code: String =
             code.flat_map(|line| [line.get(indent..).unwrap_or_default(), "\n"]).collect();
         let (language, mark) = info.split_once(' ').unwrap_or((info, ""));
-        let place = format!("{page}:{number}");
+        let location = format!("{page}:{number}");
         if language == "text" {
             // A `text` block before the first sample is a diagram, not output.
             if let Some(sample) = samples.last_mut() {
@@ -44,7 +44,7 @@ pub(crate) fn samples(page: &str) -> Vec<Sample> {
             }
         } else {
             let [language, mark] = [language, mark].map(str::to_owned);
-            samples.push(Sample { place, language, mark, code, prints: String::new() });
+            samples.push(Sample { location, language, mark, code, prints: String::new() });
         }
     }
     samples

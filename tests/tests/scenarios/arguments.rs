@@ -15,7 +15,7 @@ scenarios!(
 );
 
 async fn join_errors_name_the_argument(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut observer = observer(&server).await;
     let mut client = Driver::connect(language, &server.url()).await;
     let name = match language {
@@ -39,7 +39,7 @@ async fn join_errors_name_the_argument(language: Language) {
 }
 
 async fn direct_message_is_never_broadcast(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Driver::connect(language, &server.url()).await;
     let zero = if language == Language::Rust { json!("0") } else { json!(0) };
     client.join("recipient", json!({ "room": zero, "as": zero })).await;
@@ -60,7 +60,7 @@ async fn direct_message_is_never_broadcast(language: Language) {
 }
 
 async fn single_username_string_is_not_split_into_characters(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut bob = bob(&server).await;
     bob.register("h", 1).await;
     let mut client = Driver::connect(language, &server.url()).await;

@@ -25,7 +25,7 @@
 
 use std::process::Stdio;
 
-use rollcall_tests::{PATIENCE, server::Server, wire::Client};
+use rollcall_tests::{TEST_TIMEOUT, server::Server, wire::Client};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
@@ -131,7 +131,7 @@ impl Driver {
         if let Some(at) = self.unread.iter().position(&wanted) {
             return self.unread.remove(at);
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while let Ok(Ok(Some(line))) = timeout_at(deadline, self.lines.next_line()).await {
             let line = serde_json::from_str(&line).unwrap_or_else(|why| panic!("{why}: {line}"));
             if wanted(&line) {

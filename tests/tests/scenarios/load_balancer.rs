@@ -56,10 +56,10 @@ async fn failover_is_reported(language: Language) {
     let url = format!("ws://{}/ws", balancer.address());
     let urls = (1..=3).map(|id| (id, url.clone())).collect();
     let mut cluster = Cluster::advertised(3, &urls, &[]).await;
-    balancer.lead_to(cluster.address(1));
+    balancer.set_target(cluster.address(1));
     let mut client = Driver::connect(language, &url).await;
     cluster.kill9(1);
-    balancer.lead_to(cluster.address(2));
+    balancer.set_target(cluster.address(2));
     client.client_event("failover").await;
     assert_eq!(client.node().await, 2);
 }
@@ -93,7 +93,7 @@ impl Setup {
         });
         let cluster = Cluster::advertised(3, &(1..).zip(urls).collect(), &[]).await;
         for id in cluster.running() {
-            cluster.takes_part(id).await;
+            cluster.wait_voting(id).await;
         }
         let nginx = Nginx::balancing(port, &[1, 2, 3].map(|id| cluster.address(id))).await;
         let mut client = Driver::connect(language, &nginx.url()).await;

@@ -21,7 +21,7 @@ scenarios!(
 );
 
 async fn new_process_resumes_after_its_cursor(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut bob = bob(&server).await;
     let (mut client, _) = subscribe(language, &server, None).await;
     send_as_bob(&mut bob, "processed").await;
@@ -78,7 +78,7 @@ async fn evicted_changes_are_reported_as_a_gap(language: Language) {
 }
 
 async fn cursor_of_another_cluster_is_reported_as_a_gap(language: Language) {
-    let mut server = Server::patient();
+    let mut server = Server::with_long_timeouts();
     let (_, saved) = subscribe(language, &server, None).await;
     server.restart();
     let mut bob = bob(&server).await;
@@ -89,7 +89,7 @@ async fn cursor_of_another_cluster_is_reported_as_a_gap(language: Language) {
 }
 
 async fn invalid_cursor_is_refused(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Driver::connect(language, &server.url()).await;
     for since in ["", "yesterday", "cluster:", "cluster:-1"] {
         let options = json!({ "handle": "watch", "prefix": "hall/", "since": since });

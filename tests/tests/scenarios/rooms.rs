@@ -25,7 +25,7 @@ scenarios!(
 );
 
 async fn join_survives_an_overlapping_join_and_leave(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut observer = observer(&server).await;
     let mut client = Driver::connect(language, &server.url()).await;
     // As in React's StrictMode, the second join starts before the first has finished.
@@ -44,7 +44,7 @@ async fn join_survives_an_overlapping_join_and_leave(language: Language) {
 }
 
 async fn join_directly_after_leave_stays(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Driver::connect(language, &server.url()).await;
     client.join("first", json!({})).await;
     let leave = client.start("leave", json!({ "handle": "first" })).await;
@@ -56,7 +56,7 @@ async fn join_directly_after_leave_stays(language: Language) {
 }
 
 async fn last_handle_leaves_the_room(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Driver::connect(language, &server.url()).await;
     client.join("first", json!({ "meta": { "color": "red" } })).await;
     let mut observer = observer(&server).await;
@@ -76,7 +76,7 @@ async fn last_handle_leaves_the_room(language: Language) {
 }
 
 async fn failed_join_does_not_affect_other_handles(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Driver::connect(language, &server.url()).await;
     client.join("first", json!({})).await;
     let mut observer = observer(&server).await;
@@ -89,7 +89,7 @@ async fn failed_join_does_not_affect_other_handles(language: Language) {
 }
 
 async fn handle_changes_nothing_after_leave(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut client = Driver::connect(language, &server.url()).await;
     client.join("room", json!({})).await;
     client.call("leave", json!({ "handle": "room" })).await;
@@ -102,7 +102,7 @@ async fn handle_changes_nothing_after_leave(language: Language) {
 }
 
 async fn members_are_current_without_iterating(language: Language) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut bob = bob(&server).await;
     let mut client = Driver::connect(language, &server.url()).await;
     client.join("room", json!({ "read": "none" })).await;
@@ -121,7 +121,7 @@ async fn members_are_current_without_iterating(language: Language) {
 }
 
 async fn receives_all_events(language: Language, read: &str) {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut bob = bob(&server).await;
     send_as_bob(&mut bob, "earlier").await;
     let mut client = Driver::connect(language, &server.url()).await;

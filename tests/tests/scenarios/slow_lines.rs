@@ -100,8 +100,8 @@ impl Setup {
         let urls = proxies.iter().map(|proxy| format!("ws://{}/ws", line.open(proxy.address())));
         let urls: BTreeMap<_, _> = (1..).zip(urls).collect();
         let cluster = Cluster::advertised(3, &urls, &[]).await;
-        for (proxy, place) in proxies.iter().zip(cluster.places()) {
-            proxy.lead_to(place.address);
+        for (proxy, place) in proxies.iter().zip(cluster.endpoints()) {
+            proxy.set_target(place.address);
         }
         Self { cluster, line, url: urls[&1].clone(), _proxies: (network, proxies) }
     }

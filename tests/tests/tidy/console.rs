@@ -4,7 +4,7 @@
 use crate::project::{File, dependencies, project_files};
 
 /// Code patterns that reach a server without going through the client's public API.
-const PAST_THE_CLIENT: [&str; 8] = [
+const CLIENT_BYPASSES: [&str; 8] = [
     "new WebSocket(",
     "WebSocketStream",
     "fetch(",
@@ -23,7 +23,7 @@ fn modules() -> Vec<File> {
 }
 
 /// Lists each file and line where `bad` finds a violation, with the offending text.
-fn places<'a>(files: &'a [File], bad: impl Fn(&'a str) -> Option<&'a str>) -> Vec<String> {
+fn violations<'a>(files: &'a [File], bad: impl Fn(&'a str) -> Option<&'a str>) -> Vec<String> {
     let mut places = Vec::new();
     for file in files {
         for (number, line) in (1..).zip(file.text.lines()) {
@@ -42,7 +42,7 @@ fn the_console_reaches_servers_through_the_public_client_only() {
     let operators = files.iter().find(|file| at(file)).expect("the module is there");
     assert_eq!(operators.text.matches(" fetch(").count(), 1, "one way to ask as an operator");
     let files: Vec<_> = files.into_iter().filter(|file| !at(file)).collect();
-    let past = places(&files, |line| PAST_THE_CLIENT.into_iter().find(|it| line.contains(it)));
+    let past = violations(&files, |line| CLIENT_BYPASSES.into_iter().find(|it| line.contains(it)));
     assert!(past.is_empty(), "not by the public client: {past:#?}");
 }
 
@@ -50,7 +50,8 @@ fn the_console_reaches_servers_through_the_public_client_only() {
 fn the_console_imports_only_the_entry_point_of_the_client() {
     let files = modules();
     // The content security policy refuses other origins, so only the client's internal modules remain to be excluded.
-    let uses = places(&files, |line| line.split('"').find(|text| text.starts_with("./client/")));
+    let uses =
+        violations(&files, |line| line.split('"').find(|text| text.starts_with("./client/")));
     assert!(matches!(&uses[..], [only] if only.ends_with(CLIENT)), "{uses:?}");
 }
 

@@ -5,7 +5,7 @@ use crate::project::{File, project_files};
 
 /// The consensus items that the server may refer to: its configuration, and values that it only passes on. Frames
 /// and records stay opaque.
-const MAY_NAME: [&str; 9] = [
+const ALLOWED_CONSENSUS_ITEMS: [&str; 9] = [
     "RoleKind",
     "StopReason",
     "config",
@@ -102,7 +102,7 @@ fn server_uses_only_the_allowed_consensus_items() {
         assert!(!code.contains("Record::"), "{} inspects a journal record", file.path.display());
         for named in code.split("consensus::").skip(1) {
             let path = file.path.display();
-            let known = MAY_NAME.iter().any(|name| named.starts_with(name));
+            let known = ALLOWED_CONSENSUS_ITEMS.iter().any(|name| named.starts_with(name));
             let named = named.lines().next().unwrap_or_default();
             assert!(
                 known,

@@ -5,12 +5,12 @@ use rollcall_tests::{
     attack::{Attack, Target},
     http::{Metrics, get},
     raw::{FINAL, PING, PONG, RawLink, TEXT, encode_frame, frame_header, upgrade_request},
-    server::{Keeps, Server},
+    server::{Server, StorageMode},
     wire::{Client, eventually, within},
 };
 use serde_json::{Value, json};
 
-use crate::quotas::{ask, link};
+use crate::quotas::{link, send_request};
 
 const TRUST: &str = "--trust-proxy=127.0.0.0/8";
 /// Sent in `X-Forwarded-For`, so that per-address limits apply to a loopback client.
@@ -35,8 +35,8 @@ async fn each_attack_takes_effect_and_other_clients_are_served() {
         (Attack::EmptyFrames, 2, limited("control_frames"), 1.0),
         (Attack::Fragments, 2, limited("requests"), 1.0),
         (Attack::Unread, 50, "rollcall_subscriptions".to_owned(), 50.0),
-        (Attack::Guesses, 2, limited("refused_tokens"), 1.0),
-        (Attack::Greed, 2, limited("requests"), 1.0),
+        (Attack::ForgedTokens, 2, limited("refused_tokens"), 1.0),
+        (Attack::SequenceFlood, 2, limited("requests"), 1.0),
     ] {
         let flags = ["--buffer-bytes=4194304", "--link-requests-s=100", "--refused-tokens-s=1"];
         let target = Target::start(&flags);
@@ -76,7 +76,7 @@ async fn send_incomplete_message(server: &Server) -> RawLink {
 
 #[tokio::test]
 async fn incomplete_messages_do_not_accumulate_in_memory() {
-    let server = Server::keeping(Keeps::Memory, &[TRUST, "--buffer-bytes=4194304"]);
+    let server = Server::with_storage(StorageMode::Memory, &[TRUST, "--buffer-bytes=4194304"]);
     let mut links = vec![send_incomplete_message(&server).await];
     let before = server.resident_kib();
     for _ in 0..200 {
@@ -103,32 +103,44 @@ async fn subscriptions_count_against_the_memory_of_their_address_and_subject() {
     let server = Server::with_tokens(&tokens, &[TRUST, "--buffer-bytes=8388608"]);
     let connect = async |address, token: &str| {
         let mut link = link(&server, address).await;
-        assert_eq!(ask(&mut link, 1, "Hello", json!({ "token": token })).await["type"], "Welcome");
+        assert_eq!(
+            send_request(&mut link, 1, "Hello", json!({ "token": token })).await["type"],
+            "Welcome"
+        );
         link
     };
     let mut first = connect(REMOTE, "a").await;
     let mut accepted = 0;
-    while ask(&mut first, 2, "Subscribe", long_names(accepted)).await["type"] == "Subscribed" {
+    while send_request(&mut first, 2, "Subscribe", long_names(accepted)).await["type"]
+        == "Subscribed"
+    {
         accepted += 1;
         assert!(accepted <= 10, "the subscriptions exceed a quarter of buffer_bytes");
     }
     assert!(accepted >= 5, "only {accepted} subscriptions fit");
     for (address, token) in [(REMOTE, "b"), ("203.0.113.8", "a")] {
-        let reply = ask(&mut connect(address, token).await, 2, "Subscribe", long_names(20)).await;
+        let reply =
+            send_request(&mut connect(address, token).await, 2, "Subscribe", long_names(20)).await;
         assert_eq!(reply["payload"]["code"], "overloaded", "{address}: {reply}");
     }
     let mut other = connect("203.0.113.8", "b").await;
-    assert_eq!(ask(&mut other, 2, "Subscribe", long_names(20)).await["type"], "Subscribed");
+    assert_eq!(
+        send_request(&mut other, 2, "Subscribe", long_names(20)).await["type"],
+        "Subscribed"
+    );
     for subscription in [1, 2] {
-        ask(&mut first, 3, "Unsubscribe", json!({ "subscription": subscription })).await;
+        send_request(&mut first, 3, "Unsubscribe", json!({ "subscription": subscription })).await;
     }
-    assert_eq!(ask(&mut first, 4, "Subscribe", long_names(21)).await["type"], "Subscribed");
+    assert_eq!(
+        send_request(&mut first, 4, "Subscribe", long_names(21)).await["type"],
+        "Subscribed"
+    );
 }
 
 #[tokio::test]
 async fn a_ping_flood_pauses_reading_at_any_address() {
     for address in ["127.0.0.1", REMOTE] {
-        let server = Server::keeping(Keeps::Memory, &[TRUST]);
+        let server = Server::with_storage(StorageMode::Memory, &[TRUST]);
         let mut link = link(&server, address).await;
         link.send(&encode_frame(FINAL | PING, b"").repeat(499)).await;
         link.send_frame(FINAL | PING, b"last").await;
@@ -169,7 +181,7 @@ async fn unread_responses_take_little_kernel_memory() {
         (download(REMOTE).into_bytes(), 96),
         ([upgrade, status].concat(), 208),
     ] {
-        let server = Server::keeping(Keeps::Memory, &[TRUST]);
+        let server = Server::with_storage(StorageMode::Memory, &[TRUST]);
         let mut link = RawLink::connect(&server).await;
         within("sending the requests", link.send(&requests)).await;
         let mut last = None;

@@ -151,7 +151,7 @@ async fn barrage(server: &Server, rounds: u64) {
 
 #[tokio::test]
 async fn flood_of_bad_input_leaks_no_memory_and_affects_no_other_client() {
-    let server = Server::patient();
+    let server = Server::with_long_timeouts();
     let mut watcher = Client::new(&server).await;
     let all = watcher.call("Subscribe", json!({ "all": true })).await["subscription"].take();
     let mut actor = Client::new(&server).await;

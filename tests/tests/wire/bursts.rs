@@ -66,10 +66,10 @@ async fn subscription_started_during_a_burst_has_no_gap() {
             break;
         }
     }
-    for (mut link, id, asked_at) in links {
+    for (mut link, id, requested_at) in links {
         let mut reply = link.reply(id).await["payload"].clone();
         let mut at = revision(&reply);
-        assert!(at >= asked_at || reply["recovered"] == true, "behind an answer: {at}");
+        assert!(at >= requested_at || reply["recovered"] == true, "behind an answer: {at}");
         let mut online = USERS as u64 - (at - newest);
         if reply["recovered"] != true {
             let mut listed = 0;

@@ -58,9 +58,9 @@ async fn draining_server_refuses_new_connections_and_serves_existing_ones() {
     // SIGTERM cuts the drain short. With no other server to move to, clients are told to retry after the planned
     // end.
     server.terminate();
-    let told = ann.expect_push("GoingAway").await;
-    let away = told["retry_after_ms"].as_u64().expect("a number");
-    assert!((1..=left(&again)).contains(&away) && told["reason"] == "drain", "{told}");
+    let notice = ann.expect_push("GoingAway").await;
+    let away = notice["retry_after_ms"].as_u64().expect("a number");
+    assert!((1..=left(&again)).contains(&away) && notice["reason"] == "drain", "{notice}");
     ann.expect_close(1001).await;
     assert!(server.exited().await.success());
 }

@@ -75,7 +75,7 @@ async fn rooms_members_and_sequence_numbers_are_served() {
 async fn idempotency_key_applies_once_across_servers_and_a_failover() {
     let mut cluster = Cluster::start(3).await;
     for id in cluster.running() {
-        cluster.takes_part(id).await;
+        cluster.wait_voting(id).await;
     }
     let (key, body) = ("Idempotency-Key: order-1\r\n", batch("a", 2));
     let publish_at = async |server: &Server| {

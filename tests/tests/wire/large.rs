@@ -95,15 +95,15 @@ async fn large_lookup_arrives_complete_in_parts() {
     let (_holder, model) = fill(&server).await;
     let mut client = Client::new(&server).await;
     // Mix in long unknown names whose characters JSON must escape.
-    let nobody = |n: usize| format!("{}{n:04}", "\"".repeat(124));
+    let absent_name = |n: usize| format!("{}{n:04}", "\"".repeat(124));
     let names: Vec<String> =
-        (0..1000).map(|n| if n < USERS { username(n) } else { nobody(n) }).collect();
+        (0..1000).map(|n| if n < USERS { username(n) } else { absent_name(n) }).collect();
     let id = client.submit("GetUserAddress", json!({ "usernames": names })).await;
     let (first, received, unknown) = collect(&mut client, id, "UserAddress").await;
     assert_eq!(first["payload"]["more"], true);
     assert_eq!(revision(&first["payload"]), model.newest_revision());
     assert!(received == model, "the parts are not the directory");
-    assert_eq!(unknown, (USERS..1000).map(nobody).collect());
+    assert_eq!(unknown, (USERS..1000).map(absent_name).collect());
 }
 
 #[tokio::test]

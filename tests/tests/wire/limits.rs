@@ -14,7 +14,7 @@ fn connect(device: &str, meta: Value) -> Value {
 }
 
 /// Asserts that the metrics count exactly one hit of this limit.
-async fn was_met_once(server: &Server, limit: &str) {
+async fn assert_limit_hit_once(server: &Server, limit: &str) {
     let sample = format!("rollcall_limited_total{{limit=\"{limit}\"}}");
     assert_eq!(Metrics::of(server).await.value(&sample), 1.0, "{limit}");
 }
@@ -29,7 +29,7 @@ async fn full_directory_refuses_registrations_until_one_is_removed() {
     let fourth = json!({ "username": "d", "ip": "::1", "port": 1 });
     let reply = client.request_as(100, "ConnectUser", fourth.clone()).await;
     assert_eq!(failed("overloaded", &reply)["retry"], true);
-    was_met_once(&server, "registrations").await;
+    assert_limit_hit_once(&server, "registrations").await;
     // Existing registrations can still be updated and removed.
     client.skip_ids_to(200);
     client.register("a", 2).await;
@@ -50,7 +50,7 @@ async fn subscriptions_per_connection_are_limited_as_announced() {
         client.call("Subscribe", json!({ "usernames": ["nobody"] })).await;
     }
     client.refused("Subscribe", json!({ "all": true }), "overloaded").await;
-    was_met_once(&server, "subscriptions").await;
+    assert_limit_hit_once(&server, "subscriptions").await;
     client.call("Unsubscribe", json!({ "subscription": 1 })).await;
     client.call("Subscribe", json!({ "usernames": ["ann"] })).await;
     let written = client.register("ann", 1).await;
@@ -66,7 +66,7 @@ async fn subscribed_usernames_per_connection_are_limited() {
         client.call("Subscribe", names(n)).await;
     }
     client.refused("Subscribe", names(5), "overloaded").await;
-    was_met_once(&server, "names").await;
+    assert_limit_hit_once(&server, "names").await;
     // A prefix filter uses no names, and unsubscribing frees a subscription's names.
     client.call("Subscribe", json!({ "prefix": "5-" })).await;
     client.call("Unsubscribe", json!({ "subscription": 1 })).await;

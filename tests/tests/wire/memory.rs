@@ -3,7 +3,7 @@
 use futures::{SinkExt as _, StreamExt as _};
 use rollcall_tests::http::Metrics;
 use rollcall_tests::raw::{FINAL, TEXT, frame_header};
-use rollcall_tests::server::{Keeps, Server};
+use rollcall_tests::server::{Server, StorageMode};
 use rollcall_tests::tls;
 use rollcall_tests::wire::{eventually, within};
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ async fn incomplete_messages_of_one_address_stay_within_its_share() {
     // Each fragment is held in both the read buffer and the partial message, whose capacity a second fragment
     // doubles.
     for fragments in [&[31_000][..], &[63_000], &[40_000, 40_000]] {
-        let server = Server::keeping(Keeps::Memory, &LIMITED);
+        let server = Server::with_storage(StorageMode::Memory, &LIMITED);
         let kib = growth_kib(&server, async || {
             let mut socket = open_remote(&server, dial(&server).await).await;
             for (index, length) in fragments.iter().enumerate() {
@@ -62,7 +62,7 @@ async fn incomplete_messages_of_one_address_stay_within_its_share() {
 
 #[tokio::test]
 async fn a_large_message_leaves_no_buffer_behind() {
-    let server = Server::keeping(Keeps::Memory, &LIMITED);
+    let server = Server::with_storage(StorageMode::Memory, &LIMITED);
     let kib = growth_kib(&server, async || {
         let mut socket = open_remote(&server, dial(&server).await).await;
         // The second request arrives with the end of the first, and must survive the release of the read buffer.
@@ -82,7 +82,7 @@ async fn a_large_message_leaves_no_buffer_behind() {
 
 #[tokio::test]
 async fn a_frame_counts_from_its_header_on() {
-    let server = Server::keeping(Keeps::Memory, &LIMITED);
+    let server = Server::with_storage(StorageMode::Memory, &LIMITED);
     let mut socket = open_remote(&server, dial(&server).await).await;
     socket.get_mut().write_all(&blank_frame(FINAL | TEXT, 200_000)[..14]).await.unwrap();
     buffered_reaches(&server, |bytes| bytes >= 200_000.0).await;
@@ -108,7 +108,7 @@ async fn an_incomplete_tls_record_is_counted() {
 
 #[tokio::test]
 async fn an_incomplete_http_body_counts_with_its_read_buffer() {
-    let server = Server::keeping(Keeps::Memory, &LIMITED);
+    let server = Server::with_storage(StorageMode::Memory, &LIMITED);
     let mut stream = dial(&server).await;
     let head = "POST /v1/messages HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
         Content-Length: 200000\r\n\r\n";

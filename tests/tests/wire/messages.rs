@@ -8,25 +8,25 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-async fn say(client: &mut Client, name: &str, data: Value) -> u64 {
+async fn send_message(client: &mut Client, name: &str, data: Value) -> u64 {
     let sent = client.call("SendMessage", json!({ "username": name, "data": data })).await;
     sent["revision"].as_u64().expect("a revision")
 }
 
-async fn say_to(client: &mut Client, name: &str, to: &str, data: Value) -> u64 {
+async fn send_direct(client: &mut Client, name: &str, to: &str, data: Value) -> u64 {
     let payload = json!({ "username": name, "to": to, "data": data });
     client.call("SendMessage", payload).await["revision"].as_u64().expect("a revision")
 }
 
 /// Summarizes an event as its message data (or else its type) and its revision.
-fn told(push: &Value) -> (Value, Value) {
+fn summarize(push: &Value) -> (Value, Value) {
     let payload = &push["payload"];
     let what = if push["type"] == "Message" { &payload["data"] } else { &push["type"] };
     (what.clone(), payload["revision"].clone())
 }
 
 async fn next(client: &mut Client) -> (Value, Value) {
-    told(&client.push().await)
+    summarize(&client.push().await)
 }
 
 #[tokio::test]
@@ -43,12 +43,12 @@ async fn room_messages_are_ordered_with_presence_events() {
     apart.call("Subscribe", json!({ "prefix": "gen/", "messages": 5 })).await;
 
     bob.register("general/bob", 2).await;
-    let first = say(&mut bob, "general/bob", json!({ "text": "hi" })).await;
-    let second = say(&mut ann, "general/ann", json!(null)).await;
+    let first = send_message(&mut bob, "general/bob", json!({ "text": "hi" })).await;
+    let second = send_message(&mut ann, "general/ann", json!(null)).await;
     let left = bob.unregister("general/bob").await;
     assert_eq!([first, second, left], [here + 2, here + 3, here + 4]);
-    let heard = ann.expect_push("UserConnected").await;
-    assert_eq!(heard["username"], "general/bob");
+    let joined = ann.expect_push("UserConnected").await;
+    assert_eq!(joined["username"], "general/bob");
     let message = ann.expect_push("Message").await;
     let at = message["sent_at_ms"].as_u64().expect("a time");
     assert!(at > 1_700_000_000_000, "{message}");
@@ -79,15 +79,15 @@ async fn direct_message_reaches_only_the_names_owner_at_send_time() {
     assert_eq!((&inbox["users"], &inbox["messages"]), (&json!([]), &json!([])));
     ann.refused("SendMessage", json!({ "username": "ann", "to": "eve", "data": 1 }), "not_found")
         .await;
-    let first = say_to(&mut ann, "ann", "bob", json!("for bob")).await;
+    let first = send_direct(&mut ann, "ann", "bob", json!("for bob")).await;
     assert_eq!(next(&mut bob).await, (json!("for bob"), json!(first)));
 
     // A later owner of the name receives no earlier messages, and the former owner receives no later ones.
     bob.unregister("bob").await;
     eve.register("bob", 3).await;
-    let kept = eve.call("Subscribe", json!({ "inbox": "bob", "messages": 10 })).await;
-    assert_eq!(kept["messages"], json!([]));
-    let second = say_to(&mut ann, "ann", "bob", json!("for eve")).await;
+    let retained = eve.call("Subscribe", json!({ "inbox": "bob", "messages": 10 })).await;
+    assert_eq!(retained["messages"], json!([]));
+    let second = send_direct(&mut ann, "ann", "bob", json!("for eve")).await;
     for kind in ["UserDisconnected", "UserConnected"] {
         eve.expect_push(kind).await;
     }
@@ -101,9 +101,9 @@ async fn new_subscriber_gets_recent_messages_and_resume_gets_missed_ones() {
     let server = Server::start();
     let mut ann = Client::new(&server).await;
     ann.register("general/ann", 1).await;
-    let mut said = Vec::new();
+    let mut sent = Vec::new();
     for n in 0..5 {
-        said.push(say(&mut ann, "general/ann", json!(n)).await);
+        sent.push(send_message(&mut ann, "general/ann", json!(n)).await);
     }
     let mut late = Client::new(&server).await;
     let watch = late.call("Subscribe", json!({ "prefix": "general/", "messages": 2 })).await;
@@ -112,11 +112,11 @@ async fn new_subscriber_gets_recent_messages_and_resume_gets_missed_ones() {
     assert_eq!(data, [&json!(3), &json!(4)]);
     assert_eq!(watch["messages"][0]["username"], "general/ann");
 
-    let since = json!({ "prefix": "general/", "messages": 2, "since": said[1] });
+    let since = json!({ "prefix": "general/", "messages": 2, "since": sent[1] });
     let mut back = Client::new(&server).await;
     let watch = back.call("Subscribe", since).await;
     assert_eq!((&watch["recovered"], &watch["messages"]), (&json!(true), &json!([])));
-    for (n, revision) in said.into_iter().enumerate().skip(2) {
+    for (n, revision) in sent.into_iter().enumerate().skip(2) {
         assert_eq!(next(&mut back).await, (json!(n), json!(revision)));
     }
 }
@@ -127,10 +127,10 @@ async fn busy_room_retains_one_mib_and_reports_lost_messages() {
     let mut ann = Client::new(&server).await;
     let since = ann.register("loud/ann", 1).await;
     ann.register("quiet/ann", 1).await;
-    let quiet = say(&mut ann, "quiet/ann", json!("psst")).await;
+    let quiet = send_message(&mut ann, "quiet/ann", json!("psst")).await;
     let text = "x".repeat(16_000);
     for _ in 0..80 {
-        say(&mut ann, "loud/ann", json!(text)).await;
+        send_message(&mut ann, "loud/ann", json!(text)).await;
     }
     let mut back = Client::new(&server).await;
     let resume = |prefix: &str| json!({ "prefix": prefix, "messages": 0, "since": since });
@@ -146,9 +146,9 @@ async fn busy_room_retains_one_mib_and_reports_lost_messages() {
     }
     assert_eq!((&parts[0]["recovered"], &parts[0]["messages_lost"]), (&json!(false), &json!(true)));
     assert_eq!(parts[0]["users"][0]["username"], "loud/ann");
-    let kept: usize =
+    let retained: usize =
         parts.iter().filter_map(|part| part["messages"].as_array()).map(Vec::len).sum();
-    assert!((55..70).contains(&kept), "{kept} messages in {} parts", parts.len());
+    assert!((55..70).contains(&retained), "{retained} messages in {} parts", parts.len());
 }
 
 #[tokio::test]
@@ -159,12 +159,12 @@ async fn slow_reader_catches_up_from_retained_messages() {
     let mut ann = Client::new(&server).await;
     ann.register("loud/ann", 1).await;
     let text = "x".repeat(15_000);
-    let mut said = Vec::new();
+    let mut sent = Vec::new();
     for n in 0..60 {
-        said.push(say(&mut ann, "loud/ann", json!([n, text])).await);
+        sent.push(send_message(&mut ann, "loud/ann", json!([n, text])).await);
     }
     slow.expect_push("UserConnected").await;
-    for revision in said {
+    for revision in sent {
         assert_eq!(slow.expect_push("Message").await["revision"], revision);
     }
 }
@@ -200,7 +200,7 @@ async fn invalid_or_rate_limited_messages_are_refused_and_not_delivered() {
     )
     .await;
     let most = format!("\"{}\"", "x".repeat(16 * 1024 - 2));
-    let revision = say(&mut ann, "ann", serde_json::from_str(&most).expect("JSON")).await;
+    let revision = send_message(&mut ann, "ann", serde_json::from_str(&most).expect("JSON")).await;
     assert_eq!(bob.push_of(&watch["subscription"]).await["payload"]["revision"], revision);
 
     // A retry with the same request id is not delivered again.
@@ -243,8 +243,8 @@ async fn lagging_subscriptions_receive_every_event_once_and_in_order() {
     for n in 0..5 {
         let (name, other) = (format!("ann-{n}"), format!("bob-{n}"));
         requests.push(ann.submit("ConnectUser", json!({ "username": name })).await);
-        let said = json!({ "username": name, "data": text });
-        requests.push(ann.submit("SendMessage", said).await);
+        let sent = json!({ "username": name, "data": text });
+        requests.push(ann.submit("SendMessage", sent).await);
         requests.push(ann.submit("ConnectUser", json!({ "username": other })).await);
     }
     for id in requests {
@@ -287,7 +287,7 @@ async fn old_messages_expire_when_idle_without_a_gap_in_other_rooms() {
     let server = Server::with(&["--message-age-s", "1"]);
     let mut ann = Client::new(&server).await;
     let since = ann.register("ann", 1).await;
-    say(&mut ann, "ann", json!(1)).await;
+    send_message(&mut ann, "ann", json!(1)).await;
     let wanted = json!({ "all": true, "messages": 1 });
     assert_eq!(ann.call("Subscribe", wanted.clone()).await["messages"][0]["data"], 1);
     eventually("it is forgotten", async || {
@@ -308,14 +308,18 @@ async fn message_bytes_limit_evicts_the_oldest_messages() {
     let mut ann = Client::new(&server).await;
     ann.register("ann", 1).await;
     for n in 0..10 {
-        say(&mut ann, "ann", json!([n, "x".repeat(2000)])).await;
+        send_message(&mut ann, "ann", json!([n, "x".repeat(2000)])).await;
     }
     eventually("the oldest have gone", async || {
         let wanted = json!({ "all": true, "messages": 10 });
-        let kept = Client::new(&server).await.call("Subscribe", wanted).await;
-        let kept: Vec<_> = kept["messages"].as_array().expect("a list").iter().collect();
-        let has_newest = kept.last().is_some_and(|it| it["data"][0] == 9);
-        if has_newest && kept.len() <= 4 { Ok(()) } else { Err(format!("{} are kept", kept.len())) }
+        let retained = Client::new(&server).await.call("Subscribe", wanted).await;
+        let retained: Vec<_> = retained["messages"].as_array().expect("a list").iter().collect();
+        let has_newest = retained.last().is_some_and(|it| it["data"][0] == 9);
+        if has_newest && retained.len() <= 4 {
+            Ok(())
+        } else {
+            Err(format!("{} are kept", retained.len()))
+        }
     })
     .await;
 }

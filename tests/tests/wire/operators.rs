@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use rollcall_tests::{
     http::{Response, exchange, get, get_as_operator, request},
-    server::{Keeps, Server, free_port},
+    server::{Server, StorageMode, free_port},
     tokens::sha256,
     wire::Client,
 };
@@ -18,7 +18,7 @@ fn admins() -> String {
     format!("[auth.tokens]\n{}{}", line("ops", true), line("ann", false))
 }
 
-async fn shown(server: &Server, path: &str, token: &str) -> u16 {
+async fn status_with_token(server: &Server, path: &str, token: &str) -> u16 {
     request(server, "GET", path, &format!("Authorization: Bearer {token}\r\n")).await.status
 }
 
@@ -28,8 +28,8 @@ async fn operator_endpoints_require_an_admin_token() {
     for path in ["/metrics", "/backup"] {
         let refused = get(&server, path).await;
         assert_eq!((refused.status, refused.header("www-authenticate")), (401, Some("Bearer")));
-        assert_eq!(shown(&server, path, "ann").await, 401, "{path}");
-        assert_eq!(shown(&server, path, "ops").await, 200, "{path}");
+        assert_eq!(status_with_token(&server, path, "ann").await, 401, "{path}");
+        assert_eq!(status_with_token(&server, path, "ops").await, 200, "{path}");
     }
     let status = get(&server, "/v1/status").await.text();
     assert!(status.contains("\"health\"") && !status.contains("\"sessions\""), "{status}");
@@ -61,7 +61,7 @@ async fn open_server_still_protects_operator_endpoints() {
         assert!(!status.contains("\"version\""), "{status}");
     }
     let server = Server::on_all_interfaces(&["--open-to-all"]);
-    let log = server.says("open to all").await;
+    let log = server.wait_for_log("open to all").await;
     assert_eq!(log.matches("open to all").count(), 1, "it says so once:\n{log}");
 }
 
@@ -78,17 +78,17 @@ async fn request_with_a_foreign_host_header_is_refused() {
         ("localhost", true),
         ("prometheus-target", true),
     ] {
-        let ask = async |address: SocketAddr, path: &str| {
+        let fetch = async |address: SocketAddr, path: &str| {
             let host = format!("{host}:{}", address.port());
             let text = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
             Response::parse(&exchange(address, text.as_bytes()).await)
         };
-        let answer = ask(inside, "/metrics").await;
+        let answer = fetch(inside, "/metrics").await;
         assert_eq!(answer.status, if is_own { 200 } else { 401 }, "{host}");
-        let answer = ask(server.address(), "/v1/users/ann").await;
+        let answer = fetch(server.address(), "/v1/users/ann").await;
         assert_eq!(answer.status, if is_own { 404 } else { 403 }, "{host}");
         // A foreign host name does not get the key file's path either.
-        let file = ask(server.address(), "/metrics").await.header("rollcall-key-file").is_some();
+        let file = fetch(server.address(), "/metrics").await.header("rollcall-key-file").is_some();
         assert_eq!(file, is_own, "{host}");
     }
 }
@@ -97,15 +97,15 @@ async fn request_with_a_foreign_host_header_is_refused() {
 async fn listen_inside_serves_peers_and_metrics_on_a_separate_address() {
     let inside = free_port();
     let server = Server::with(&["--listen-inside", &format!("127.0.0.1:{inside}")]);
-    let ask = async |port: u16, path: &str| {
+    let fetch = async |port: u16, path: &str| {
         let text = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         Response::parse(&exchange(([127, 0, 0, 1], port).into(), text.as_bytes()).await).status
     };
     let outside = server.address().port();
-    assert_eq!((ask(outside, "/metrics").await, ask(inside, "/metrics").await), (401, 200));
+    assert_eq!((fetch(outside, "/metrics").await, fetch(inside, "/metrics").await), (401, 200));
     // `/peer` exists only on the internal address, where it requires an upgrade.
-    assert_eq!((ask(outside, "/peer").await, ask(inside, "/peer").await), (404, 426));
-    assert_eq!((ask(outside, "/").await, ask(inside, "/healthz").await), (200, 200));
+    assert_eq!((fetch(outside, "/peer").await, fetch(inside, "/peer").await), (404, 426));
+    assert_eq!((fetch(outside, "/").await, fetch(inside, "/healthz").await), (200, 200));
 }
 
 #[tokio::test]
@@ -127,28 +127,28 @@ async fn end_session_closes_the_connection_and_removes_registrations() {
     ann.expect_close(4101).await;
     let gone = watcher.expect_push("UserDisconnected").await;
     assert_eq!((&gone["reason"], &gone["revision"]), (&json!("expired"), &ended["revision"]));
-    server.says("ops at 127.0.0.1 requested termination of the session of ann").await;
+    server.wait_for_log("ops at 127.0.0.1 requested termination of the session of ann").await;
 }
 
 #[tokio::test]
 async fn operator_actions_and_refusals_are_logged_with_the_caller() {
     let server = Server::with_auth(&admins(), &[], &["--trust-proxy", "127.0.0.0/8"]);
     let through_proxy = "X-Forwarded-For: 203.0.113.7\r\n";
-    let shown = format!("{through_proxy}Authorization: Bearer ops\r\n");
-    assert_eq!(request(&server, "GET", "/backup", &shown).await.status, 200);
-    server.says("backup requested by ops at 203.0.113.7").await;
+    let authorized = format!("{through_proxy}Authorization: Bearer ops\r\n");
+    assert_eq!(request(&server, "GET", "/backup", &authorized).await.status, 200);
+    server.wait_for_log("backup requested by ops at 203.0.113.7").await;
     assert_eq!(request(&server, "GET", "/backup", through_proxy).await.status, 401);
-    server.says("refused /backup without operator access: address=203.0.113.7").await;
-    assert_eq!(request(&server, "POST", "/drain?over_ms=60000", &shown).await.status, 202);
-    server.says("drain requested by ops at 203.0.113.7").await;
+    server.wait_for_log("refused /backup without operator access: address=203.0.113.7").await;
+    assert_eq!(request(&server, "POST", "/drain?over_ms=60000", &authorized).await.status, 202);
+    server.wait_for_log("drain requested by ops at 203.0.113.7").await;
 }
 
 #[tokio::test]
 async fn operator_key_in_the_data_directory_grants_admin() {
-    let server = Server::keeping(Keeps::OnDisk, &[]);
+    let server = Server::with_storage(StorageMode::OnDisk, &[]);
     let file = server.data_dir().join("operator-key");
     let key = std::fs::read_to_string(&file).expect("it is there from the start");
-    assert_eq!(shown(&server, "/backup", &key).await, 200);
+    assert_eq!(status_with_token(&server, "/backup", &key).await, 200);
     let mut ann = Client::new(&server).await;
     ann.register("ann", 1).await;
     let mut operator = Client::new(&server).await;

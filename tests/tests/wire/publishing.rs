@@ -7,7 +7,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::quotas::{ask, link};
+use crate::quotas::{link, send_request};
 
 /// A server whose tokens are named after their subjects: two back ends, a user and an admin.
 pub(crate) fn with_publishers(flags: &[&str]) -> Server {
@@ -168,7 +168,8 @@ async fn publishing_is_exempt_from_the_connection_rate_limit() {
     let server = Server::with(&["--trust-proxy", "127.0.0.0/8", "--link-requests-s", "1"]);
     let mut link = link(&server, "203.0.113.7").await;
     for id in 1..=30 {
-        let reply = ask(&mut link, id, "Publish", json!({ "room": "a", "data": id })).await;
+        let reply =
+            send_request(&mut link, id, "Publish", json!({ "room": "a", "data": id })).await;
         assert_eq!(reply["type"], "Published", "{reply}");
     }
 }

@@ -14,18 +14,18 @@ use serde_json::{Value, json};
 
 const TRUST: [&str; 2] = ["--trust-proxy", "127.0.0.0/8"];
 
-fn of(address: &str) -> String {
+fn forwarded_for(address: &str) -> String {
     format!("X-Forwarded-For: {address}\r\n")
 }
 
 pub(crate) async fn link(server: &Server, address: &str) -> RawLink {
     let mut link = RawLink::connect(server).await;
-    link.send(upgrade_request(&of(address)).as_bytes()).await;
+    link.send(upgrade_request(&forwarded_for(address)).as_bytes()).await;
     assert!(link.head().await.starts_with("HTTP/1.1 101"));
     link
 }
 
-pub(crate) async fn ask(link: &mut RawLink, id: u64, kind: &str, payload: Value) -> Value {
+pub(crate) async fn send_request(link: &mut RawLink, id: u64, kind: &str, payload: Value) -> Value {
     link.send_text(&json!({ "type": kind, "id": id, "payload": payload }).to_string()).await;
     serde_json::from_str(&link.text().await.expect("an answer")).expect("JSON")
 }
@@ -35,7 +35,7 @@ async fn x_forwarded_for_is_honoured_only_from_a_trusted_proxy() {
     let (trusting, other) = (Server::with(&TRUST), Server::start());
     for (server, seen) in [(&trusting, "203.0.113.7"), (&other, "127.0.0.1")] {
         let mut link = link(server, "198.51.100.1, 203.0.113.7").await;
-        let welcome = ask(&mut link, 1, "Hello", json!({})).await;
+        let welcome = send_request(&mut link, 1, "Hello", json!({})).await;
         assert_eq!(welcome["payload"]["observed"]["ip"], seen);
     }
 }
@@ -47,9 +47,9 @@ async fn connections_are_limited_per_address() {
     for _ in 0..3 {
         links.push(link(&server, "203.0.113.7").await);
     }
-    let refused = http::upgrade(&server, &of("203.0.113.7")).await;
+    let refused = http::upgrade(&server, &forwarded_for("203.0.113.7")).await;
     assert_eq!((refused.status, refused.header("retry-after")), (429, Some("1")));
-    assert_eq!(http::upgrade(&server, &of("203.0.113.8")).await.status, 101);
+    assert_eq!(http::upgrade(&server, &forwarded_for("203.0.113.8")).await.status, 101);
     let counted =
         Metrics::of(&server).await.value("rollcall_limited_total{limit=\"address_connections\"}");
     assert_eq!(counted, 1.0);
@@ -62,12 +62,12 @@ async fn direct_client_in_a_trusted_proxy_network_is_limited() {
     let server = Server::on_all_interfaces(&[&flags[..], &["--first-message-ms=500"]].concat());
     // Use a non-loopback address, because loopback is exempt from limits.
     let address = SocketAddr::new(own_address(), server.address().port());
-    let ask = async |headers: &str| {
+    let request_with_headers = async |headers: &str| {
         let answer = exchange(address, upgrade_request(headers).as_bytes()).await;
         Response::parse(&answer).status
     };
-    let loopback = of("127.0.0.1");
-    let both = tokio::join!(ask(""), ask(&loopback));
+    let loopback = forwarded_for("127.0.0.1");
+    let both = tokio::join!(request_with_headers(""), request_with_headers(&loopback));
     assert!(matches!(both, (101, 429) | (429, 101)), "{both:?}");
 }
 
@@ -84,7 +84,7 @@ async fn rate_limited_request_succeeds_after_retry_after_ms() {
     let mut greedy = link(&server, "203.0.113.7").await;
     let (mut served, mut refused) = (0, None);
     for id in 1..200 {
-        let answer = ask(&mut greedy, id, "GetSequenceNumber", json!({})).await;
+        let answer = send_request(&mut greedy, id, "GetSequenceNumber", json!({})).await;
         if answer["type"] == "Error" {
             refused = Some(answer["payload"].clone());
             break;
@@ -96,7 +96,7 @@ async fn rate_limited_request_succeeds_after_retry_after_ms() {
     assert_eq!((&refused["code"], &refused["retry"]), (&json!("rate_limited"), &json!(true)));
     let wait = refused["retry_after_ms"].as_u64().expect("a time");
     tokio::time::sleep(std::time::Duration::from_millis(wait + 50)).await;
-    let again = ask(&mut greedy, 1000, "GetSequenceNumber", json!({})).await;
+    let again = send_request(&mut greedy, 1000, "GetSequenceNumber", json!({})).await;
     // The refused request consumed no sequence number.
     assert_eq!(again["payload"]["first"], served + 1);
 }
@@ -139,8 +139,9 @@ async fn empty_fragments_count_towards_the_rate_limit_by_size() {
 #[tokio::test]
 async fn http_rate_limit_returns_429_with_retry_after() {
     let server = Server::with(&[&TRUST[..], &["--address-requests-s", "1"]].concat());
-    let get =
-        async |path: &str, address: &str| http::request(&server, "GET", path, &of(address)).await;
+    let get = async |path: &str, address: &str| {
+        http::request(&server, "GET", path, &forwarded_for(address)).await
+    };
     for (address, path, status) in [
         ("203.0.113.1", "/v1/users/ann", 404),
         ("203.0.113.2", "/v1/status", 200),
@@ -172,7 +173,7 @@ async fn one_address_cannot_fill_the_directory() {
     let mut greedy = link(&server, "203.0.113.7").await;
     let mut taken = 0;
     let refused = loop {
-        let answer = ask(&mut greedy, taken + 1, "ConnectUser", connect(taken)).await;
+        let answer = send_request(&mut greedy, taken + 1, "ConnectUser", connect(taken)).await;
         if answer["type"] == "Error" {
             break answer["payload"]["code"].clone();
         }
@@ -181,9 +182,12 @@ async fn one_address_cannot_fill_the_directory() {
     assert!(refused == "rate_limited" && (80..95).contains(&taken), "{refused} after {taken}");
     // Existing registrations can still be updated.
     let moved = json!({ "username": "user-0", "ip": "::1", "port": 2 });
-    assert_eq!(ask(&mut greedy, 1000, "ConnectUser", moved).await["type"], "Connected");
+    assert_eq!(send_request(&mut greedy, 1000, "ConnectUser", moved).await["type"], "Connected");
     let mut other = link(&server, "203.0.113.8").await;
-    assert_eq!(ask(&mut other, 1, "ConnectUser", connect(1000)).await["type"], "Connected");
+    assert_eq!(
+        send_request(&mut other, 1, "ConnectUser", connect(1000)).await["type"],
+        "Connected"
+    );
 }
 
 /// The limit applies across all sessions of a subject.
@@ -194,14 +198,15 @@ async fn registrations_are_limited_per_subject() {
     let connect = |device: u64| json!({ "username": "ann", "device": device.to_string(), "ip": "::1", "port": 1 });
     let mut links = [link(&server, "").await, link(&server, "").await];
     for (link, device) in [(0, 0), (0, 1), (1, 2)] {
-        ask(&mut links[link], 1, "Hello", json!({ "token": "a" })).await;
-        let answer = ask(&mut links[link], 2 + device, "ConnectUser", connect(device)).await;
+        send_request(&mut links[link], 1, "Hello", json!({ "token": "a" })).await;
+        let answer =
+            send_request(&mut links[link], 2 + device, "ConnectUser", connect(device)).await;
         assert_eq!(answer["type"], "Connected");
     }
     for link in &mut links {
-        let refused = ask(link, 9, "ConnectUser", connect(3)).await;
+        let refused = send_request(link, 9, "ConnectUser", connect(3)).await;
         assert_eq!(refused["payload"]["code"], "overloaded", "{refused}");
-        assert_eq!(ask(link, 10, "ConnectUser", connect(0)).await["type"], "Connected");
+        assert_eq!(send_request(link, 10, "ConnectUser", connect(0)).await["type"], "Connected");
     }
 }
 
@@ -213,22 +218,26 @@ async fn failed_authentication_is_rate_limited_per_address() {
     let server = Server::with_auth(&config, &[("keys.json", &keys(&[&issuer]))], &flags);
     let signed = json!({ "token": issuer.token("bob") });
     let mut standing = link(&server, "203.0.113.7").await;
-    assert_eq!(ask(&mut standing, 1, "Hello", signed.clone()).await["type"], "Welcome");
+    assert_eq!(send_request(&mut standing, 1, "Hello", signed.clone()).await["type"], "Welcome");
     let mut code = json!(null);
     for _ in 0..150 {
         let mut link = link(&server, "203.0.113.7").await;
         code =
-            ask(&mut link, 1, "Hello", json!({ "token": "guess" })).await["payload"]["code"].take();
+            send_request(&mut link, 1, "Hello", json!({ "token": "guess" })).await["payload"]["code"].take();
         if code != "unauthenticated" {
             break;
         }
     }
     assert_eq!(code, "rate_limited");
     // Authenticated connections and static tokens from the same address still work, as do other addresses.
-    assert_eq!(ask(&mut standing, 2, "Hello", signed.clone()).await["type"], "Welcome");
+    assert_eq!(send_request(&mut standing, 2, "Hello", signed.clone()).await["type"], "Welcome");
     for (address, token) in [("203.0.113.7", json!({ "token": "t" })), ("203.0.113.8", signed)] {
         let mut other = link(&server, address).await;
-        assert_eq!(ask(&mut other, 1, "Hello", token).await["type"], "Welcome", "{address}");
+        assert_eq!(
+            send_request(&mut other, 1, "Hello", token).await["type"],
+            "Welcome",
+            "{address}"
+        );
     }
 }
 
@@ -240,7 +249,7 @@ async fn proxy_and_cookie_problems_are_logged_once() {
     }
     let cookie = format!("Cookie: session={}\r\n", "s3cret".repeat(18_000));
     assert_eq!(http::upgrade(&server, &cookie).await.status, 431);
-    let log = server.says("request headers too large").await;
+    let log = server.wait_for_log("request headers too large").await;
     assert_eq!(log.matches("trusted proxy sent no X-Forwarded-For").count(), 1, "{log}");
     assert!(!log.contains("s3cret"), "{log}");
 }

@@ -38,14 +38,14 @@ async fn reload_applies_keys_origins_and_log_level_and_keeps_connections() {
     assert_eq!(closed(&new).await.as_deref(), Some("Error"));
 
     server.rewrite(CONFIG, &config("both.json", "https://new.example", "debug"));
-    let said = server.reload().await;
-    assert!(said.contains("configuration reloaded"), "{said}");
+    let output = server.reload().await;
+    assert!(output.contains("configuration reloaded"), "{output}");
     assert_eq!(closed(&new).await.as_deref(), Some("Welcome"));
     for (origin, status) in [("https://new.example", 101), ("https://old.example", 403)] {
         let answer = http::upgrade(&server, &format!("Origin: {origin}\r\n")).await;
         assert_eq!(answer.status, status, "{origin}");
     }
-    let log = server.says("connection closed:").await;
+    let log = server.wait_for_log("connection closed:").await;
     let (_, after) = log.split_once("configuration reloaded").expect("it was");
     assert_eq!(
         log.matches("connection closed:").count(),

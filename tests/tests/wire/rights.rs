@@ -69,13 +69,14 @@ async fn sending_and_receiving_messages_require_permission_for_the_names() {
     let server = Server::with_auth(&table(rights), &[], &[]);
     let (mut ann, _) = signed_in(&server).await;
     ann.call("ConnectUser", connect("a/ann")).await;
-    let say =
+    let message =
         |username: &str, to: Option<&str>| json!({ "username": username, "to": to, "data": 1 });
     ann.call("SendMessage", json!({ "username": "a/ann", "data": 1 })).await;
-    ann.call("SendMessage", say("a/ann", Some("a/ann"))).await;
-    ann.refused("SendMessage", say("a/ann", Some("b/bob")), "not_found").await;
-    ann.refused_field("SendMessage", say("a/ann", Some("c/eve")), "forbidden", "to").await;
-    ann.refused_field("SendMessage", say("a/bob", Some("a/ann")), "forbidden", "username").await;
+    ann.call("SendMessage", message("a/ann", Some("a/ann"))).await;
+    ann.refused("SendMessage", message("a/ann", Some("b/bob")), "not_found").await;
+    ann.refused_field("SendMessage", message("a/ann", Some("c/eve")), "forbidden", "to").await;
+    ann.refused_field("SendMessage", message("a/bob", Some("a/ann")), "forbidden", "username")
+        .await;
     // Permission to look up a user does not include receiving that user's messages.
     ann.call("Subscribe", json!({ "usernames": ["a/bob", "b/bob"] })).await;
     ann.call("Subscribe", json!({ "usernames": ["a/bob"], "messages": 0 })).await;
@@ -128,7 +129,9 @@ async fn open_server_grants_every_permission_except_admin() {
     );
     client.register("ann", 1).await;
     client.refused("EndSession", json!({ "username": "ann" }), "forbidden").await;
-    server.says("permission denied for an unauthenticated client at 127.0.0.1: EndSession").await;
+    server
+        .wait_for_log("permission denied for an unauthenticated client at 127.0.0.1: EndSession")
+        .await;
 }
 
 #[tokio::test]

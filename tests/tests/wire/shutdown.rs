@@ -42,10 +42,14 @@ async fn shutdown_sends_going_away_despite_requests_in_flight() {
     client.reply(ids[0]).await;
     server.terminate();
     client.expect_close(1001).await;
-    let said = |kind: &str| client.unread().filter(|message| message["type"] == kind).count();
-    assert_eq!(said("GoingAway"), 1);
+    let count_of = |kind: &str| client.unread().filter(|message| message["type"] == kind).count();
+    assert_eq!(count_of("GoingAway"), 1);
     // Requests answered before the close were applied, so none got an error.
-    assert!(said("Error") == 0, "{:?}", client.unread().find(|message| message["type"] == "Error"));
+    assert!(
+        count_of("Error") == 0,
+        "{:?}",
+        client.unread().find(|message| message["type"] == "Error")
+    );
     assert!(server.exited().await.success());
 }
 

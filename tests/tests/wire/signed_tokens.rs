@@ -77,14 +77,14 @@ async fn invalid_tokens_are_refused_and_not_logged() {
     let [head, body, signature] = good.split('.').collect::<Vec<_>>()[..] else {
         panic!("three parts")
     };
-    let said = |header: Value| {
+    let diagnostic = |header: Value| {
         use jsonwebtoken::{Header, encode};
         // Get the base64url encoding of some JSON from the payload of a throwaway token.
         let key = EncodingKey::from_secret(b"x").expect("a secret");
         let token = encode(&Header::default(), &header, &key).expect("it is signed");
         token.split('.').nth(1).expect("three parts").to_owned()
     };
-    let none = |alg: &str| said(json!({ "alg": alg, "typ": "JWT" }));
+    let none = |alg: &str| diagnostic(json!({ "alg": alg, "typ": "JWT" }));
     // Algorithm confusion: sign with HS256, using the public key as the secret.
     let public = keys(&[&issuer]);
     let confused = Header { kid: Some("k1".into()), ..Header::new(Algorithm::HS256) };
@@ -98,7 +98,10 @@ async fn invalid_tokens_are_refused_and_not_logged() {
         ("wrong algorithm", confused.expect("it is signed")),
         ("another key", stranger.sign(&claims())),
         ("an unknown key id", Issuer::new("k2").sign(&claims())),
-        ("another body", format!("{head}.{}.{signature}", said(with(json!({ "sub": "bob" }))))),
+        (
+            "another body",
+            format!("{head}.{}.{signature}", diagnostic(with(json!({ "sub": "bob" })))),
+        ),
         ("four parts", format!("{good}.x")),
         ("no parts", "ann".to_owned()),
         ("much", "a.".repeat(4000)),
@@ -130,7 +133,7 @@ async fn invalid_tokens_are_refused_and_not_logged() {
         assert_eq!(reply["payload"]["code"], "unauthenticated", "{what} {token}: {reply}");
     }
     assert_eq!(hello(&server, &good).await["type"], "Welcome");
-    let log = server.says("authentication failed for").await;
+    let log = server.wait_for_log("authentication failed for").await;
     assert!(!log.contains(body), "{log}");
 }
 
@@ -192,8 +195,8 @@ async fn reload_closes_only_connections_whose_token_was_removed() {
     ann.call("Hello", json!({ "token": "one" })).await;
     bob.call("Hello", json!({ "token": "two" })).await;
     server.rewrite(CONFIG, "[auth.tokens]\nx = 5\n");
-    let said = server.reload().await;
-    assert!(said.contains("keeping previous settings"), "{said}");
+    let diagnostic = server.reload().await;
+    assert!(diagnostic.contains("keeping previous settings"), "{diagnostic}");
     ann.call("Ping", json!({})).await;
     server.rewrite(CONFIG, &table(&[("two", "bob"), ("three", "eve")]));
     server.reload().await;

@@ -20,7 +20,7 @@ fn change(port: u16) -> Value {
 }
 
 /// A client with many subscriptions to `ann` and a small receive buffer, which stops reading.
-async fn sluggish(server: &Server) -> Client {
+async fn slow_client(server: &Server) -> Client {
     let mut client = Client::with_small_buffer(server).await;
     client.register("slow", 1).await;
     for _ in 0..SUBSCRIPTIONS {
@@ -32,7 +32,7 @@ async fn sluggish(server: &Server) -> Client {
 #[tokio::test]
 async fn slow_reader_is_closed_without_affecting_other_clients() {
     let server = Server::start();
-    let mut slow = sluggish(&server).await;
+    let mut slow = slow_client(&server).await;
     let mut writer = Client::new(&server).await;
     let mut reader = Client::new(&server).await;
     reader.call("Subscribe", json!({ "all": true })).await;
@@ -72,7 +72,7 @@ async fn slow_reader_is_closed_without_affecting_other_clients() {
 #[tokio::test]
 async fn connection_that_never_reads_again_is_dropped() {
     let server = Server::with(&["--session-grace-ms", "100"]);
-    let slow = sluggish(&server).await;
+    let slow = slow_client(&server).await;
     let mut writer = Client::new(&server).await;
     writer.call("Subscribe", json!({ "usernames": ["slow"] })).await;
     for port in 1..=CHANGES {
@@ -88,7 +88,7 @@ async fn connection_that_never_reads_again_is_dropped() {
 #[tokio::test]
 async fn slow_reader_is_dropped_immediately_under_memory_pressure() {
     let server = Server::with(&["--buffer-bytes=1048576", "--link-queue-bytes=16777216"]);
-    let mut slow = sluggish(&server).await;
+    let mut slow = slow_client(&server).await;
     let mut writer = Client::new(&server).await;
     let limited = "rollcall_limited_total{limit=\"buffer_bytes\"}";
     let mut port = 0;

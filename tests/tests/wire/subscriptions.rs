@@ -280,8 +280,8 @@ async fn snapshot_plus_events_equal_the_directory_under_concurrent_writes() {
         clients.push(writer.await.expect("the writer is done"));
     }
     clients[0].register("the-end", 1).await;
-    let mut judge = Client::new(&server).await;
-    let truth = judge.call("Subscribe", json!({ "all": true })).await;
+    let mut observer = Client::new(&server).await;
+    let truth = observer.call("Subscribe", json!({ "all": true })).await;
     let expected = Directory::from_users(&truth["users"]);
     for watcher in watchers {
         let (model, last) = watcher.await.expect("the watcher saw it all");

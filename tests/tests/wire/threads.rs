@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rollcall_tests::process::{sleeps, worked_by_thread};
+use rollcall_tests::process::{cpu_time_by_thread, sleeps};
 use rollcall_tests::server::Server;
 use rollcall_tests::tls;
 use rollcall_tests::wire::Client;
@@ -36,8 +36,8 @@ async fn write_does_not_wake_shards_without_subscribers() {
 }
 
 /// The CPU time of the node thread, which runs consensus, and of all other threads combined.
-fn worked(server: &Server) -> (Duration, Duration) {
-    let mut threads = worked_by_thread(server.pid());
+fn cpu_times(server: &Server) -> (Duration, Duration) {
+    let mut threads = cpu_time_by_thread(server.pid());
     let node = threads.remove("node").expect("it is there");
     (node, threads.into_values().sum())
 }
@@ -53,11 +53,11 @@ async fn tls_handshakes_run_off_the_node_thread() {
     };
     // After the first handshake, all server threads have started.
     shake_hands().await;
-    let before = worked(&server);
+    let before = cpu_times(&server);
     for _ in 0..50 {
         shake_hands().await;
     }
-    let after = worked(&server);
+    let after = cpu_times(&server);
     let (node, others) = (after.0 - before.0, after.1 - before.1);
     assert!(node < others / 2, "its thread worked for {node:?}, the others for {others:?}");
 }
@@ -76,13 +76,13 @@ async fn large_responses_are_encoded_off_the_node_thread() {
             ann.reply(ann.last_id()).await;
         }
     }
-    let before = worked(&server);
+    let before = cpu_times(&server);
     for _ in 0..20 {
         let users = bob.call("Subscribe", json!({ "all": true })).await;
         assert_eq!(users["users"].as_array().map(Vec::len), Some(USERS.into()));
         bob.call("Unsubscribe", json!({ "subscription": users["subscription"] })).await;
     }
-    let after = worked(&server);
+    let after = cpu_times(&server);
     let (node, others) = (after.0 - before.0, after.1 - before.1);
     assert!(node < others / 2, "its thread worked for {node:?}, the others for {others:?}");
 }

@@ -203,11 +203,11 @@ async fn first_message_cancels_the_deadline() {
 async fn incomplete_handshake_times_out() {
     let server = Server::with(&["--first-message-ms", "300"]);
     let upgrade = upgrade_request("");
-    for beginning in ["", "GET /ws HT", &upgrade[..upgrade.len() - 2]] {
+    for partial in ["", "GET /ws HT", &upgrade[..upgrade.len() - 2]] {
         let mut link = RawLink::connect(&server).await;
-        link.send(beginning.as_bytes()).await;
+        link.send(partial.as_bytes()).await;
         let rest = link.rest().await;
-        assert!(!rest.starts_with(b"HTTP/1.1 101"), "{beginning:?} was upgraded");
+        assert!(!rest.starts_with(b"HTTP/1.1 101"), "{partial:?} was upgraded");
     }
     let mut client = Client::new(&server).await;
     client.call("Ping", json!({})).await;

@@ -15,7 +15,7 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::quotas::{ask, link};
+use crate::quotas::{link, send_request};
 
 const NAT: &str = "203.0.113.7";
 const ELSEWHERE: &str = "203.0.113.8";
@@ -53,7 +53,7 @@ impl Session {
 
     async fn request(&mut self, kind: &str, payload: Value) -> Result<(), Value> {
         self.last_id += 1;
-        let mut reply = ask(&mut self.link, self.last_id, kind, payload).await;
+        let mut reply = send_request(&mut self.link, self.last_id, kind, payload).await;
         if reply["type"] == "Error" { Err(reply["payload"].take()) } else { Ok(()) }
     }
 

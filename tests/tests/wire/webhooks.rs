@@ -195,15 +195,15 @@ async fn a_full_backlog_becomes_one_gap_and_bodies_stay_within_64_kib() {
 
     receiver.set(HEALTHY);
     let events = receiver.events_through(sent[19]).await;
-    let (dropped, kept) = sent.split_at(status["dropped_events"].as_u64().unwrap() as usize);
+    let (dropped, retained) = sent.split_at(status["dropped_events"].as_u64().unwrap() as usize);
     let to = dropped.last();
     assert_eq!(events[0], json!({ "type": "gap", "from": sent[0], "to": to, "revision": to }));
-    assert_eq!(events[1..].iter().map(revision).collect::<Vec<_>>(), kept);
-    assert!(kept.len() > 4, "the backlog needs several requests");
+    assert_eq!(events[1..].iter().map(revision).collect::<Vec<_>>(), retained);
+    assert!(retained.len() > 4, "the backlog needs several requests");
 
     let backup = http::get_as_operator(&server, "/backup").await.body;
     let backup = String::from_utf8_lossy(&backup).into_owned();
-    for text in [server.says("webhook delivery failed").await, status.to_string(), backup] {
+    for text in [server.wait_for_log("webhook delivery failed").await, status.to_string(), backup] {
         assert!(!text.contains("private-") && !text.contains(&SECRET[6..]), "{text}");
     }
 }
@@ -226,7 +226,7 @@ async fn reloading_changes_endpoints_without_losing_events() {
     caught_up(&server, "added").await;
     server.rewrite("secrets", "");
     server.reload().await;
-    server.says("keeping previous settings").await;
+    server.wait_for_log("keeping previous settings").await;
     expected.push(client.register("cy", 1).await);
     assert_delivered(&new, &expected).await;
     assert!(new.requests(HEALTHY, 1).await.iter().all(|it| it.is_signed_by(&next_secret)));

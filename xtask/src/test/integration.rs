@@ -10,8 +10,8 @@ pub(super) fn integration_test(workspace: &Workspace, name: &str) -> Task {
     let mut variables = vec![("ROLLCALL_BIN", workspace.binary("debug").display().to_string())];
     // Oversubscribe the cores, because tests mostly wait for servers. Browser tests already saturate the CPUs.
     if !in_browser(name) {
-        let at_once = 2 * std::thread::available_parallelism().map_or(1, usize::from);
-        variables.push(("RUST_TEST_THREADS", at_once.to_string()));
+        let threads = 2 * std::thread::available_parallelism().map_or(1, usize::from);
+        variables.push(("RUST_TEST_THREADS", threads.to_string()));
     }
     let task = Task::words(&format!("cargo test {PACKAGES} --test {name}"));
     // Without root or sudo, run the test anyway: the system may permit what it needs, and otherwise the test
@@ -27,16 +27,16 @@ pub(super) fn integration_test(workspace: &Workspace, name: &str) -> Task {
     task.arg("--config").arg(format!("target.'cfg(unix)'.runner={runner:?}"))
 }
 
-/// Reruns tests of client-visible behavior on gateways, with `keeper` as the log store. `filters` are passed to the
+/// Reruns tests of client-visible behavior on gateways, with `store` as the log store. `filters` are passed to the
 /// test harness.
 pub(super) fn on_gateways(
     workspace: &Workspace,
-    keeper: &str,
+    store: &str,
     tests: &[&str],
     filters: &[&str],
 ) -> Task {
     let runner = workspace.binary("debug").with_file_name("with_log").display().to_string();
-    let runner = [runner.as_str(), keeper];
+    let runner = [runner.as_str(), store];
     let (first, others) = tests.split_first().expect("some are named");
     let others = others.iter().flat_map(|test| ["--test", test]);
     let test = integration_test(workspace, first).args(others);
@@ -45,38 +45,44 @@ pub(super) fn on_gateways(
 }
 
 /// The test harness arguments that skip these tests.
-pub(super) fn without(names: impl IntoIterator<Item = &'static str>) -> Vec<&'static str> {
+pub(super) fn skip_args(names: impl IntoIterator<Item = &'static str>) -> Vec<&'static str> {
     names.into_iter().flat_map(|name| ["--skip", name]).collect()
 }
 
 /// The `wire` and `clients` tests that are skipped on gateways, each with its reason. `docs/internals/gateways.md`
 /// describes how gateways differ.
 pub(super) const NOT_ON_GATEWAYS: [(&str, &str); 18] = [
-    ("arguments::", BEFORE_THE_LOG),
-    ("attacks::", BEFORE_THE_LOG),
+    ("arguments::", INDEPENDENT_OF_BACKEND),
+    ("attacks::", INDEPENDENT_OF_BACKEND),
     ("authorization::revocation::without_a_quorum", "a single gateway is available"),
-    ("bad_frames::", BEFORE_THE_LOG),
-    ("bad_input::", BEFORE_THE_LOG),
-    ("tls::", BEFORE_THE_LOG),
-    ("upgrade::", BEFORE_THE_LOG),
-    ("drain::the_lead_goes_first", "none leads"),
-    ("failover::nothing_fails_while_each_server_is_cut_off", "they have no links to one another"),
-    ("first_release::status_counts_are_redacted_on_exposed_or_authenticated_servers", WANTS_A_SECRET),
+    ("bad_frames::", INDEPENDENT_OF_BACKEND),
+    ("bad_input::", INDEPENDENT_OF_BACKEND),
+    ("tls::", INDEPENDENT_OF_BACKEND),
+    ("upgrade::", INDEPENDENT_OF_BACKEND),
+    ("drain::drain_transfers_leadership", "gateways have no leader"),
+    (
+        "failover::no_request_fails_while_each_server_is_partitioned",
+        "gateways have no peer connections",
+    ),
+    (
+        "first_release::status_counts_are_redacted_on_exposed_or_authenticated_servers",
+        NEEDS_CLUSTER_SECRET,
+    ),
     ("first_release::storage_metrics_are_exported", "gateways have no journal"),
-    ("http::http_lookup_without_a_leader_returns_503", "they are told of no other members"),
-    ("metrics::metrics_report_limits_and_process_resources", "those of tests have a folder"),
+    ("http::http_lookup_without_a_leader_returns_503", "gateways have no member list"),
+    ("metrics::metrics_report_limits_and_process_resources", "test gateways have a data directory"),
     (
         "operators::listen_inside_serves_peers_and_metrics_on_a_separate_address",
-        "they ask where clients do",
+        "gateways use the client address",
     ),
-    ("operators::open_server_still_protects_operator_endpoints", WANTS_A_SECRET),
-    ("outages::what_ended_with_the_cluster", "the directory is there as long as its log"),
-    ("quotas::direct_client_in_a_trusted_proxy_network_is_limited", WANTS_A_SECRET),
-    ("sessions::server_reports_its_configured_id", "the log gives the number"),
+    ("operators::open_server_still_protects_operator_endpoints", NEEDS_CLUSTER_SECRET),
+    ("outages::registration_is_renewed_after_an_in_memory", "the store outlives its gateways"),
+    ("quotas::direct_client_in_a_trusted_proxy_network_is_limited", NEEDS_CLUSTER_SECRET),
+    ("sessions::server_reports_its_configured_id", "the store assigns the id"),
 ];
 
-const BEFORE_THE_LOG: &str = "all of it is done before a request gets that far";
-const WANTS_A_SECRET: &str = "one that other machines reach wants a secret and a URL";
+const INDEPENDENT_OF_BACKEND: &str = "no request reaches the backend";
+const NEEDS_CLUSTER_SECRET: &str = "an exposed gateway needs a secret and a URL";
 
 /// Tests that are not repeated on PostgreSQL, because they would find nothing that the run on etcd does not.
 pub(super) const ON_ETCD_ONLY: [&str; 13] = [
@@ -121,8 +127,8 @@ mod tests {
         let left_out = NOT_ON_GATEWAYS.map(|(name, _)| name);
         for name in left_out.into_iter().chain(ON_ETCD_ONLY) {
             let (module, test) = name.split_once("::").expect("it names a module");
-            let found = ["wire", "clients"].map(|folder| {
-                fs::read_to_string(tests.join(folder).join(format!("{module}.rs")))
+            let found = ["wire", "clients"].map(|dir| {
+                fs::read_to_string(tests.join(dir).join(format!("{module}.rs")))
                     .is_ok_and(|text| text.contains(&format!("fn {test}")))
             });
             assert!(found.contains(&true), "there is no test {name}");

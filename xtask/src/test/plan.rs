@@ -1,7 +1,7 @@
 //! The list of steps: their order, groups and prerequisites. Running them is the parent module's job.
 
 use super::integration::{
-    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, integration_test, on_gateways, without,
+    IN_BROWSERS, NOT_ON_GATEWAYS, ON_ETCD_ONLY, integration_test, on_gateways, skip_args,
 };
 use crate::dev::PACKAGES;
 use crate::process::{Result, Task};
@@ -221,8 +221,8 @@ fn integration(name: &str) -> Step {
 
 /// The steps that rerun the tests of client-visible behavior on gateways.
 fn with_gateways(workspace: &Workspace) -> [Step; 3] {
-    let not_on_gateways = without(NOT_ON_GATEWAYS.map(|(name, _)| name));
-    let not_again = [&not_on_gateways[..], &without(ON_ETCD_ONLY)].concat();
+    let not_on_gateways = skip_args(NOT_ON_GATEWAYS.map(|(name, _)| name));
+    let not_on_postgres = [&not_on_gateways[..], &skip_args(ON_ETCD_ONLY)].concat();
     [
         task(
             Storage,
@@ -240,7 +240,7 @@ fn with_gateways(workspace: &Workspace) -> [Step; 3] {
             Storage,
             "on gateways to PostgreSQL",
             &["build", "postgresql"],
-            on_gateways(workspace, "postgres", &["wire", "clients"], &not_again),
+            on_gateways(workspace, "postgres", &["wire", "clients"], &not_on_postgres),
         ),
     ]
 }

@@ -2,14 +2,14 @@
 //!
 //! Owns the command line and the order of measurements. [`rows`] lists them, and [`workloads`] performs them.
 
+mod chart;
 mod client;
 mod clients;
 mod generator;
+mod interference;
 mod ledger;
-mod others;
 mod page;
 mod payload;
-mod picture;
 mod plan;
 mod programs;
 mod redis;
@@ -36,7 +36,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use plan::{Plan, Result, System, Workload};
 use rows::{ROWS, Row};
-use table::{Cell, Measured, OTHERS_MAX, shown};
+use table::{Cell, Measured, OTHERS_MAX, format_value};
 use worker::Outcome;
 
 /// Compare Rollcall with Socket.IO, NATS, Sockudo and Redis on this machine
@@ -175,7 +175,7 @@ fn measure(rows: &[&Row], about: &str, options: &mut Options) -> Result<Vec<Meas
             for ((row, cell, plan), outcome) in batch.iter().zip(outcomes) {
                 let (metric, measured) = (rows[*row].metric, &mut results[*row]);
                 let summary = match &outcome {
-                    Ok(sample) => format!("{}: {}", metric.label(), shown(sample[&metric])),
+                    Ok(sample) => format!("{}: {}", metric.label(), format_value(sample[&metric])),
                     Err(reason) => format!("failed: {reason}"),
                 };
                 eprintln!(
@@ -198,7 +198,7 @@ fn measure_undisturbed(plans: &[Plan], options: &mut Options) -> Result<(Vec<Out
     loop {
         let lock = options.lock.as_ref().map(File::create).transpose()?;
         lock.as_ref().map(File::lock).transpose()?;
-        let (start, before) = (Instant::now(), others::Work::until_now());
+        let (start, before) = (Instant::now(), interference::CpuTicks::read());
         let outcomes = worker::run(plans, &options.directory()?)?;
         let (others, seconds) = (before.share_of_others(), start.elapsed().as_secs() + 1);
         drop(lock);
@@ -212,7 +212,7 @@ fn measure_undisturbed(plans: &[Plan], options: &mut Options) -> Result<(Vec<Out
         options.patience -= seconds;
         let mut is_busy = true;
         while is_busy && options.patience > 0 {
-            let before = others::Work::until_now();
+            let before = interference::CpuTicks::read();
             std::thread::sleep(Duration::from_secs(1));
             is_busy = before.share_of_others() >= OTHERS_MAX;
             options.patience -= 1;

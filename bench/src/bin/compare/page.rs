@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs};
 
 use crate::{
-    picture,
+    chart,
     plan::{Result, System},
     rows::{ROWS, Row},
     table::{self, Measured},
@@ -61,7 +61,7 @@ fn render(mut rows: Vec<(&Row, Measured)>) -> (String, String) {
         text += &format!("\n### {}{label}\n\n{table}", row.description);
     }
     rows.retain(|(row, _)| row.servers > 1 && row.systems.contains(&System::SocketIo));
-    (text, picture::draw(CHART_TITLE, &rows, |measured| label(&measured.about)))
+    (text, chart::draw(CHART_TITLE, &rows, |measured| label(&measured.about)))
 }
 
 fn replaced(page: &str, text: &str) -> Option<String> {

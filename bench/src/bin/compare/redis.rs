@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, io, io::Write as _, ops::Range};
 
-use rollcall_loadgen::{Heard, Protocol};
+use rollcall_loadgen::{Incoming, Protocol};
 
 use crate::plan::Operation;
 
@@ -51,37 +51,37 @@ impl Protocol for Redis {
         }
     }
 
-    fn hear(&mut self, came: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>> {
-        let Some(length) = reply(came) else { return Ok(None) };
-        if came[0] == b'-' || came.starts_with(b"$-1") {
-            let error = Some(String::from_utf8_lossy(&came[..length]).trim().to_owned());
-            return Ok(Some((length, Heard::Answer { number: None, error })));
+    fn parse(&mut self, received: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Incoming)>> {
+        let Some(length) = reply_length(received) else { return Ok(None) };
+        if received[0] == b'-' || received.starts_with(b"$-1") {
+            let error = Some(String::from_utf8_lossy(&received[..length]).trim().to_owned());
+            return Ok(Some((length, Incoming::Answer { number: None, error })));
         }
         // A `WAIT` response is reported once for each write that it confirms.
         match self.waits.front_mut() {
-            Some(_) if came[0] != b':' => Ok(Some((length, Heard::Other))),
+            Some(_) if received[0] != b':' => Ok(Some((length, Incoming::Other))),
             Some(writes @ 2..) => {
                 *writes -= 1;
-                Ok(Some((0, Heard::DONE)))
+                Ok(Some((0, Incoming::DONE)))
             }
             _ => {
                 self.waits.pop_front();
-                Ok(Some((length, Heard::DONE)))
+                Ok(Some((length, Incoming::DONE)))
             }
         }
     }
 }
 
 /// The length of the first RESP reply, or `None` if it is incomplete.
-fn reply(came: &[u8]) -> Option<usize> {
-    let line = came.iter().position(|byte| *byte == b'\n')? + 1;
-    let number = || std::str::from_utf8(&came[1..line]).ok()?.trim().parse::<i64>().ok();
-    match came[0] {
+fn reply_length(received: &[u8]) -> Option<usize> {
+    let line = received.iter().position(|byte| *byte == b'\n')? + 1;
+    let number = || std::str::from_utf8(&received[1..line]).ok()?.trim().parse::<i64>().ok();
+    match received[0] {
         b'$' => {
             let text = usize::try_from(number()?).map_or(0, |bytes| bytes + 2);
-            (line + text <= came.len()).then_some(line + text)
+            (line + text <= received.len()).then_some(line + text)
         }
-        b'*' => (0..number()?).try_fold(line, |at, _| Some(at + reply(&came[at..])?)),
+        b'*' => (0..number()?).try_fold(line, |at, _| Some(at + reply_length(&received[at..])?)),
         _ => Some(line),
     }
 }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn reply_length_is_known_only_for_complete_replies() {
-        for (came, length) in [
+        for (received, length) in [
             ("", None),
             ("+OK\r", None),
             ("+OK\r\n:1", Some(5)),
@@ -102,21 +102,22 @@ mod tests {
             ("*2\r\n$1\r\na\r\n$1\r\n", None),
             ("*2\r\n$1\r\na\r\n:7\r\n+OK", Some(15)),
         ] {
-            assert_eq!(reply(came.as_bytes()), length, "{came:?}");
+            assert_eq!(reply_length(received.as_bytes()), length, "{received:?}");
         }
     }
 
     #[test]
     fn one_wait_confirms_all_earlier_writes() {
         let mut redis = Redis::new(Operation::Write, 2, 0..2);
-        let mut said = Vec::new();
-        assert!(redis.request(1, &mut said) && redis.request(2, &mut said));
-        redis.complete(&mut said);
-        redis.complete(&mut said);
-        assert_eq!(String::from_utf8_lossy(&said).matches("WAIT").count(), 1);
-        let mut hear = |came: &[u8]| redis.hear(came, &mut Vec::new()).expect("it is right");
-        assert_eq!(hear(b"+OK\r\n"), Some((5, Heard::Other)));
-        assert_eq!(hear(b":2\r\n"), Some((0, Heard::DONE)));
-        assert_eq!(hear(b":2\r\n"), Some((4, Heard::DONE)));
+        let mut sent = Vec::new();
+        assert!(redis.request(1, &mut sent) && redis.request(2, &mut sent));
+        redis.complete(&mut sent);
+        redis.complete(&mut sent);
+        assert_eq!(String::from_utf8_lossy(&sent).matches("WAIT").count(), 1);
+        let mut decode =
+            |received: &[u8]| redis.parse(received, &mut Vec::new()).expect("it is right");
+        assert_eq!(decode(b"+OK\r\n"), Some((5, Incoming::Other)));
+        assert_eq!(decode(b":2\r\n"), Some((0, Incoming::DONE)));
+        assert_eq!(decode(b":2\r\n"), Some((4, Incoming::DONE)));
     }
 }

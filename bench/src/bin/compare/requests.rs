@@ -2,7 +2,7 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
-use rollcall_loadgen::{Link, ask_all, ask_for};
+use rollcall_loadgen::{Link, request_all, request_for};
 use serde_json::Value;
 use tokio::net::TcpStream;
 
@@ -79,7 +79,8 @@ async fn redis(
         Ok(Link::new(stream))
     };
     let replicas = plan.servers - 1;
-    ask_all(vec![(connect().await?, Redis::new(Operation::Write, replicas, 0..KEYS))], 256).await?;
+    request_all(vec![(connect().await?, Redis::new(Operation::Write, replicas, 0..KEYS))], 256)
+        .await?;
     let mut links = Vec::new();
     for _ in 0..plan.users {
         links.push((
@@ -87,7 +88,7 @@ async fn redis(
             Redis::new(operation, replicas, fastrand::u64(..KEYS)..u64::MAX),
         ));
     }
-    let outcome = ask_for(links, in_flight, plan.duration, &servers.pids()).await?;
+    let outcome = request_for(links, in_flight, plan.duration, &servers.pids()).await?;
     if !outcome.errors.is_empty() || outcome.done() == 0 {
         return Err(format!("requests failed: {:?}", outcome.errors).into());
     }
@@ -97,8 +98,8 @@ async fn redis(
     };
     Ok(Sample::from([
         (Metric::Operations, outcome.per_second()),
-        (Metric::OperationCpu, each(outcome.worked_servers)?),
-        (Metric::GeneratorCpu, each(outcome.worked_here)?),
+        (Metric::OperationCpu, each(outcome.cpu_servers)?),
+        (Metric::GeneratorCpu, each(outcome.cpu_here)?),
         (Metric::P50, outcome.quantile(0.5).as_secs_f64() * 1e3),
     ]))
 }

@@ -51,11 +51,11 @@ impl Cell {
     fn text(&self, metric: Metric, with_range: bool) -> Option<String> {
         let (least, most) =
             (self.values(metric).reduce(f64::min)?, self.values(metric).reduce(f64::max)?);
-        let value = shown(self.value(metric)?);
+        let value = format_value(self.value(metric)?);
         Some(if metric.counts_errors() {
             most.to_string()
         } else if with_range && self.samples.len() > 1 {
-            format!("{value} ({}–{})", shown(least), shown(most))
+            format!("{value} ({}–{})", format_value(least), format_value(most))
         } else {
             value
         })
@@ -85,7 +85,7 @@ impl Measured {
         let mut lines = vec![header.map(str::to_owned).collect()];
         for cell in &self.cells {
             let label = cell.system.label(row.servers);
-            let ratio = self.compare(row, row.metric, Some(cell.system)).map(shown);
+            let ratio = self.compare(row, row.metric, Some(cell.system)).map(format_value);
             let line = [Some(label.to_owned()), cell.text(row.metric, true), ratio];
             let line = line.into_iter().chain(metrics.iter().map(|it| cell.text(*it, false)));
             lines.push(line.map(|text| text.unwrap_or_else(|| "–".to_owned())).collect());
@@ -161,7 +161,7 @@ pub(crate) fn aims(results: &[(&Row, Measured)]) -> String {
                 row.name.to_owned(),
                 metric.label().to_owned(),
                 other.map_or("–", |it| it.label(row.servers)).to_owned(),
-                value.map_or_else(|| "–".to_owned(), |it| shown(it) + unit),
+                value.map_or_else(|| "–".to_owned(), |it| format_value(it) + unit),
                 format!("{sign} {bound}{unit}"),
                 status.to_owned(),
             ]);
@@ -202,7 +202,7 @@ fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 }
 
 /// Rounds to three significant digits, with thousands separators.
-pub(crate) fn shown(value: f64) -> String {
+pub(crate) fn format_value(value: f64) -> String {
     if value < 99.95 {
         let decimals = if value < 9.995 { 2 } else { 1 };
         return format!("{value:.decimals$}");
@@ -239,7 +239,7 @@ mod tests {
             (1_234_567.0, "1,230,000"),
             (45_678.0, "45,700"),
         ] {
-            assert_eq!(shown(value), text);
+            assert_eq!(format_value(value), text);
         }
     }
 

@@ -39,7 +39,7 @@ impl Reading {
         });
         Self {
             threads_ns: times.collect(),
-            process: rollcall_loadgen::worked(pid).unwrap_or_default(),
+            process: rollcall_loadgen::cpu_time(pid).unwrap_or_default(),
         }
     }
 

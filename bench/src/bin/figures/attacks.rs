@@ -19,15 +19,15 @@ pub(crate) async fn measure() -> Vec<f64> {
     );
     let megabytes = || target.server.resident_kib() as f64 / 1024.0;
     bench(&servers, &load).await;
-    let alone = bench(&servers, &load).await.p99;
-    let mut values = vec![alone, megabytes()];
+    let baseline = bench(&servers, &load).await.p99;
+    let mut values = vec![baseline, megabytes()];
     for attack in Attack::ALL {
         let attackers = attack.begin(&target, attackers(attack));
-        sleep(BEGINS).await;
+        sleep(RAMP_UP).await;
         let during = bench(&servers, &load).await.p99;
-        values.extend([during / alone, megabytes()]);
+        values.extend([during / baseline, megabytes()]);
         drop(attackers);
-        sleep(ENDS).await;
+        sleep(COOL_DOWN).await;
     }
     values
 }
@@ -35,11 +35,11 @@ pub(crate) async fn measure() -> Vec<f64> {
 /// The number of concurrent attackers.
 fn attackers(attack: Attack) -> usize {
     match attack {
-        Attack::Greed => 1,
-        Attack::Guesses | Attack::EmptyFrames | Attack::Fragments => 16,
+        Attack::SequenceFlood => 1,
+        Attack::ForgedTokens | Attack::EmptyFrames | Attack::Fragments => 16,
         _ => 1000,
     }
 }
 
-const BEGINS: Duration = Duration::from_secs(1);
-const ENDS: Duration = Duration::from_secs(2);
+const RAMP_UP: Duration = Duration::from_secs(1);
+const COOL_DOWN: Duration = Duration::from_secs(2);

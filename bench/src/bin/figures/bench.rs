@@ -8,7 +8,7 @@ use tokio::process::Command;
 
 /// The throughput and latency of one `rollcall bench` run. Latencies are in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct BenchResult {
     pub(crate) per_second: f64,
     pub(crate) p50: f64,
     pub(crate) p99: f64,
@@ -16,25 +16,29 @@ pub(crate) struct Found {
 
 /// Runs `rollcall bench` with `flags`, spreading connections round robin over `servers`. Dropping the future kills
 /// the process.
-pub(crate) async fn bench(servers: &[String], flags: &str) -> Found {
+pub(crate) async fn bench(servers: &[String], flags: &str) -> BenchResult {
     let directory = new_directory();
     let mut command = Command::from(wrapped_command(&binary(), directory.path(), &[]));
     command.args(["bench", "--json"]).args(flags.split(' '));
     servers.iter().for_each(|url| _ = command.args(["--server", url]));
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
     let output = output.expect("the rollcall binary starts");
-    let found = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
+    let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     let number = |value: &Value| value.as_f64().filter(|_| output.status.success());
     let number = |value| {
         number(value).unwrap_or_else(|| panic!("{}", String::from_utf8_lossy(&output.stderr)))
     };
-    let latency = |name| number(&found["latency_us"][name]) / 1e3;
-    Found { per_second: number(&found["per_second"]), p50: latency("p50"), p99: latency("p99") }
+    let latency = |name| number(&report["latency_us"][name]) / 1e3;
+    BenchResult {
+        per_second: number(&report["per_second"]),
+        p50: latency("p50"),
+        p99: latency("p99"),
+    }
 }
 
 /// Flags for requesting sequence numbers at the default load: 64 connections with 16 requests in flight on each.
-pub(crate) const NUMBERS: &str = "--workload sequence";
+pub(crate) const SEQUENCE_LOAD: &str = "--workload sequence";
 /// Flags for registering and unregistering users at the default load.
-pub(crate) const USERS: &str = "--workload connect";
+pub(crate) const PRESENCE_LOAD: &str = "--workload connect";
 /// Flags for a single client that requests one sequence number at a time.
 pub(crate) const ONE_CLIENT: &str = "--workload sequence --connections 1 --in-flight 1";

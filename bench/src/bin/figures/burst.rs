@@ -16,8 +16,8 @@ use std::{
 
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use rollcall_tests::{
-    chance::Chance, cluster::Cluster, http::Metrics, process::sockets_for, random_client_id,
-    server::Keeps, setting,
+    cluster::Cluster, http::Metrics, process::sockets_for, random_client_id, rng::SeededRng,
+    server::StorageMode, setting,
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -35,7 +35,7 @@ use crate::figure::{Figure, row};
 
 pub(crate) const FIGURE: Figure = Figure {
     name: "burst",
-    what: "20,000 clients (or ROLLCALL_BURST) connect to three in-memory servers and register at once, ROLLCALL_BURSTS \
+    description: "20,000 clients (or ROLLCALL_BURST) connect to three in-memory servers and register at once, ROLLCALL_BURSTS \
            times. Then ten busy threads per core compete with the servers for 10 s (or ROLLCALL_BUSY_SECONDS). Fails if \
            a connection is lost or the leader changes.",
     rows: &[
@@ -47,77 +47,77 @@ pub(crate) const FIGURE: Figure = Figure {
 };
 
 /// The time allowed for serving all clients of a burst.
-const PATIENCE: Duration = Duration::from_secs(90);
+const BURST_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long to wait after a burst, since its effects on the servers may be delayed.
-const AFTER: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Competing busy threads per CPU.
-const OTHERS: usize = 10;
+const HOGS_PER_CPU: usize = 10;
 /// The number of clients connected while the busy threads run.
-const THERE: u64 = 300;
+const STEADY_CLIENTS: u64 = 300;
 
 async fn measure() -> Vec<f64> {
     let size = sockets_for(setting("ROLLCALL_BURST", 20_000), 1);
-    let cluster = Cluster::direct(3, Keeps::Memory).await;
+    let cluster = Cluster::direct(3, StorageMode::Memory).await;
     let (mut lost, mut slowest) = (Vec::new(), [0.0; 2]);
     for round in 1..=setting("ROLLCALL_BURSTS", 1) {
-        let what = format!("{size} clients at once, {round}");
-        let (seconds, failure) = happens(&cluster, size, &what, sleep(AFTER)).await;
+        let label = format!("{size} clients at once, {round}");
+        let (seconds, failure) = run_burst(&cluster, size, &label, sleep(SETTLE_TIME)).await;
         if seconds[1] > slowest[1] {
             slowest = seconds;
         }
         lost.extend(failure);
     }
     let busy = async {
-        let others = Others::begin();
+        let hogs = CpuHogs::start();
         sleep(Duration::from_secs(setting("ROLLCALL_BUSY_SECONDS", 10))).await;
-        drop(others);
+        drop(hogs);
     };
-    lost.extend(happens(&cluster, THERE, "busy processors", busy).await.1);
+    lost.extend(run_burst(&cluster, STEADY_CLIENTS, "busy processors", busy).await.1);
     assert!(lost.is_empty(), "links or leaders were lost: {lost:?}");
     vec![size as f64, slowest[0], slowest[1]]
 }
 
 /// Connects `size` clients at once, then awaits `then`. Returns the seconds until half and all of the clients were
 /// served, and a description of the failure if the leader changed or a connection was lost.
-async fn happens(
+async fn run_burst(
     cluster: &Cluster,
     size: u64,
-    what: &str,
+    label: &str,
     then: impl Future<Output = ()>,
 ) -> ([f64; 2], Option<String>) {
     let before = Counts::of(cluster).await;
-    let crowd = Crowd::begin(cluster, size);
+    let crowd = Crowd::start(cluster, size);
     let (half, all) = (crowd.served(size / 2).await, crowd.served(size).await);
     then.await;
-    let found = crowd.end().await;
+    let stats = crowd.end().await;
     let changes = Counts::of(cluster).await.changes(&before);
     let [half, all] = [half, all].map(|took| took.as_secs_f64());
     let line =
-        format!("{what}: half served after {half:.1} s, all after {all:.1} s; {changes}; {found}");
+        format!("{label}: half served after {half:.1} s, all after {all:.1} s; {changes}; {stats}");
     eprintln!("{line}");
-    ([half, all], (changes.epochs + found.lost() > 0).then_some(line))
+    ([half, all], (changes.epochs + stats.lost() > 0).then_some(line))
 }
 
 /// Threads that burn CPU time until this value is dropped.
-struct Others(Arc<AtomicBool>);
+struct CpuHogs(Arc<AtomicBool>);
 
-impl Others {
-    fn begin() -> Self {
-        let over = Arc::<AtomicBool>::default();
-        let count = OTHERS * available_parallelism().map_or(1, std::num::NonZero::get);
+impl CpuHogs {
+    fn start() -> Self {
+        let stop = Arc::<AtomicBool>::default();
+        let count = HOGS_PER_CPU * available_parallelism().map_or(1, std::num::NonZero::get);
         for _ in 0..count {
-            let over = Arc::clone(&over);
+            let stop = Arc::clone(&stop);
             thread::spawn(move || {
-                while !over.load(Ordering::Relaxed) {
+                while !stop.load(Ordering::Relaxed) {
                     (0..10_000_u64).for_each(|number| _ = black_box(number));
                 }
             });
         }
-        Self(over)
+        Self(stop)
     }
 }
 
-impl Drop for Others {
+impl Drop for CpuHogs {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -162,7 +162,7 @@ impl std::fmt::Display for Changes {
 
 /// Counters for the outcomes of the clients' connections and requests.
 #[derive(Clone, Debug, Default)]
-struct Found {
+struct ClientStats {
     /// The number of currently registered clients.
     served: u64,
     /// Established connections that closed, by close code or error.
@@ -170,21 +170,21 @@ struct Found {
     /// Failed connection attempts, by error.
     refused: BTreeMap<String, u64>,
     /// Requests that got an error response and were retried.
-    put_off: u64,
+    retried: u64,
 }
 
-impl Found {
+impl ClientStats {
     fn lost(&self) -> u64 {
         self.ended.values().sum()
     }
 }
 
-impl std::fmt::Display for Found {
+impl std::fmt::Display for ClientStats {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { ended, refused, put_off, .. } = self;
+        let Self { ended, refused, retried, .. } = self;
         write!(
             f,
-            "links that ended {ended:?}, that did not begin {refused:?}; {put_off} requests put off"
+            "links that ended {ended:?}, that did not begin {refused:?}; {retried} requests put off"
         )
     }
 }
@@ -192,76 +192,76 @@ impl std::fmt::Display for Found {
 /// Clients that connect simultaneously, each to one server, then register and stay connected.
 struct Crowd {
     began: Instant,
-    found: Arc<Mutex<Found>>,
-    over: watch::Sender<bool>,
+    stats: Arc<Mutex<ClientStats>>,
+    stop: watch::Sender<bool>,
     clients: JoinSet<()>,
 }
 
 impl Crowd {
-    fn begin(cluster: &Cluster, size: u64) -> Self {
+    fn start(cluster: &Cluster, size: u64) -> Self {
         let servers: Vec<_> = cluster.running().into_iter().map(|id| cluster.address(id)).collect();
-        let (over, is_over) = watch::channel(false);
-        let found = Arc::<Mutex<Found>>::default();
+        let (stop, stopped) = watch::channel(false);
+        let stats = Arc::<Mutex<ClientStats>>::default();
         let mut clients = JoinSet::new();
         for (number, server) in (0..size).zip(servers.into_iter().cycle()) {
-            let (found, mut is_over) = (Arc::clone(&found), is_over.clone());
+            let (stats, mut stopped) = (Arc::clone(&stats), stopped.clone());
             clients.spawn(async move {
                 tokio::select! {
-                    _ = is_over.wait_for(|over| *over) => {}
-                    () = stay(number, server, &found) => {}
+                    _ = stopped.wait_for(|stop| *stop) => {}
+                    () = run_client(number, server, &stats) => {}
                 }
             });
         }
-        Self { began: Instant::now(), found, over, clients }
+        Self { began: Instant::now(), stats, stop, clients }
     }
 
     /// Waits until `count` clients are registered, and returns the time since the burst began.
     async fn served(&self, count: u64) -> Duration {
         loop {
-            let found = self.found.lock().expect(NO_PANIC).clone();
-            if found.served >= count {
+            let stats = self.stats.lock().expect(NO_PANIC).clone();
+            if stats.served >= count {
                 return self.began.elapsed();
             }
             assert!(
-                self.began.elapsed() < PATIENCE,
-                "{} of {count} are served; {found}",
-                found.served
+                self.began.elapsed() < BURST_TIMEOUT,
+                "{} of {count} are served; {stats}",
+                stats.served
             );
             sleep(Duration::from_millis(50)).await;
         }
     }
 
-    async fn end(mut self) -> Found {
-        let found = self.found.lock().expect(NO_PANIC).clone();
-        self.over.send_replace(true);
+    async fn end(mut self) -> ClientStats {
+        let stats = self.stats.lock().expect(NO_PANIC).clone();
+        self.stop.send_replace(true);
         while self.clients.join_next().await.is_some() {}
-        found
+        stats
     }
 }
 
 /// Connects and registers, and reconnects with exponential backoff after any failure.
-async fn stay(number: u64, server: SocketAddr, found: &Mutex<Found>) {
+async fn run_client(number: u64, server: SocketAddr, stats: &Mutex<ClientStats>) {
     let id = random_client_id();
-    let mut chance = Chance::new(number);
+    let mut rng = SeededRng::new(number);
     for tries in 0.. {
-        match timeout(ANSWER, link(server)).await {
+        match timeout(CONNECT_TIMEOUT, connect(server)).await {
             Ok(Ok(mut link)) => {
-                let end = take_part(&mut link, &id, found).await;
-                *found.lock().expect(NO_PANIC).ended.entry(end).or_default() += 1;
+                let end = register_and_hold(&mut link, &id, stats).await;
+                *stats.lock().expect(NO_PANIC).ended.entry(end).or_default() += 1;
             }
-            Ok(Err(why)) => *found.lock().expect(NO_PANIC).refused.entry(why).or_default() += 1,
+            Ok(Err(error)) => *stats.lock().expect(NO_PANIC).refused.entry(error).or_default() += 1,
             Err(_) => {
-                let mut found = found.lock().expect(NO_PANIC);
-                *found.refused.entry("no answer".to_owned()).or_default() += 1;
+                let mut stats = stats.lock().expect(NO_PANIC);
+                *stats.refused.entry("no answer".to_owned()).or_default() += 1;
             }
         }
-        sleep(Duration::from_millis(chance.below(200 << tries.min(5)))).await;
+        sleep(Duration::from_millis(rng.below(200 << tries.min(5)))).await;
     }
 }
 
 type Link = WebSocketStream<TcpStream>;
 
-async fn link(server: SocketAddr) -> Result<Link, String> {
+async fn connect(server: SocketAddr) -> Result<Link, String> {
     let stream = TcpStream::connect(server).await.map_err(|error| error.kind().to_string())?;
     stream.set_nodelay(true).map_err(|error| error.kind().to_string())?;
     let request = format!("ws://{server}/ws").into_client_request().expect("a valid URL");
@@ -271,7 +271,7 @@ async fn link(server: SocketAddr) -> Result<Link, String> {
 }
 
 /// Registers, then answers pings until the connection closes. Returns the close code or error.
-async fn take_part(link: &mut Link, client: &str, found: &Mutex<Found>) -> String {
+async fn register_and_hold(link: &mut Link, client: &str, stats: &Mutex<ClientStats>) -> String {
     let request = |id: u64, kind: &str, payload: Value| {
         let origin = format!("client/{client}");
         json!({ "type": kind, "id": id, "origin": origin, "payload": payload }).to_string()
@@ -292,11 +292,11 @@ async fn take_part(link: &mut Link, client: &str, found: &Mutex<Found>) -> Strin
                 let reply: Value = serde_json::from_str(&text).expect("the server sends JSON");
                 if reply["type"] == "Connected" {
                     served = true;
-                    found.lock().expect(NO_PANIC).served += 1;
+                    stats.lock().expect(NO_PANIC).served += 1;
                 } else if reply["type"] == "Error" {
                     // Retry the request, as real clients do.
-                    found.lock().expect(NO_PANIC).put_off += 1;
-                    sleep(AGAIN).await;
+                    stats.lock().expect(NO_PANIC).retried += 1;
+                    sleep(RETRY_DELAY).await;
                     due.push(requests[usize::from(reply["id"] == 2)].clone());
                 }
             }
@@ -308,12 +308,12 @@ async fn take_part(link: &mut Link, client: &str, found: &Mutex<Found>) -> Strin
             None => break "closed".to_owned(),
         }
     };
-    found.lock().expect(NO_PANIC).served -= u64::from(served);
+    stats.lock().expect(NO_PANIC).served -= u64::from(served);
     end
 }
 
 /// The delay before a client retries a request.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The timeout for opening a connection.
-const ANSWER: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const NO_PANIC: &str = "nobody panics with it";

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::select_all;
 use rollcall_tests::{
     random_client_id,
-    roaming::{Heard, Link, Place, ask_once},
+    roaming::{Link, Received, ServerEndpoint, request_once},
 };
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -21,25 +21,26 @@ pub(crate) struct Client {
 
 impl Client {
     /// Connects to these servers, which must all be ready.
-    pub(crate) async fn open(places: &[Place]) -> Self {
+    pub(crate) async fn open(endpoints: &[ServerEndpoint]) -> Self {
         let id = random_client_id();
         let mut links = Vec::new();
-        for place in places {
-            let mut link = Link::open(*place, Some(&id)).await.expect("a server takes a link");
-            let welcome = link.ask(HELLO, "Hello", &json!({})).await.expect("a server answers");
+        for endpoint in endpoints {
+            let mut link = Link::open(*endpoint, Some(&id)).await.expect("a server takes a link");
+            let welcome =
+                link.request(HELLO_ID, "Hello", &json!({})).await.expect("a server answers");
             assert_eq!(welcome["type"], "Welcome", "Hello was answered {welcome}");
             links.push(link);
         }
-        Self { links, last_id: HELLO }
+        Self { links, last_id: HELLO_ID }
     }
 
     /// Sends a request, retrying on each server in turn until it succeeds.
-    pub(crate) async fn ask(&mut self, kind: &str, payload: &Value) {
+    pub(crate) async fn request(&mut self, kind: &str, payload: &Value) {
         self.last_id += 1;
         let mut refused = 0;
         loop {
             self.links[0].send(self.last_id, kind, payload).await;
-            let Some(reply) = self.answer().await else { continue };
+            let Some(reply) = self.await_response().await else { continue };
             if reply["type"] != "Error" {
                 return;
             }
@@ -55,20 +56,21 @@ impl Client {
 
     /// Waits for the response to the last request. Returns `None`, with another connection in front, if the current
     /// server times out, announces its shutdown or disconnects.
-    async fn answer(&mut self) -> Option<Value> {
-        let patience = if self.links.len() > 1 { PATIENCE } else { rollcall_tests::PATIENCE };
-        let patience = Instant::now() + patience;
+    async fn await_response(&mut self) -> Option<Value> {
+        let deadline =
+            if self.links.len() > 1 { FAILOVER_TIMEOUT } else { rollcall_tests::TEST_TIMEOUT };
+        let deadline = Instant::now() + deadline;
         loop {
-            let hearing = self.links.iter_mut().map(|link| Box::pin(link.hear(patience)));
-            let (heard, at, _) = select_all(hearing).await;
-            match heard {
-                Heard::Message(reply) if reply["id"] == self.last_id => return Some(reply),
-                Heard::Message(push) if at > 0 || push["type"] != "GoingAway" => {}
-                Heard::Message(_) | Heard::Nothing => {
+            let receives = self.links.iter_mut().map(|link| Box::pin(link.receive(deadline)));
+            let (received, at, _) = select_all(receives).await;
+            match received {
+                Received::Message(reply) if reply["id"] == self.last_id => return Some(reply),
+                Received::Message(push) if at > 0 || push["type"] != "GoingAway" => {}
+                Received::Message(_) | Received::TimedOut => {
                     self.links.rotate_left(1);
                     return None;
                 }
-                Heard::Closed(_) => {
+                Received::Closed(_) => {
                     self.links.remove(at);
                     assert!(!self.links.is_empty(), "no server is linked any more");
                     if at == 0 {
@@ -81,15 +83,15 @@ impl Client {
 }
 
 /// Repeats a request until a starting server responds without an error.
-pub(crate) async fn first_answer(place: Place, kind: &str, payload: &Value) {
-    while ask_once(place, kind, payload).await.is_none_or(|reply| reply["type"] == "Error") {
+pub(crate) async fn request_until_served(endpoint: ServerEndpoint, kind: &str, payload: &Value) {
+    while request_once(endpoint, kind, payload).await.is_none_or(|reply| reply["type"] == "Error") {
         sleep(Duration::from_millis(1)).await;
     }
 }
 
 /// The request id of the `Hello` on each connection.
-const HELLO: u64 = 1;
+const HELLO_ID: u64 = 1;
 /// How long to wait for one server before also sending the request to the next.
-const PATIENCE: Duration = Duration::from_millis(50);
+const FAILOVER_TIMEOUT: Duration = Duration::from_millis(50);
 /// The delay between retries once all servers have refused a request.
 const PAUSE: Duration = Duration::from_millis(2);

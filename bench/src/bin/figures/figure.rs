@@ -17,7 +17,7 @@ pub(crate) struct Figure {
     /// The benchmark's name on the command line.
     pub(crate) name: &'static str,
     /// A description of the setup and the load.
-    pub(crate) what: &'static str,
+    pub(crate) description: &'static str,
     /// The values that the benchmark reports.
     pub(crate) rows: &'static [Row],
     /// Runs the benchmark once and returns a value for each row. Takes the zero-based run number, and panics on
@@ -28,7 +28,7 @@ pub(crate) struct Figure {
 /// One value that a benchmark reports.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row {
-    pub(crate) what: &'static str,
+    pub(crate) description: &'static str,
     pub(crate) unit: &'static str,
     pub(crate) aim: Aim,
 }
@@ -41,8 +41,8 @@ pub(crate) enum Aim {
     AtMost(f64),
 }
 
-pub(crate) const fn row(what: &'static str, unit: &'static str) -> Row {
-    Row { what, unit, aim: Aim::None }
+pub(crate) const fn row(description: &'static str, unit: &'static str) -> Row {
+    Row { description, unit, aim: Aim::None }
 }
 
 impl Row {
@@ -59,13 +59,13 @@ impl Row {
 pub(crate) const FIGURES: &[Figure] = &[
     Figure {
         name: "leader-killed-relayed",
-        what: "The leader is killed (SIGKILL) while a client writes at a follower.",
+        description: "The leader is killed (SIGKILL) while a client writes at a follower.",
         rows: &[NEXT_WRITE.at_most(160.0), NO_WRITE, NEXT_READ, LONGEST_READ],
         measure: |run| outage::measure(run, LEADER_KILLED).boxed_local(),
     },
     Figure {
         name: "leader-killed-direct",
-        what: "The leader is killed while a client writes at it.",
+        description: "The leader is killed while a client writes at it.",
         rows: &[NEXT_WRITE.at_most(160.0), NO_WRITE, NEXT_READ, LONGEST_READ],
         measure: |run| {
             outage::measure(run, Outage { at: Role::Leader, ..LEADER_KILLED }).boxed_local()
@@ -73,20 +73,20 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "leader-killed-reads",
-        what: "The leader is killed while nobody writes.",
+        description: "The leader is killed while nobody writes.",
         rows: &[NEXT_READ.at_most(60.0), LONGEST_READ.at_most(60.0)],
         measure: |run| outage::measure(run, Outage { writers: 0, ..LEADER_KILLED }).boxed_local(),
     },
     Figure {
         name: "leader-killed-crowd",
-        what: "The leader is killed while eight clients write at a follower: the new leader inherits writes \
+        description: "The leader is killed while eight clients write at a follower: the new leader inherits writes \
                that it may not commit before all old leases are over.",
         rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ.at_most(60.0), LONGEST_READ.at_most(60.0)],
         measure: |run| outage::measure(run, Outage { writers: 8, ..LEADER_KILLED }).boxed_local(),
     },
     Figure {
         name: "leader-stopped",
-        what: "The leader is stopped (SIGSTOP) while a client writes at a follower.",
+        description: "The leader is stopped (SIGSTOP) while a client writes at a follower.",
         rows: &[NEXT_WRITE.at_most(500.0), NO_WRITE, NEXT_READ, LONGEST_READ.at_most(500.0)],
         measure: |run| {
             outage::measure(run, Outage { signal: Signal::STOP, ..LEADER_KILLED }).boxed_local()
@@ -94,20 +94,20 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "shutdown-relayed",
-        what: "The leader is asked to end (SIGTERM), and serves on for half a second, while a client writes at a \
+        description: "The leader is asked to end (SIGTERM), and serves on for half a second, while a client writes at a \
                follower.",
         rows: &[NEXT_WRITE, NO_WRITE.at_most(30.0), NEXT_READ, LONGEST_READ],
         measure: |run| outage::measure(run, SHUTDOWN).boxed_local(),
     },
     Figure {
         name: "shutdown-direct",
-        what: "The leader is asked to end while a client writes at it.",
+        description: "The leader is asked to end while a client writes at it.",
         rows: &[NEXT_WRITE, NO_WRITE.at_most(30.0), NEXT_READ, LONGEST_READ],
         measure: |run| outage::measure(run, Outage { at: Role::Leader, ..SHUTDOWN }).boxed_local(),
     },
     Figure {
         name: "follower-killed-relayed",
-        what: "A follower is killed while a client writes at it.",
+        description: "A follower is killed while a client writes at it.",
         rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ, LONGEST_READ],
         measure: |run| {
             outage::measure(run, Outage { to: Role::Follower, ..LEADER_KILLED }).boxed_local()
@@ -115,7 +115,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "follower-killed-direct",
-        what: "A follower is killed while a client writes at the leader.",
+        description: "A follower is killed while a client writes at the leader.",
         rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ, LONGEST_READ],
         measure: |run| {
             let (to, at) = (Role::Follower, Role::Leader);
@@ -128,7 +128,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     webhooks::DEAD,
     Figure {
         name: "drain",
-        what: "20,000 clients in rooms of ten are linked to three servers on disk, and the one that leads is drained over \
+        description: "20,000 clients in rooms of ten are linked to three servers on disk, and the one that leads is drained over \
                60 s. Meanwhile 12 others, linked to the two that stay, look each other up and change their \
                registration, each a hundred times a second. Then it is started again, and all come back. ROLLCALL_DRAINED \
                may say fewer, for a machine that is busy: they leave and return at the same pace.",
@@ -142,15 +142,15 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "from-nothing",
-        what: "Three servers are started at once, in memory; clients dial all of them until they listen.",
+        description: "Three servers are started at once, in memory; clients dial all of them until they listen.",
         rows: &[
             row("from before the first start to the first acknowledged write", "ms").at_most(500.0)
         ],
-        measure: |_| outage::from_nothing().boxed_local(),
+        measure: |_| outage::cold_start().boxed_local(),
     },
     Figure {
         name: "disk-one-server",
-        what: "One server in memory and one on disk. `rollcall bench` asks each in turn, with 64 links and \
+        description: "One server in memory and one on disk. `rollcall bench` asks each in turn, with 64 links and \
                16 requests under way on each, then as one client that waits for each answer: for 3 s, after \
                1 s that does not count. And what the disk takes by itself: 4 KiB are appended and synced \
                again and again, in a file of zeros that is there before, as the server prepares its own.",
@@ -170,7 +170,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "disk-million-users",
-        what: "A server on disk has a million users. `rollcall bench` asks it for 1 s from when a snapshot \
+        description: "A server on disk has a million users. `rollcall bench` asks it for 1 s from when a snapshot \
                is begun, and for 1 s while none is written: with 64 links and 16 requests under way on \
                each, then as one client that waits for each answer. At last the server is killed as soon as \
                one more snapshot is due, when its journal is as long as it gets, and started again.",
@@ -188,7 +188,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "messages-kept",
-        what: "A server on disk is killed and started again: when nothing was ever said, and when it keeps 64 MiB \
+        description: "A server on disk is killed and started again: when nothing was ever said, and when it keeps 64 MiB \
                of messages of 16 KB, in 66 rooms.",
         rows: &[
             row("nothing kept: memory", "MB"),
@@ -198,11 +198,11 @@ pub(crate) const FIGURES: &[Figure] = &[
             row("64 MiB kept: folder", "MB"),
             row("64 MiB kept: from before the start to the first answer", "ms"),
         ],
-        measure: |_| messages::kept().boxed_local(),
+        measure: |_| messages::retention().boxed_local(),
     },
     Figure {
         name: "messages-loud-room",
-        what: "In a room of three servers in memory, 50 people say 16 KB again and again, each as fast as he may, \
+        description: "In a room of three servers in memory, 50 people say 16 KB again and again, each as fast as he may, \
                while 12 others each look somebody up or change their registration, a hundred times a second.",
         rows: &[
             row("p99 of the others before", "ms"),
@@ -212,11 +212,11 @@ pub(crate) const FIGURES: &[Figure] = &[
             row("later: p99 / before", "").at_most(2.0),
             row("changes of the leader", "").at_most(0.0),
         ],
-        measure: |_| messages::loud_room().boxed_local(),
+        measure: |_| messages::busy_room().boxed_local(),
     },
     Figure {
         name: "messages-fan-out",
-        what: "One says something to a room of one server in memory, as often as one may: 200 times at once, then 50 \
+        description: "One says something to a room of one server in memory, as often as one may: 200 times at once, then 50 \
                times a second, and never before all have heard the last. Beside it one changes its \
                registration as often as that lets it. Processor time is that of the server.",
         rows: &[
@@ -234,7 +234,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "http-publish",
-        what: "12 connections publish 200-byte messages to three servers on disk, 64 at a time: as \
+        description: "12 connections publish 200-byte messages to three servers on disk, 64 at a time: as \
                WebSocket requests, then as HTTP batches.",
         rows: &[
             row("WebSocket messages", "/s"),
@@ -245,7 +245,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "http-events",
-        what: "Three servers on disk deliver 200-byte messages, one at a time, to 300 WebSockets and \
+        description: "Three servers on disk deliver 200-byte messages, one at a time, to 300 WebSockets and \
                to 300 event streams in turns. CPU time is that of all servers.",
         rows: &[
             row("CPU per WebSocket delivery", "us"),
@@ -256,7 +256,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "http-pages",
-        what: "Server CPU time for a page of 50 from the middle of 2,000 messages or rooms, relative \
+        description: "Server CPU time for a page of 50 from the middle of 2,000 messages or rooms, relative \
                to the same among 200. Three servers on disk.",
         rows: &[
             row("history: large / small", "").at_most(1.2),
@@ -266,28 +266,28 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "writes-among-many",
-        what: "Users come and go at a server in memory, on 64 links with 16 requests under way on each, among five \
+        description: "Users come and go at a server in memory, on 64 links with 16 requests under way on each, among five \
                thousand others and among a million. Processor time is that of the servers, here and in the next two.",
         rows: &[
             row("5,000 are there: a write", "us"),
             row("1,000,000 are there: a write", "us"),
             row("1,000,000 / 5,000", "").at_most(1.15),
         ],
-        measure: |_| writes::among_many().boxed_local(),
+        measure: |_| writes::by_directory_size().boxed_local(),
     },
     Figure {
         name: "writes-unheard",
-        what: "The same while nobody listens, and while 100 links have 10,000 subscriptions to the names of others.",
+        description: "The same while nobody listens, and while 100 links have 10,000 subscriptions to the names of others.",
         rows: &[
             row("nobody listens: a write", "us"),
             row("10,000 listen to others: a write", "us"),
             row("they listen / nobody does", "").at_most(1.05),
         ],
-        measure: |_| writes::unheard().boxed_local(),
+        measure: |_| writes::with_unrelated_subscriptions().boxed_local(),
     },
     Figure {
         name: "writes-servers",
-        what: "The same at clusters of one, three and five servers.",
+        description: "The same at clusters of one, three and five servers.",
         rows: &[
             row("one server: a write", "us"),
             row("three servers: a write", "us"),
@@ -298,7 +298,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "scale-users",
-        what: "Users come to a server on disk until there are so many, on 16 requests under way on each link. Then 64 \
+        description: "Users come to a server on disk until there are so many, on 16 requests under way on each link. Then 64 \
                links look them up, a name at a time. Memory is that of the server, without what it has when it is empty.",
         rows: &[
             row("100,000 users: memory of each", "B"),
@@ -315,16 +315,16 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "scale-one",
-        what: "10,000 users come to a server on disk where many are, each on a link of its own that then ends.",
+        description: "10,000 users come to a server on disk where many are, each on a link of its own that then ends.",
         rows: &[
             row("memory of a user with its session", "B"),
             row("a user comes: bytes in the log", "B"),
         ],
-        measure: |_| scale::of_one().boxed_local(),
+        measure: |_| scale::per_session().boxed_local(),
     },
     Figure {
         name: "scale-gateways",
-        what: "`rollcall bench` asks three gateways to an etcd of three members, then three servers in memory, then three \
+        description: "`rollcall bench` asks three gateways to an etcd of three members, then three servers in memory, then three \
                on disk: 64 links with 16 requests under way on each, for 3 s. Work is processor time for a request, that of \
                etcd not included.",
         rows: &[
@@ -341,11 +341,11 @@ pub(crate) const FIGURES: &[Figure] = &[
             row("gateways / servers on disk", ""),
             row("work: gateways / servers in memory", ""),
         ],
-        measure: |_| scale::of_gateways().boxed_local(),
+        measure: |_| scale::gateways_against_cluster().boxed_local(),
     },
     Figure {
         name: "scale-one-gateway",
-        what: "One of three gateways has a processor of its own, and so has one of three servers in memory; all else shares \
+        description: "One of three gateways has a processor of its own, and so has one of three servers in memory; all else shares \
                the others. `rollcall bench` asks only that one for 3 s: for lookups, by 64 links with 64 under way on each; then \
                for changes that 2,000 links hear, 64 under way.",
         rows: &[
@@ -356,11 +356,11 @@ pub(crate) const FIGURES: &[Figure] = &[
             row("gateway / server", ""),
             row("work: gateway / server", ""),
         ],
-        measure: |_| scale::of_one_gateway().boxed_local(),
+        measure: |_| scale::single_gateway().boxed_local(),
     },
     Figure {
         name: "revocations",
-        what: "One server has 100,000 revoked subjects of 36 bytes, and another has one. \
+        description: "One server has 100,000 revoked subjects of 36 bytes, and another has one. \
                Both deliver messages to 200 clients with a JWT.",
         rows: &[
             row("additional memory after a restore", "MiB"),
@@ -371,7 +371,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "store-snapshot",
-        what: "A gateway with 1,000,000 registrations (or ROLLCALL_FIGURE_USERS) writes a snapshot to the store while a client \
+        description: "A gateway with 1,000,000 registrations (or ROLLCALL_FIGURE_USERS) writes a snapshot to the store while a client \
                writes every 10 ms. It is then killed and replaced with an empty gateway. Each store is one server without fsync.",
         rows: &[
             row("etcd: snapshot size", "MB"),
@@ -387,19 +387,19 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "etcd-leader-killed",
-        what: "The leader of an etcd of three members is killed while clients of three gateways write and read.",
+        description: "The leader of an etcd of three members is killed while clients of three gateways write and read.",
         rows: &[NEXT_WRITE.at_most(4000.0), LONGEST_READ.at_most(4000.0)],
-        measure: |_| outage::of_etcd(Signal::KILL).boxed_local(),
+        measure: |_| outage::etcd_failover(Signal::KILL).boxed_local(),
     },
     Figure {
         name: "etcd-leader-stopped",
-        what: "The same where it is stopped (SIGSTOP).",
+        description: "The same where it is stopped (SIGSTOP).",
         rows: &[NEXT_WRITE.at_most(4000.0), LONGEST_READ.at_most(4000.0)],
-        measure: |_| outage::of_etcd(Signal::STOP).boxed_local(),
+        measure: |_| outage::etcd_failover(Signal::STOP).boxed_local(),
     },
     Figure {
         name: "attacks",
-        what: "Strangers do harm to one server in memory that asks for tokens, in one way after the other, while \
+        description: "Strangers do harm to one server in memory that asks for tokens, in one way after the other, while \
                `rollcall bench` asks it for a mix of lookups, numbers and users that come and go, on 32 links that \
                wait for each answer: for 3 s, from 1 s after the attack began. One stranger takes numbers, 16 \
                guess tokens or send empty frames, 1,000 do everything else.",

@@ -17,12 +17,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     figure::{Figure, row},
-    others::ask_now_and_then,
+    probe::probe_p99,
 };
 
 pub(crate) const FIGURE: Figure = Figure {
     name: "herd",
-    what: "One of three servers with 5,000 clients (or ROLLCALL_HERD) is killed and restarted, while 12 other clients \
+    description: "One of three servers with 5,000 clients (or ROLLCALL_HERD) is killed and restarted, while 12 other clients \
            send requests to the remaining two. Fails if the clients return all at once or miss an event.",
     rows: &[
         row("clients, limited by open files", ""),
@@ -61,19 +61,19 @@ async fn measure() -> Vec<f64> {
     let mut herd: Vec<(Client, Watch)> = herd.collect().await;
     back(&cluster, size).await;
     let actor = connect(seeds.clone()).await;
-    let before = ask_now_and_then(&cluster, &SURVIVORS, SPREAD).await;
+    let before = probe_p99(&cluster, &SURVIVORS, SPREAD).await;
 
     cluster.kill9(1);
-    let (down, ()) = tokio::join!(ask_now_and_then(&cluster, &SURVIVORS, DOWN), async {
+    let (down, ()) = tokio::join!(probe_p99(&cluster, &SURVIVORS, DOWN), async {
         // An event during the outage must reach every client.
         actor.connect_user(NEWS, here(1)).await.expect("it is served");
-        told(&mut herd).await;
+        expect_event(&mut herd).await;
     });
     cluster.restart(1).await;
     let (returning, arrivals) =
-        tokio::join!(ask_now_and_then(&cluster, &SURVIVORS, SPREAD), back(&cluster, size));
+        tokio::join!(probe_p99(&cluster, &SURVIVORS, SPREAD), back(&cluster, size));
     actor.connect_user(NEWS, here(2)).await.expect("it is served");
-    told(&mut herd).await;
+    expect_event(&mut herd).await;
     assert!(herd.iter().all(|(client, _)| client.state() == State::Connected), "all are served");
     let [half, all] = judge(&arrivals, size);
     join_all(herd.iter().map(|(client, _)| client.close())).await;
@@ -81,10 +81,10 @@ async fn measure() -> Vec<f64> {
 }
 
 /// Waits until every client has received one event.
-async fn told(herd: &mut [(Client, Watch)]) {
+async fn expect_event(herd: &mut [(Client, Watch)]) {
     let each = herd.iter_mut().map(|(_, watch)| watch.next());
-    let told = within("news for all", join_all(each)).await;
-    assert!(told.iter().all(Option::is_some), "a watch has ended");
+    let events = within("news for all", join_all(each)).await;
+    assert!(events.iter().all(Option::is_some), "a watch has ended");
 }
 
 /// Waits until server 1 has at least `size` connections. Returns the time and connection count of each poll.

@@ -7,7 +7,7 @@ use rollcall_tests::{
     api::{Events, JSON},
     cluster::Cluster,
     http::Connection,
-    server::{Keeps, Server},
+    server::{Server, StorageMode},
     wire::{Client, revision},
 };
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ const TURN: Duration = Duration::from_secs(2);
 const TURNS: u32 = 3;
 
 pub(crate) async fn publish() -> Vec<f64> {
-    let cluster = Cluster::direct(3, Keeps::OnDisk).await;
+    let cluster = Cluster::direct(3, StorageMode::OnDisk).await;
     let over_websocket = async |n: u64| {
         let mut socket = Socket::open(cluster.server(n % 3 + 1)).await;
         let payload = message(&format!("room-{n}")).to_string();
@@ -49,7 +49,7 @@ pub(crate) async fn publish() -> Vec<f64> {
 }
 
 pub(crate) async fn events() -> Vec<f64> {
-    let cluster = Cluster::direct(3, Keeps::OnDisk).await;
+    let cluster = Cluster::direct(3, StorageMode::OnDisk).await;
     let servers = || (0..u64::from(SUBSCRIBERS)).map(|n| cluster.server(n % 3 + 1));
     let mut streams = join_all(servers().map(async |server| {
         let mut events = Events::open(server, "room=b", "").await;
@@ -108,7 +108,7 @@ pub(crate) async fn pages() -> Vec<f64> {
 type Filled = (Cluster, JoinSet<()>, [String; 2]);
 
 async fn filled(size: usize) -> Filled {
-    let cluster = Cluster::direct(3, Keeps::OnDisk).await;
+    let cluster = Cluster::direct(3, StorageMode::OnDisk).await;
     let server = cluster.server(cluster.leader().await);
     let (mut client, mut revisions) = (Client::new(server).await, Vec::new());
     for first in (0..size).step_by(25) {
@@ -141,7 +141,7 @@ async fn repeat(mut operation: impl AsyncFnMut()) -> f64 {
 
 /// The CPU time of all servers per operation, in microseconds.
 async fn cpu_us(cluster: &Cluster, operation: impl AsyncFnMut()) -> f64 {
-    let used = || (1..=3).map(|id| cluster.server(id).worked().as_secs_f64()).sum::<f64>();
+    let used = || (1..=3).map(|id| cluster.server(id).cpu_time().as_secs_f64()).sum::<f64>();
     let before = used();
     let count = repeat(operation).await;
     (used() - before) * 1e6 / count

@@ -13,13 +13,13 @@ mod figure;
 mod herd;
 mod http_api;
 mod messages;
-mod others;
 mod outage;
+mod probe;
 mod report;
 mod revocations;
 mod scale;
 mod store;
-mod visitors;
+mod users;
 mod webhooks;
 mod writes;
 
@@ -27,7 +27,7 @@ use std::{panic::AssertUnwindSafe, path::PathBuf, process::ExitCode, time::Durat
 
 use clap::Parser;
 use futures::FutureExt as _;
-use rollcall_tests::{interrupted, part_of_one, say};
+use rollcall_tests::{interrupted, print_line, validate_name_filter};
 use tokio::time::timeout;
 
 use figure::{FIGURES, Figure};
@@ -37,7 +37,7 @@ use figure::{FIGURES, Figure};
 #[command(bin_name = "cargo xtask figures", after_help = NOTES)]
 struct Options {
     /// Run only the figures whose name contains one of these, such as `disk` or `killed`
-    #[arg(value_name = "NAME", value_parser = part_of_a_name)]
+    #[arg(value_name = "NAME", value_parser = name_filter)]
     names: Vec<String>,
     /// Measure each figure this many times
     #[arg(long, value_name = "COUNT", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
@@ -70,7 +70,7 @@ before others (as root), as far as processors go.";
 async fn main() -> ExitCode {
     let options = Options::parse();
     if let Some(crowd) = options.crowd {
-        drain::be_there(&crowd).await;
+        drain::run_crowd(&crowd).await;
         return ExitCode::SUCCESS;
     }
     // On an interrupt, dropping the `run` future stops the processes that it started.
@@ -87,7 +87,7 @@ async fn run(options: Options) -> ExitCode {
     };
     let figures = FIGURES.iter().filter(wanted);
     if list {
-        figures.for_each(|figure| say(report::description(figure)));
+        figures.for_each(|figure| print_line(report::description(figure)));
         return ExitCode::SUCCESS;
     }
     let program = std::env::current_exe().expect("a program knows its own path");
@@ -96,30 +96,30 @@ async fn run(options: Options) -> ExitCode {
     let dir = dir.expect("there is a working directory");
     // Servers create their data directories under the temporary directory.
     tempfile::env::override_temp_dir(&dir).expect("nobody has done so before");
-    say(format_args!("{}; data in {}\n", report::machine(), dir.display()));
+    print_line(format_args!("{}; data in {}\n", report::machine(), dir.display()));
     let mut failed = false;
     for figure in figures {
         let mut measured = Vec::new();
         for run in 0..runs.into() {
             // A failed run panics, and the panic message reports the cause.
             let run =
-                AssertUnwindSafe(timeout(PATIENCE, (figure.measure)(run))).catch_unwind().await;
+                AssertUnwindSafe(timeout(RUN_TIMEOUT, (figure.measure)(run))).catch_unwind().await;
             if matches!(run, Ok(Err(_))) {
-                eprintln!("{} has not ended after {PATIENCE:?}", figure.name);
+                eprintln!("{} has not ended after {RUN_TIMEOUT:?}", figure.name);
             }
             measured.push(run.ok().and_then(Result::ok));
         }
         failed |= measured.contains(&None);
-        say(report::table(figure, &measured));
+        print_line(report::table(figure, &measured));
     }
-    say(report::machine());
+    print_line(report::machine());
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn part_of_a_name(part: &str) -> Result<String, String> {
+fn name_filter(part: &str) -> Result<String, String> {
     let names: Vec<_> = FIGURES.iter().map(|figure| figure.name).collect();
-    part_of_one(part, &names)
+    validate_name_filter(part, &names)
 }
 
 /// How long a run may take before it counts as failed.
-const PATIENCE: Duration = Duration::from_secs(600);
+const RUN_TIMEOUT: Duration = Duration::from_secs(600);

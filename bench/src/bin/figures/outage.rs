@@ -7,13 +7,13 @@ use rollcall_tests::{
     cluster::Cluster,
     etcd::Etcd,
     process::is_alive,
-    server::{Keeps, send_signal},
+    server::{StorageMode, send_signal},
 };
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{Client, first_answer};
+use crate::client::{Client, request_until_served};
 
 /// A failure scenario and the writers that run during it. Each surviving server also has one reading client.
 #[derive(Clone, Copy, Debug)]
@@ -36,105 +36,121 @@ pub(crate) enum Role {
 
 /// When the signal was sent, and when the process had exited or stopped.
 #[derive(Clone, Copy, Debug)]
-struct Hurt {
+struct FaultTimes {
     began: Instant,
     done: Instant,
 }
 
 /// The send and response times of one client's consecutive requests.
 #[derive(Debug)]
-struct Course {
-    answers: Vec<(Instant, Instant)>,
-    hurt: Hurt,
+struct Timeline {
+    requests: Vec<(Instant, Instant)>,
+    fault: FaultTimes,
 }
 
 /// Runs one outage. Returns, in milliseconds: the time from the signal to the next write's response and the longest
 /// gap between writes (both only if there are writers), then the time to the next read's response and the longest
 /// read latency.
 pub(crate) async fn measure(run: usize, outage: Outage) -> Vec<f64> {
-    let mut cluster = Cluster::direct(3, Keeps::Memory).await;
+    let mut cluster = Cluster::direct(3, StorageMode::Memory).await;
     let leader = cluster.leader().await;
     let server = |role| match role {
         Role::Leader => leader,
         Role::Follower => cluster.others(leader)[run % 2],
     };
     let (victim, first) = (server(outage.to), server(outage.at));
-    let mut places = cluster.places();
-    places.sort_by_key(|place| place.id != first);
+    let mut endpoints = cluster.endpoints();
+    endpoints.sort_by_key(|endpoint| endpoint.id != first);
     let mut readers = Vec::new();
     for id in cluster.others(victim) {
-        readers.push(Client::open(&[cluster.place(id)]).await);
+        readers.push(Client::open(&[cluster.endpoint(id)]).await);
     }
     let mut writers = Vec::new();
     for _ in 0..outage.writers {
-        writers.push(Client::open(&places).await);
+        writers.push(Client::open(&endpoints).await);
     }
 
-    let hurt = OnceCell::new();
+    let fault_times = OnceCell::new();
     let (number, lookup) = (&json!({}), &json!({ "usernames": ["nobody"] }));
     let writes = writers.iter_mut().map(|client| {
-        let ask = async move || client.ask("GetSequenceNumber", number).await;
-        served(&hurt, Duration::ZERO, ask)
+        let request = async move || client.request("GetSequenceNumber", number).await;
+        record_requests(&fault_times, Duration::ZERO, request)
     });
     let reads = readers.iter_mut().map(|client| {
-        served(&hurt, READ_PAUSE, async move || client.ask("GetUserAddress", lookup).await)
+        record_requests(&fault_times, READ_PAUSE, async move || {
+            client.request("GetUserAddress", lookup).await
+        })
     });
     let (written, read, ()) = tokio::join!(
         join_all(writes),
         join_all(reads),
-        send(outage.signal, victim, &mut cluster, run, &hurt)
+        inject_fault(outage.signal, victim, &mut cluster, run, &fault_times)
     );
-    let slowest =
-        |courses: &[Course], time: fn(&Course) -> Duration| courses.iter().map(time).max().map(ms);
+    let slowest = |timelines: &[Timeline], time: fn(&Timeline) -> Duration| {
+        timelines.iter().map(time).max().map(ms)
+    };
     let numbers = [
-        slowest(&written, Course::next),
-        slowest(&written, Course::longest_gap),
-        slowest(&read, Course::next),
-        slowest(&read, Course::longest_wait),
+        slowest(&written, Timeline::time_to_recover),
+        slowest(&written, Timeline::longest_gap),
+        slowest(&read, Timeline::time_to_recover),
+        slowest(&read, Timeline::longest_wait),
     ];
     numbers.into_iter().flatten().collect()
 }
 
 /// Kills or pauses the etcd leader behind three gateways. Returns the time to the next write's response and the
 /// longest read latency, in milliseconds.
-pub(crate) async fn of_etcd(signal: Signal) -> Vec<f64> {
+pub(crate) async fn etcd_failover(signal: Signal) -> Vec<f64> {
     let mut etcd = Etcd::start(3).await;
-    let cluster = Cluster::of_gateways(&vec![etcd.address("it"); 3], Keeps::Memory).await;
+    let cluster = Cluster::of_gateways(&vec![etcd.address("it"); 3], StorageMode::Memory).await;
     let leader = etcd.leader().await;
-    let mut writer = Client::open(&cluster.places()).await;
-    let mut reader = Client::open(&cluster.places()).await;
+    let mut writer = Client::open(&cluster.endpoints()).await;
+    let mut reader = Client::open(&cluster.endpoints()).await;
     let (number, lookup) = (&json!({}), &json!({ "usernames": ["nobody"] }));
-    let hurt = OnceCell::new();
+    let fault_times = OnceCell::new();
     let (written, read, ()) = tokio::join!(
-        served(&hurt, Duration::ZERO, async || writer.ask("GetSequenceNumber", number).await),
-        served(&hurt, READ_PAUSE, async || reader.ask("GetUserAddress", lookup).await),
+        record_requests(&fault_times, Duration::ZERO, async || writer
+            .request("GetSequenceNumber", number)
+            .await),
+        record_requests(&fault_times, READ_PAUSE, async || reader
+            .request("GetUserAddress", lookup)
+            .await),
         async {
-            sleep(CALM).await;
+            sleep(WARM_UP).await;
             let began = Instant::now();
             match signal {
                 Signal::STOP => etcd.pause(leader),
                 _ => etcd.kill(leader),
             }
-            hurt.set(Hurt { began, done: Instant::now() }).expect("it happens once");
+            fault_times.set(FaultTimes { began, done: Instant::now() }).expect("it happens once");
         }
     );
-    vec![ms(written.next()), ms(read.longest_wait())]
+    vec![ms(written.time_to_recover()), ms(read.longest_wait())]
 }
 
 /// The time from launching a new three-server cluster to its first acknowledged write, in milliseconds.
-pub(crate) async fn from_nothing() -> Vec<f64> {
-    let begun = Instant::now();
-    let cluster = Cluster::begin_direct(3, &Keeps::Memory);
+pub(crate) async fn cold_start() -> Vec<f64> {
+    let started = Instant::now();
+    let cluster = Cluster::begin_direct(3, &StorageMode::Memory);
     let number = json!({});
-    let writes = cluster.places().into_iter();
-    select_all(writes.map(|place| Box::pin(first_answer(place, "GetSequenceNumber", &number))))
-        .await;
-    vec![ms(begun.elapsed())]
+    let writes = cluster.endpoints().into_iter();
+    select_all(
+        writes
+            .map(|endpoint| Box::pin(request_until_served(endpoint, "GetSequenceNumber", &number))),
+    )
+    .await;
+    vec![ms(started.elapsed())]
 }
 
 /// Sends the signal after a warm-up, at a different phase of the heartbeat interval in each run.
-async fn send(signal: Signal, id: u64, cluster: &mut Cluster, run: usize, hurt: &OnceCell<Hurt>) {
-    sleep(CALM + HEARTBEAT.mul_f64((run as f64 * GOLDEN_RATIO).fract())).await;
+async fn inject_fault(
+    signal: Signal,
+    id: u64,
+    cluster: &mut Cluster,
+    run: usize,
+    fault_times: &OnceCell<FaultTimes>,
+) {
+    sleep(WARM_UP + HEARTBEAT.mul_f64((run as f64 * GOLDEN_RATIO).fract())).await;
     let began = Instant::now();
     if signal == Signal::STOP {
         cluster.stop(id).await;
@@ -145,22 +161,26 @@ async fn send(signal: Signal, id: u64, cluster: &mut Cluster, run: usize, hurt: 
             sleep(Duration::from_millis(1)).await;
         }
     }
-    hurt.set(Hurt { began, done: Instant::now() }).expect("it happens once");
+    fault_times.set(FaultTimes { began, done: Instant::now() }).expect("it happens once");
 }
 
 /// Sends requests one at a time until the client has been served for a while after the failure.
-async fn served(hurt: &OnceCell<Hurt>, pause: Duration, mut ask: impl AsyncFnMut()) -> Course {
-    let mut answers = Vec::new();
+async fn record_requests(
+    fault_times: &OnceCell<FaultTimes>,
+    pause: Duration,
+    mut request: impl AsyncFnMut(),
+) -> Timeline {
+    let mut requests = Vec::new();
     loop {
         let sent = Instant::now();
-        ask().await;
+        request().await;
         let answered = Instant::now();
-        answers.push((sent, answered));
-        if let Some(&hurt) = hurt.get()
-            && sent >= hurt.done
-            && answered >= hurt.began + AFTERWARDS
+        requests.push((sent, answered));
+        if let Some(&fault_times) = fault_times.get()
+            && sent >= fault_times.done
+            && answered >= fault_times.began + OBSERVATION_TIME
         {
-            return Course { answers, hurt };
+            return Timeline { requests, fault: fault_times };
         }
         if !pause.is_zero() {
             sleep(pause).await;
@@ -168,25 +188,25 @@ async fn served(hurt: &OnceCell<Hurt>, pause: Duration, mut ask: impl AsyncFnMut
     }
 }
 
-impl Course {
+impl Timeline {
     /// The time from the signal to the response to the first request sent after the signal took effect.
-    fn next(&self) -> Duration {
-        let next = self.answers.iter().find(|(sent, _)| *sent >= self.hurt.done);
-        next.expect("clients go on until there is one").1 - self.hurt.began
+    fn time_to_recover(&self) -> Duration {
+        let next = self.requests.iter().find(|(sent, _)| *sent >= self.fault.done);
+        next.expect("clients go on until there is one").1 - self.fault.began
     }
 
     /// The longest latency among requests that were in flight at the signal or sent after it.
     fn longest_wait(&self) -> Duration {
-        let late = self.answers.iter().filter(|(_, answered)| *answered > self.hurt.began);
+        let late = self.requests.iter().filter(|(_, answered)| *answered > self.fault.began);
         late.map(|(sent, answered)| *answered - *sent).max().unwrap_or_default()
     }
 
     /// The longest gap between consecutive responses, from the signal until the failed server's leases have
     /// expired. Later gaps are noise from the machine.
     fn longest_gap(&self) -> Duration {
-        let over = self.hurt.done + LEASES;
-        let ends = self.answers.windows(2).map(|pair| (pair[0].1, pair[1].1));
-        let during = ends.filter(|(one, next)| *next > self.hurt.began && *one < over);
+        let over = self.fault.done + LEASE_EXPIRY;
+        let ends = self.requests.windows(2).map(|pair| (pair[0].1, pair[1].1));
+        let during = ends.filter(|(one, next)| *next > self.fault.began && *one < over);
         during.map(|(one, next)| next - one).max().unwrap_or_default()
     }
 }
@@ -196,11 +216,11 @@ pub(crate) fn ms(time: Duration) -> f64 {
 }
 
 /// The warm-up before the failure, long enough for leases to be granted.
-const CALM: Duration = Duration::from_millis(400);
+const WARM_UP: Duration = Duration::from_millis(400);
 /// How long clients keep running after the signal.
-const AFTERWARDS: Duration = Duration::from_millis(800);
+const OBSERVATION_TIME: Duration = Duration::from_millis(800);
 /// An upper bound on the time until a failed server's leases have expired.
-const LEASES: Duration = Duration::from_millis(200);
+const LEASE_EXPIRY: Duration = Duration::from_millis(200);
 /// The pause between reads. Without it, two readers would saturate a small machine.
 const READ_PAUSE: Duration = Duration::from_millis(1);
 /// The servers' heartbeat interval.

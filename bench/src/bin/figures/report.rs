@@ -10,7 +10,7 @@ pub(crate) fn description(figure: &Figure) -> String {
         none if none.is_empty() => format!("\n  - {}", name(row)),
         aim => format!("\n  - {} (aim: {aim})", name(row)),
     });
-    format!("{}\n  {}{}\n", figure.name, figure.what, rows.collect::<String>())
+    format!("{}\n  {}{}\n", figure.name, figure.description, rows.collect::<String>())
 }
 
 /// Formats the results of a benchmark's runs as a table. Failed runs appear as `-`.
@@ -22,7 +22,8 @@ pub(crate) fn table(figure: &Figure, runs: &[Option<Vec<f64>>]) -> String {
     let head = line("", ["median", "min", "max", "aim"], "each run");
     let rows = figure.rows.iter().enumerate().map(|(at, row)| {
         let values: Vec<_> = runs.iter().map(|run| run.as_ref().map(|values| values[at])).collect();
-        let each: Vec<_> = values.iter().map(|value| value.map_or("-".into(), shown)).collect();
+        let each: Vec<_> =
+            values.iter().map(|value| value.map_or("-".into(), format_value)).collect();
         let mut sorted: Vec<_> = values.into_iter().flatten().collect();
         sorted.sort_by(f64::total_cmp);
         let (Some(min), Some(max)) = (sorted.first(), sorted.last()) else {
@@ -35,7 +36,11 @@ pub(crate) fn table(figure: &Figure, runs: &[Option<Vec<f64>>]) -> String {
             Aim::AtMost(most) => median > most,
         };
         let aim = if missed { format!("! {}", aim(row)) } else { aim(row) };
-        line(&name(row), [&shown(median), &shown(*min), &shown(*max), &aim], &each.join(" "))
+        line(
+            &name(row),
+            [&format_value(median), &format_value(*min), &format_value(*max), &aim],
+            &each.join(" "),
+        )
     });
     once(format!("{}\n", figure.name)).chain(once(head)).chain(rows).collect()
 }
@@ -48,7 +53,7 @@ pub(crate) fn machine() -> String {
     format!("{cores} cores, load average {}", load.join(" "))
 }
 
-fn name(Row { what, unit, .. }: &Row) -> String {
+fn name(Row { description: what, unit, .. }: &Row) -> String {
     if unit.is_empty() { (*what).to_owned() } else { format!("{what}, {unit}") }
 }
 
@@ -61,7 +66,7 @@ fn aim(row: &Row) -> String {
 }
 
 /// Formats a value with at least three digits.
-fn shown(value: f64) -> String {
+fn format_value(value: f64) -> String {
     let decimals = if value >= 100.0 {
         0
     } else if value >= 10.0 {
@@ -90,10 +95,10 @@ mod tests {
     fn a_table_has_medians_failed_runs_and_missed_aims() {
         let figure = Figure {
             name: "speed",
-            what: "Something is done.",
+            description: "Something is done.",
             rows: &[
-                Row { what: "rate", unit: "/s", aim: Aim::AtLeast(0.5) },
-                Row { what: "time", unit: "", aim: Aim::AtMost(160.0) },
+                Row { description: "rate", unit: "/s", aim: Aim::AtLeast(0.5) },
+                Row { description: "time", unit: "", aim: Aim::AtMost(160.0) },
             ],
             measure: |_| unreachable!("nothing is measured here"),
         };

@@ -88,7 +88,7 @@ async fn delivery_us(server: &Server, token: &str) -> f64 {
     let flags = format!(
         "--workload chat --connections 200 --in-flight 1 --seconds {SECONDS} --token {token}"
     );
-    let before = server.worked();
+    let before = server.cpu_time();
     let run = bench(&[server.url()], &flags).await;
-    (server.worked() - before).as_secs_f64() * 1e6 / (run.per_second * SECONDS)
+    (server.cpu_time() - before).as_secs_f64() * 1e6 / (run.per_second * SECONDS)
 }

@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 use rollcall_tests::{
     etcd::Etcd,
     http,
-    keeper::Keeper,
+    log_store::LogStore,
     postgres::Postgres,
-    server::{Keeps, Server},
+    server::{Server, StorageMode},
     setting,
     wire::Client,
 };
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::visitors::{OF_A_SESSION, register};
+use crate::users::{USERS_PER_SESSION, register};
 
 pub(crate) async fn snapshots() -> Vec<f64> {
     let mut rows = measure(&Etcd::start(1).await).await;
@@ -22,14 +22,14 @@ pub(crate) async fn snapshots() -> Vec<f64> {
     rows
 }
 
-async fn measure(keeper: &impl Keeper) -> Vec<f64> {
+async fn measure(log_store: &impl LogStore) -> Vec<f64> {
     let users = setting("ROLLCALL_FIGURE_USERS", 1_000_000);
-    let first = start(keeper).await;
-    register(&first, 0..users, OF_A_SESSION).await;
+    let first = start(log_store).await;
+    register(&first, 0..users, USERS_PER_SESSION).await;
     let mut client = Client::new(&first).await;
     client.register("last", 1).await;
     // The coordinator writes a snapshot when it next inspects the store.
-    keeper.forget().await;
+    log_store.trim_all().await;
     let mut longest = Duration::ZERO;
     let line = loop {
         let began = Instant::now();
@@ -44,7 +44,7 @@ async fn measure(keeper: &impl Keeper) -> Vec<f64> {
     };
     drop(first);
     let began = Instant::now();
-    let empty = start(keeper).await;
+    let empty = start(log_store).await;
     let ready = began.elapsed();
     assert!(Client::new(&empty).await.is_online("last").await);
     let field = |name| {
@@ -59,10 +59,11 @@ async fn measure(keeper: &impl Keeper) -> Vec<f64> {
     ]
 }
 
-async fn start(keeper: &impl Keeper) -> Server {
-    let store = format!("--log={}", keeper.address("it"));
+async fn start(log_store: &impl LogStore) -> Server {
+    let store = format!("--log={}", log_store.address("it"));
     let flags = [&store, "--session-grace-ms=3600000", "--store-retention-ms=3600000"];
-    let mut gateway = Server::begin_keeping(1, Keeps::Memory, flags.map(str::to_owned).to_vec());
+    let mut gateway =
+        Server::begin_with_storage(1, StorageMode::Memory, flags.map(str::to_owned).to_vec());
     gateway.listens().await;
     while http::get(&gateway, "/readyz").await.status != 200 {
         sleep(POLL).await;

@@ -4,19 +4,19 @@ use futures::FutureExt as _;
 use rollcall_tests::{
     cluster::Cluster,
     crowd::urls,
-    server::{Keeps, new_directory},
+    server::{StorageMode, new_directory},
     setting,
     webhooks::{Mode, Receiver, caught_up, status_when},
 };
 
 use crate::{
-    bench::{USERS, bench},
+    bench::{PRESENCE_LOAD, bench},
     figure::{Figure, row},
 };
 
 pub(crate) const HEALTHY: Figure = Figure {
     name: "webhook-healthy",
-    what: "Two clusters of three servers on disk take turns under `rollcall bench --workload connect`. One of \
+    description: "Two clusters of three servers on disk take turns under `rollcall bench --workload connect`. One of \
            them delivers every join and leave to a webhook receiver on the same machine.",
     rows: &[
         row("writes without a webhook", "/s"),
@@ -29,7 +29,7 @@ pub(crate) const HEALTHY: Figure = Figure {
 
 pub(crate) const DEAD: Figure = Figure {
     name: "webhook-dead",
-    what: "The same load while the receiver refuses connections, until the backlog has dropped as many events as \
+    description: "The same load while the receiver refuses connections, until the backlog has dropped as many events as \
            it holds. Memory is the mean resident size of a cluster's servers. ROLLCALL_BACKLOG_MIB sets the \
            limit (default 64).",
     rows: &[
@@ -79,19 +79,19 @@ async fn clusters(table: &str) -> [Cluster; 2] {
     let directory = new_directory();
     let file = directory.path().join("webhooks.toml");
     std::fs::write(&file, table).expect("the directory is writable");
-    let mut hooked = Cluster::direct(3, Keeps::OnDisk).await;
+    let mut hooked = Cluster::direct(3, StorageMode::OnDisk).await;
     for id in 1..=3 {
         hooked.server_mut(id).add_flags(&[&format!("--webhooks={}", file.display())]);
     }
     hooked.restart_all(&[1, 2, 3]).await;
     hooked.wait_ready().await;
     caught_up(hooked.server(1), "app").await;
-    [Cluster::direct(3, Keeps::OnDisk).await, hooked]
+    [Cluster::direct(3, StorageMode::OnDisk).await, hooked]
 }
 
 /// Writes per second during one turn.
 async fn load(cluster: &Cluster) -> f64 {
-    bench(&urls(cluster), &format!("{USERS} --seconds 2")).await.per_second
+    bench(&urls(cluster), &format!("{PRESENCE_LOAD} --seconds 2")).await.per_second
 }
 
 const EVENTS: &[&str] = &["user.connected", "user.updated", "user.disconnected"];

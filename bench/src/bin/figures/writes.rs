@@ -3,45 +3,48 @@
 use futures::future::join_all;
 use rollcall_tests::{
     cluster::Cluster,
-    server::{Keeps, Server},
+    server::{Server, StorageMode},
     wire::Client,
 };
 use serde_json::json;
 
-use crate::visitors::{Do, OF_A_SESSION, ask_servers, cost, register};
+use crate::users::{USERS_PER_SESSION, Workload, cost, register, run_workload};
 
 /// Compares the cost of a write with 5,000 and with 1,000,000 registered users.
-pub(crate) async fn among_many() -> Vec<f64> {
+pub(crate) async fn by_directory_size() -> Vec<f64> {
     // A long grace period keeps users registered after their connections close.
-    let start = || Server::keeping(Keeps::Memory, &["--session-grace-ms", "3600000"]);
+    let start = || Server::with_storage(StorageMode::Memory, &["--session-grace-ms", "3600000"]);
     let servers = [start(), start()];
     for (server, users) in servers.iter().zip([5_000, 1_000_000]) {
-        register(server, 0..users, OF_A_SESSION).await;
+        register(server, 0..users, USERS_PER_SESSION).await;
     }
     let [few, many] = in_turn([&[&servers[0]], &[&servers[1]]]).await;
     vec![few, many, many / few]
 }
 
 /// Compares the cost of a write with no subscriptions and with 10,000 that do not match it.
-pub(crate) async fn unheard() -> Vec<f64> {
-    let servers = [Server::keeping(Keeps::Memory, &[]), Server::keeping(Keeps::Memory, &[])];
-    let listen = async |number| {
+pub(crate) async fn with_unrelated_subscriptions() -> Vec<f64> {
+    let servers = [
+        Server::with_storage(StorageMode::Memory, &[]),
+        Server::with_storage(StorageMode::Memory, &[]),
+    ];
+    let subscribe = async |number| {
         let mut client = Client::new(&servers[1]).await;
-        for other in 0..SUBSCRIPTIONS / LISTENERS / 2 {
+        for other in 0..SUBSCRIPTIONS / SUBSCRIBERS / 2 {
             let name = format!("nobody-{number}-{other}");
             client.call("Subscribe", json!({ "usernames": [name] })).await;
             client.call("Subscribe", json!({ "prefix": name })).await;
         }
         client
     };
-    let _listeners = join_all((0..LISTENERS).map(listen)).await;
-    let [alone, beside] = in_turn([&[&servers[0]], &[&servers[1]]]).await;
-    vec![alone, beside, beside / alone]
+    let _subscribers = join_all((0..SUBSCRIBERS).map(subscribe)).await;
+    let [without, with] = in_turn([&[&servers[0]], &[&servers[1]]]).await;
+    vec![without, with, with / without]
 }
 
 /// Measures the total CPU time per write in clusters of one, three and five servers.
 pub(crate) async fn by_servers() -> Vec<f64> {
-    let clusters = join_all([1, 3, 5].map(|size| Cluster::direct(size, Keeps::Memory))).await;
+    let clusters = join_all([1, 3, 5].map(|size| Cluster::direct(size, StorageMode::Memory))).await;
     let all = |at: usize| (1..=[1, 3, 5][at]).map(|id| clusters[at].server(id)).collect::<Vec<_>>();
     let [one, three, five] = in_turn([&all(0), &all(1), &all(2)]).await;
     vec![one, three, five, (five - three) / (three - one)]
@@ -52,7 +55,7 @@ async fn in_turn<const N: usize>(clusters: [&[&Server]; N]) -> [f64; N] {
     let mut outcomes = clusters.map(|_| Vec::new());
     for round in 0..=ROUNDS {
         for (servers, outcomes) in clusters.iter().zip(&mut outcomes) {
-            let outcome = ask_servers(servers, Do::ComeAndGo, round).await;
+            let outcome = run_workload(servers, Workload::Churn, round).await;
             // The first round is a warm-up.
             if round > 0 {
                 outcomes.push(outcome);
@@ -64,6 +67,6 @@ async fn in_turn<const N: usize>(clusters: [&[&Server]; N]) -> [f64; N] {
 
 /// Measured rounds per cluster.
 const ROUNDS: u64 = 5;
-const LISTENERS: usize = 100;
+const SUBSCRIBERS: usize = 100;
 /// The total over all subscribers.
 const SUBSCRIPTIONS: usize = 10_000;

@@ -20,17 +20,17 @@ pub(super) type Socket = Link<MaybeTlsStream<TcpStream>>;
 
 /// The CA certificates, token and timeout for opening connections.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Entry {
+pub(super) struct Connector {
     pub(super) roots: Roots,
     pub(super) token: Option<String>,
     pub(super) timeout: Duration,
 }
 
-impl Entry {
+impl Connector {
     /// Connects and completes the `Hello`, within the timeout.
     pub(super) async fn open(&self, url: &str) -> Result<Socket, Failure> {
-        let late = |_| Failure::Unreachable(format!("connection to {url} timed out"));
-        tokio::time::timeout(self.timeout, self.open_untimed(url)).await.map_err(late)?
+        let timed_out = |_| Failure::Unreachable(format!("connection to {url} timed out"));
+        tokio::time::timeout(self.timeout, self.open_untimed(url)).await.map_err(timed_out)?
     }
 
     async fn open_untimed(&self, url: &str) -> Result<Socket, Failure> {
@@ -59,18 +59,18 @@ impl Entry {
         kind: RequestKind,
         payload: &Value,
     ) -> Result<(), Failure> {
-        let late = |_| Failure::Unreachable(format!("{} timed out", kind.as_str()));
-        tokio::time::timeout(self.timeout, call(link, kind, payload)).await.map_err(late)?
+        let timed_out = |_| Failure::Unreachable(format!("{} timed out", kind.as_str()));
+        tokio::time::timeout(self.timeout, call(link, kind, payload)).await.map_err(timed_out)?
     }
 }
 
 async fn call(link: &mut Socket, kind: RequestKind, payload: &Value) -> Result<(), Failure> {
     let id = RequestId(link.next_number());
     let text = envelope(kind.as_str(), None, Some(id), |text| *text += &payload.to_string());
-    let answer = websocket::ask(link, &text).await.map_err(lost)?;
-    let answer = Incoming::decode(&answer)
-        .ok_or_else(|| Failure::Refused(format!("invalid message from the server: {answer}")))?;
-    match answer.read::<Error>().filter(|_| answer.r#type == tag::ERROR) {
+    let response = websocket::round_trip(link, &text).await.map_err(connection_lost)?;
+    let response = Incoming::decode(&response)
+        .ok_or_else(|| Failure::Refused(format!("invalid message from the server: {response}")))?;
+    match response.read::<Error>().filter(|_| response.r#type == tag::ERROR) {
         Some(error) => {
             Err(Failure::Refused(format!("{} ({})", error.message, error.code.as_str())))
         }
@@ -79,6 +79,6 @@ async fn call(link: &mut Socket, kind: RequestKind, payload: &Value) -> Result<(
 }
 
 /// Converts a connection error during the benchmark into a command failure.
-pub(super) fn lost(error: std::io::Error) -> Failure {
+pub(super) fn connection_lost(error: std::io::Error) -> Failure {
     Failure::Refused(format!("connection lost: {error}"))
 }

@@ -23,7 +23,7 @@ pub(super) struct Report {
     per_second: f64,
     latency_us: Latency,
     /// CPU time per request or delivery.
-    cpu_us: Work,
+    cpu_us: CpuTime,
     /// The number of errors with each code.
     pub(super) errors: BTreeMap<String, u64>,
 }
@@ -37,7 +37,7 @@ struct Latency {
 }
 
 #[derive(Debug, Serialize)]
-struct Work {
+struct CpuTime {
     /// CPU time in the load generator.
     bench: Option<f64>,
     /// CPU time in all servers, if they run on this machine.
@@ -62,17 +62,14 @@ impl Report {
                 p99_9: quantile(0.999),
                 max: quantile(1.0),
             },
-            cpu_us: Work {
-                bench: each(outcome.worked_here),
-                servers: each(outcome.worked_servers),
-            },
+            cpu_us: CpuTime { bench: each(outcome.cpu_here), servers: each(outcome.cpu_servers) },
             errors: outcome.errors,
         }
     }
 
     /// Formats the report as a text table.
     pub(super) fn lines(&self) -> Vec<String> {
-        let what = match self.workload {
+        let unit = match self.workload {
             Workload::Fanout | Workload::Chat => "deliveries",
             _ => "requests",
         };
@@ -83,7 +80,7 @@ impl Report {
                 self.workload.name(),
                 format!("{} connections, {} in flight", self.connections, self.in_flight),
             ),
-            row(what, format!("{} in {:.1} s", self.done, self.seconds)),
+            row(unit, format!("{} in {:.1} s", self.done, self.seconds)),
             row("throughput", format!("{:.0} /s", self.per_second)),
             row("p50", millis(self.latency_us.p50)),
             row("p99", millis(self.latency_us.p99)),
@@ -91,8 +88,8 @@ impl Report {
             row("max", millis(self.latency_us.max)),
         ];
         let work = [("server CPU", self.cpu_us.servers), ("bench CPU", self.cpu_us.bench)];
-        rows.extend(work.into_iter().filter_map(|(whose, each)| {
-            Some(row(whose, format!("{:.2} µs each, averaged over all {what}", each?)))
+        rows.extend(work.into_iter().filter_map(|(label, each)| {
+            Some(row(label, format!("{:.2} µs each, averaged over all {unit}", each?)))
         }));
         let errors = self.errors.iter();
         rows.extend(
@@ -103,7 +100,7 @@ impl Report {
 }
 
 /// Fails the run if any request got an error response.
-pub(super) fn verdict(errors: &BTreeMap<String, u64>) -> Result<(), Failure> {
+pub(super) fn check_errors(errors: &BTreeMap<String, u64>) -> Result<(), Failure> {
     let Some((code, _)) = errors.first_key_value() else { return Ok(()) };
     let count: u64 = errors.values().sum();
     Err(Failure::Refused(format!("{count} requests failed, for example with {code}")))

@@ -6,8 +6,8 @@ use std::io::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::ValueEnum;
-use rollcall_loadgen::{Heard, Protocol};
-use rollcall_shared::codec::Incoming;
+use rollcall_loadgen::{Incoming, Protocol};
+use rollcall_shared::codec;
 use rollcall_shared::message::{Error, RequestKind, tag};
 use serde::Serialize;
 
@@ -50,7 +50,7 @@ impl Workload {
 /// The request generator of one connection.
 #[derive(Debug)]
 pub(super) struct Source {
-    wants: Wants,
+    mode: Mode,
     random: Random,
     users: u64,
     names: u64,
@@ -58,11 +58,11 @@ pub(super) struct Source {
     /// The prefix of the usernames that this connection registers and unregisters.
     own: String,
     slots: u64,
-    made: u64,
+    generated: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Wants {
+enum Mode {
     /// Generate this workload's requests indefinitely.
     Load(Workload),
     /// Register every `step`th user, as this connection's share of the users to look up later.
@@ -73,30 +73,30 @@ impl Source {
     /// A generator that produces the plan's workload indefinitely.
     pub(super) fn new(plan: &Plan, link: usize) -> Self {
         Self {
-            wants: Wants::Load(plan.workload),
+            mode: Mode::Load(plan.workload),
             random: Random(link as u64),
             users: plan.users,
             names: plan.names,
             prefix: plan.prefix.clone(),
             own: format!("{}link-{link}-", plan.prefix),
             slots: plan.in_flight as u64,
-            made: 0,
+            generated: 0,
         }
     }
 
     /// A generator that registers one connection's share of the users to look up later.
     pub(super) fn preload(plan: &Plan, link: usize) -> Self {
         let step = plan.connections as u64;
-        Self { wants: Wants::Users { step }, made: link as u64, ..Self::new(plan, link) }
+        Self { mode: Mode::Users { step }, generated: link as u64, ..Self::new(plan, link) }
     }
 
     fn write(&mut self, id: u64, to: &mut Vec<u8>) -> io::Result<()> {
-        let (prefix, own, made) = (&self.prefix, &self.own, self.made);
-        let workload = match self.wants {
-            Wants::Load(workload) => workload,
-            Wants::Users { step } => {
-                self.made += step;
-                return connect(to, id, format_args!("{prefix}{made}"), "");
+        let (prefix, own, generated) = (&self.prefix, &self.own, self.generated);
+        let workload = match self.mode {
+            Mode::Load(workload) => workload,
+            Mode::Users { step } => {
+                self.generated += step;
+                return connect(to, id, format_args!("{prefix}{generated}"), "");
             }
         };
         let share = match workload {
@@ -105,14 +105,15 @@ impl Source {
             Workload::Lookup => 2,
             Workload::Mixed => self.random.below(10),
             Workload::Fanout => {
-                self.made += 1;
-                let meta = format!(r#","meta":{{"n":{made}}}"#);
+                self.generated += 1;
+                let meta = format!(r#","meta":{{"n":{generated}}}"#);
                 return connect(to, id, format_args!("{prefix}publisher"), &meta);
             }
             Workload::Chat => {
-                self.made += 1;
-                let said = format_args!(r#""username":"{prefix}publisher","data":{{"n":{made}}}"#);
-                return request(to, RequestKind::SendMessage, id, said);
+                self.generated += 1;
+                let payload =
+                    format_args!(r#""username":"{prefix}publisher","data":{{"n":{generated}}}"#);
+                return request(to, RequestKind::SendMessage, id, payload);
             }
         };
         match share {
@@ -120,13 +121,13 @@ impl Source {
             // Register each of the connection's users, then unregister each. This can be pipelined because a
             // connection's writes apply in order.
             1 => {
-                self.made += 1;
-                let (round, slot) = (made / self.slots, made % self.slots);
+                self.generated += 1;
+                let (round, slot) = (generated / self.slots, generated % self.slots);
                 if round.is_multiple_of(2) {
                     return connect(to, id, format_args!("{own}{slot}"), "");
                 }
-                let who = format_args!(r#""username":"{own}{slot}""#);
-                request(to, RequestKind::DisconnectUser, id, who)
+                let user_fields = format_args!(r#""username":"{own}{slot}""#);
+                request(to, RequestKind::DisconnectUser, id, user_fields)
             }
             _ => {
                 let kind = RequestKind::GetUserAddress.as_str();
@@ -143,7 +144,7 @@ impl Source {
 
 impl Protocol for Source {
     fn request(&mut self, id: u64, to_send: &mut Vec<u8>) -> bool {
-        if matches!(self.wants, Wants::Users { .. }) && self.made >= self.users {
+        if matches!(self.mode, Mode::Users { .. }) && self.generated >= self.users {
             return false;
         }
         self.write(id, to_send).expect("a Vec takes all that is written");
@@ -152,7 +153,7 @@ impl Protocol for Source {
 
     /// Parses only `type`, `origin` and `id`, which the server always writes first, to keep the load generator
     /// cheap.
-    fn hear(&mut self, text: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Heard)>> {
+    fn parse(&mut self, text: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Incoming)>> {
         let mut members = text.splitn(4, |byte| *byte == b',');
         let begins = members.next().and_then(|first| first.strip_prefix(br#"{"type":""#));
         let Some(r#type) = begins.and_then(|first| first.strip_suffix(b"\"")) else {
@@ -162,27 +163,27 @@ impl Protocol for Source {
         let id = members.nth(1).and_then(|third| third.strip_prefix(br#""id":"#));
         let id = id.and_then(|id| std::str::from_utf8(id).ok()?.parse().ok());
         let changes = [tag::USER_CONNECTED, tag::USER_UPDATED, tag::MESSAGE];
-        let heard = match id {
+        let decoded = match id {
             Some(_) => {
                 let error = (r#type == tag::ERROR.as_bytes()).then(|| error_code(text));
-                Heard::Answer { number: id, error }
+                Incoming::Answer { number: id, error }
             }
-            None if changes.iter().any(|tag| r#type == tag.as_bytes()) => Heard::Push,
-            None => Heard::Other,
+            None if changes.iter().any(|tag| r#type == tag.as_bytes()) => Incoming::Push,
+            None => Incoming::Other,
         };
-        Ok(Some((text.len(), heard)))
+        Ok(Some((text.len(), decoded)))
     }
 }
 
 fn error_code(text: &[u8]) -> String {
-    let error = std::str::from_utf8(text).ok().and_then(Incoming::decode);
+    let error = std::str::from_utf8(text).ok().and_then(codec::Incoming::decode);
     let error = error.and_then(|error| error.read::<Error>());
     error.map_or_else(|| "unreadable".to_owned(), |error| error.code.as_str().to_owned())
 }
 
 fn connect(to: &mut Vec<u8>, id: u64, name: std::fmt::Arguments<'_>, more: &str) -> io::Result<()> {
-    let who = format_args!(r#""username":"{name}","ip":"203.0.113.7","port":4711{more}"#);
-    request(to, RequestKind::ConnectUser, id, who)
+    let payload = format_args!(r#""username":"{name}","ip":"203.0.113.7","port":4711{more}"#);
+    request(to, RequestKind::ConnectUser, id, payload)
 }
 
 /// Writes a request whose payload object has these members. Generated usernames need no JSON escaping.
@@ -221,7 +222,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::commands::bench::link::Entry;
+    use crate::commands::bench::link::Connector;
 
     fn plan(workload: Workload) -> Plan {
         Plan {
@@ -232,7 +233,7 @@ mod tests {
             users: 10,
             names: 2,
             prefix: "p-".to_owned(),
-            entry: Entry::default(),
+            connector: Connector::default(),
         }
     }
 
@@ -284,20 +285,25 @@ mod tests {
     #[test]
     fn responses_are_distinguished_from_pushes() {
         let mut source = Source::new(&plan(Workload::Fanout), 0);
-        let mut hear = |text: &str| {
-            source.hear(text.as_bytes(), &mut Vec::new()).map(|heard| heard.expect("it is whole").1)
+        let mut decode = |text: &str| {
+            source
+                .parse(text.as_bytes(), &mut Vec::new())
+                .map(|decoded| decoded.expect("it is whole").1)
         };
-        let answer = |error| Heard::Answer { number: Some(42), error };
-        let heard = hear(r#"{"type":"Pong","origin":"server/1","id":42,"payload":{}}"#);
-        assert_eq!(heard.expect("it is a message"), answer(None));
-        let heard = hear(
+        let response = |error| Incoming::Answer { number: Some(42), error };
+        let decoded = decode(r#"{"type":"Pong","origin":"server/1","id":42,"payload":{}}"#);
+        assert_eq!(decoded.expect("it is a message"), response(None));
+        let decoded = decode(
             r#"{"type":"Error","origin":"server/1","id":42,"payload":{"code":"overloaded","message":"","retry":true}}"#,
         );
-        assert_eq!(heard.expect("it is a message"), answer(Some("overloaded".to_owned())));
+        assert_eq!(decoded.expect("it is a message"), response(Some("overloaded".to_owned())));
         let push =
             r#"{"type":"UserUpdated","origin":"server/1","payload":{"subscription":1,"id":3}}"#;
-        assert_eq!(hear(push).expect("it is a message"), Heard::Push);
-        assert_eq!(hear(&push.replace("UserUpdated", "GoingAway")).expect("too"), Heard::Other);
-        assert!(hear("<html>").is_err());
+        assert_eq!(decode(push).expect("it is a message"), Incoming::Push);
+        assert_eq!(
+            decode(&push.replace("UserUpdated", "GoingAway")).expect("too"),
+            Incoming::Other
+        );
+        assert!(decode("<html>").is_err());
     }
 }

@@ -13,9 +13,9 @@ pub(super) struct Addresses {
     /// The IP address that the servers listen on.
     listen: IpAddr,
     /// The IP address at which this machine reaches the servers.
-    here: IpAddr,
+    local: IpAddr,
     /// The IP address at which other machines reach the servers, if they can.
-    elsewhere: Option<IpAddr>,
+    external: Option<IpAddr>,
     /// The servers' ports, in the order of their ids.
     ports: Vec<u16>,
     /// Whether clients connect with TLS.
@@ -24,29 +24,29 @@ pub(super) struct Addresses {
 
 impl Addresses {
     pub(super) fn choose(listen: IpAddr, base: u16, size: u16, tls: bool) -> Result<Self, Failure> {
-        let here = match listen {
+        let local = match listen {
             IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
             ip => ip,
         };
-        let elsewhere = if listen.is_unspecified() { in_network() } else { Some(listen) };
-        let elsewhere = elsewhere.filter(|ip| !ip.is_loopback());
+        let external = if listen.is_unspecified() { network_address() } else { Some(listen) };
+        let external = external.filter(|ip| !ip.is_loopback());
         let ports = if base == 0 {
             free_ports(listen, size)
                 .map_err(|error| Failure::Refused(format!("cannot find a free port: {error}")))?
         } else {
             let Some(last) = base.checked_add(size - 1) else {
-                let fault = format!("--base-port {base} leaves no port for server {size}");
-                return Err(Failure::Usage(fault));
+                let cause = format!("--base-port {base} leaves no port for server {size}");
+                return Err(Failure::Usage(cause));
             };
             (base..=last).collect()
         };
-        Ok(Self { listen, here, elsewhere, ports, tls })
+        Ok(Self { listen, local, external, ports, tls })
     }
 
     /// Each server's id and its address for connections from this machine.
     pub(super) fn servers(&self) -> impl Iterator<Item = (u64, SocketAddr)> + '_ {
-        (1..).zip(self.ports.iter().map(|port| SocketAddr::new(self.here, *port)))
+        (1..).zip(self.ports.iter().map(|port| SocketAddr::new(self.local, *port)))
     }
 
     /// The WebSocket URL of the server at this address.
@@ -56,7 +56,7 @@ impl Addresses {
 
     /// The host names and IP addresses for the servers' certificate.
     pub(super) fn names(&self) -> Vec<String> {
-        let ips = [Some(self.here), self.elsewhere].into_iter().flatten();
+        let ips = [Some(self.local), self.external].into_iter().flatten();
         std::iter::once("localhost".to_owned()).chain(ips.map(|ip| ip.to_string())).collect()
     }
 
@@ -76,7 +76,7 @@ impl Addresses {
             if !self.listen.is_loopback() {
                 hosts.extend(["localhost".to_owned(), "127.0.0.1".to_owned()]);
             }
-            if let Some(ip) = self.elsewhere {
+            if let Some(ip) = self.external {
                 let host = if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() };
                 flags.push(format!("--advertise={}", self.url(SocketAddr::new(ip, port))));
                 if address.ip() != ip {
@@ -93,11 +93,11 @@ impl Addresses {
     /// Hints to print along with the console's URL, one per line.
     pub(super) fn hints(&self) -> Vec<String> {
         let mut hints = Vec::new();
-        if self.tls || self.here != config::LISTEN.ip() || self.ports[0] != config::BASE_PORT {
+        if self.tls || self.local != config::LISTEN.ip() || self.ports[0] != config::BASE_PORT {
             let urls: Vec<_> = self.servers().map(|(_, it)| self.url(it)).collect();
             hints.push(format!("for other terminals: export ROLLCALL_SERVER={}", urls.join(",")));
         }
-        if let Some(ip) = self.elsewhere {
+        if let Some(ip) = self.external {
             let scheme = if self.tls { "https" } else { "http" };
             let url = format!("{scheme}://{}/", SocketAddr::new(ip, self.ports[0]));
             hints.push(format!("from a phone or another machine: {url}"));
@@ -110,7 +110,7 @@ impl Addresses {
 }
 
 /// This machine's IP address on its network, if it has one.
-fn in_network() -> Option<IpAddr> {
+fn network_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     // Connecting a UDP socket sends nothing, but selects the source address.
     socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9)).ok()?;
@@ -120,7 +120,7 @@ fn in_network() -> Option<IpAddr> {
 /// Finds `count` consecutive free ports. They are below the ephemeral range, so the system does not assign one to
 /// another program before a server binds it.
 fn free_ports(ip: IpAddr, count: u16) -> std::io::Result<Vec<u16>> {
-    let mut fault = None;
+    let mut cause = None;
     for _ in 0..TRIES {
         let random = getrandom::u32().map_err(std::io::Error::other)?;
         let first = FREE_PORTS.start + (random % FREE_PORTS.len() as u32) as u16;
@@ -128,10 +128,10 @@ fn free_ports(ip: IpAddr, count: u16) -> std::io::Result<Vec<u16>> {
         let bind = |port| TcpListener::bind((ip, port));
         match ports.clone().map(bind).collect::<std::io::Result<Vec<_>>>() {
             Ok(_) => return Ok(ports.collect()),
-            Err(error) => fault = Some(error),
+            Err(error) => cause = Some(error),
         }
     }
-    Err(fault.unwrap_or_else(|| std::io::Error::other("no port was tried")))
+    Err(cause.unwrap_or_else(|| std::io::Error::other("no port was tried")))
 }
 
 /// The range to search for free ports.

@@ -16,11 +16,11 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-use super::messages::{Ask, Compact, revision};
+use super::messages::{Compact, Rpc, revision};
 use crate::{
-    engine::Troubles,
+    engine::Outages,
     error::{COMPACTION_ADVICE, OpenError, backoff, reason},
-    reached::{Lost, Reached},
+    history_verifier::{HistoryVerifier, Lost},
     settings::Settings,
 };
 use login::Login;
@@ -30,9 +30,9 @@ use login::Login;
 pub(crate) struct Access {
     members: Vec<Endpoint>,
     login: Option<Arc<Login>>,
-    pub(crate) reached: Reached,
+    pub(crate) verifier: HistoryVerifier,
     /// The current error for each kind of operation that is failing.
-    pub(crate) troubles: Troubles,
+    pub(crate) outages: Outages,
 }
 
 impl Access {
@@ -40,8 +40,8 @@ impl Access {
         Ok(Self {
             members: settings.endpoints()?,
             login: Login::new(settings),
-            reached: Reached::default(),
-            troubles: Troubles::default(),
+            verifier: HistoryVerifier::default(),
+            outages: Outages::default(),
         })
     }
 }
@@ -57,18 +57,18 @@ pub(crate) struct Client {
     avoided: (usize, Instant),
     /// The numbers of failures and of timeouts since the last successful request.
     failures: usize,
-    silences: usize,
+    timeouts: usize,
     /// How many of the failures were refused credentials or permissions.
     refusals: usize,
     /// The request timeout, which adapts to the observed latency.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Client {
     pub(crate) fn new(access: &Arc<Access>, work: &'static str) -> Self {
         // Start at a random member, because all gateways have the same list and would otherwise all use the first.
-        let chance = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), work);
-        let member = (chance % access.members.len() as u64) as usize;
+        let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), work);
+        let member = (random % access.members.len() as u64) as usize;
         let connection = connect(&access.members[member]);
         let avoided = (member, Instant::now());
         Self {
@@ -78,37 +78,40 @@ impl Client {
             connection,
             avoided,
             failures: 0,
-            silences: 0,
+            timeouts: 0,
             refusals: 0,
-            patience: PATIENCE,
+            timeout: TIMEOUT_MIN,
         }
     }
 
     /// Retries a request on each member in turn until it succeeds.
-    pub(crate) async fn insist<A: Ask>(&mut self, request: &A) -> A::Answer {
+    pub(crate) async fn retry_forever<A: Rpc>(&mut self, request: &A) -> A::Answer {
         loop {
-            match self.ask(request.clone()).await {
+            match self.request(request.clone()).await {
                 Ok(answer) => return answer,
                 Err(why) => self.recover(&why).await,
             }
         }
     }
 
-    /// Retries a request for a caller that is waiting. Gives up on a permanent error, or after `OPENING`.
-    pub(crate) async fn try_to<A: Ask>(&mut self, request: &A) -> Result<A::Answer, OpenError> {
-        let deadline = Instant::now() + OPENING;
+    /// Retries a request for a caller that is waiting. Gives up on a permanent error, or after `OPEN_TIMEOUT`.
+    pub(crate) async fn retry_briefly<A: Rpc>(
+        &mut self,
+        request: &A,
+    ) -> Result<A::Answer, OpenError> {
+        let deadline = Instant::now() + OPEN_TIMEOUT;
         loop {
-            let why = match self.ask(request.clone()).await {
+            let why = match self.request(request.clone()).await {
                 Ok(answer) => return Ok(answer),
                 Err(why) => why,
             };
             let error = OpenError::new(&why);
-            let may_pass = match error {
+            let may_retry = match error {
                 OpenError::Unreachable { .. } => Instant::now() < deadline,
                 // Retry once, because the auth token may have expired.
                 _ => self.failures == 0,
             };
-            if !may_pass {
+            if !may_retry {
                 return Err(error);
             }
             self.recover(&why).await;
@@ -117,14 +120,14 @@ impl Client {
 
     /// Tries a best-effort request a few times. The status code `already` means that there is nothing to do, and
     /// counts as success.
-    pub(crate) async fn attempt<A: Ask>(
+    pub(crate) async fn attempt<A: Rpc>(
         &mut self,
         request: &A,
         already: Code,
     ) -> Result<(), Status> {
         let mut attempts = 0;
         loop {
-            match self.ask(request.clone()).await {
+            match self.request(request.clone()).await {
                 Err(why) if why.code() != already => {
                     self.recover(&why).await;
                     attempts += 1;
@@ -138,9 +141,9 @@ impl Client {
     }
 
     /// Sends a request once, to the current member.
-    pub(crate) async fn ask<A: Ask>(&mut self, request: A) -> Result<A::Answer, Status> {
-        let (asked, before) = (Instant::now(), self.access.reached.before()?);
-        let answer = in_time(self.patience, async {
+    pub(crate) async fn request<A: Rpc>(&mut self, request: A) -> Result<A::Answer, Status> {
+        let (started, before) = (Instant::now(), self.access.verifier.before()?);
+        let answer = with_timeout(self.timeout, async {
             let mut answers = self.call(request).await?;
             let answer = answers.message().await?;
             // Read the end of the stream, which arrived with the response. Dropping the stream earlier would send
@@ -150,27 +153,27 @@ impl Client {
         });
         let answer = answer.await?;
         if let Some(newest) = A::newest(&answer) {
-            self.access.reached.check(before, newest)?;
+            self.access.verifier.check(before, newest)?;
         }
         // Adapt the timeout to the latency, so that slow requests do not time out and repeat forever.
-        let enough = (self.patience * 7 / 8).max(asked.elapsed() * 4);
-        self.patience = enough.clamp(PATIENCE, PATIENCE_MAX);
-        self.is_fine();
+        let enough = (self.timeout * 7 / 8).max(started.elapsed() * 4);
+        self.timeout = enough.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
+        self.clear_failures();
         Ok(answer)
     }
 
     /// Opens a streaming request to the current member.
-    pub(crate) async fn open<A: Ask>(
+    pub(crate) async fn open<A: Rpc>(
         &mut self,
         request: A,
     ) -> Result<Streaming<A::Answer>, Status> {
-        self.access.reached.before()?;
-        in_time(self.patience, self.call(request)).await
+        self.access.verifier.before()?;
+        with_timeout(self.timeout, self.call(request)).await
     }
 
     /// Records that the log has delivered the entry at this position.
-    pub(crate) fn was_told(&self, position: u64) {
-        self.access.reached.has(revision(position));
+    pub(crate) fn record_position(&self, position: u64) {
+        self.access.verifier.record_position(revision(position));
     }
 
     /// Logs an error if this user may not compact. The gateway still starts: it can serve until etcd is full.
@@ -185,7 +188,7 @@ impl Client {
         }
     }
 
-    async fn call<A: Ask>(&mut self, request: A) -> Result<Streaming<A::Answer>, Status> {
+    async fn call<A: Rpc>(&mut self, request: A) -> Result<Streaming<A::Answer>, Status> {
         let token = match &self.access.login {
             Some(login) => login.header(&self.connection).await?,
             None => None,
@@ -194,10 +197,10 @@ impl Client {
     }
 
     /// Resets the failure counters and clears this operation's reported error.
-    pub(crate) fn is_fine(&mut self) {
-        (self.silences, self.refusals) = (0, 0);
+    pub(crate) fn clear_failures(&mut self) {
+        (self.timeouts, self.refusals) = (0, 0);
         if std::mem::take(&mut self.failures) > 0 {
-            self.access.troubles.send_if_modified(|troubles| troubles.remove(self.work).is_some());
+            self.access.outages.send_if_modified(|outages| outages.remove(self.work).is_some());
         }
     }
 
@@ -208,7 +211,7 @@ impl Client {
         if self.failures >= members.len() {
             let host = members[self.member].uri().authority().map_or("", |host| host.as_str());
             let why = format!("{host} ({}): {}", self.work, reason(why));
-            self.access.troubles.send_if_modified(|all| all.insert(self.work, why).is_none());
+            self.access.outages.send_if_modified(|all| all.insert(self.work, why).is_none());
         }
         let mut pause = PAUSE;
         match why.code() {
@@ -220,9 +223,9 @@ impl Client {
                 pause = backoff(self.refusals);
             }
             Code::DeadlineExceeded => {
-                self.silences += 1;
-                if self.silences.is_multiple_of(members.len()) {
-                    self.patience = (self.patience * 2).min(PATIENCE_MAX);
+                self.timeouts += 1;
+                if self.timeouts.is_multiple_of(members.len()) {
+                    self.timeout = (self.timeout * 2).min(TIMEOUT_MAX);
                 }
                 self.avoided = (self.member, Instant::now() + AVOIDED);
             }
@@ -240,18 +243,18 @@ impl Client {
 impl Drop for Client {
     fn drop(&mut self) {
         // Clear the reported error, because the operation is no longer being attempted.
-        self.is_fine();
+        self.clear_failures();
     }
 }
 
-async fn send<A: Ask>(
+async fn send<A: Rpc>(
     connection: &mut Grpc<Channel>,
     request: A,
     token: Option<AsciiMetadataValue>,
 ) -> Result<Streaming<A::Answer>, Status> {
     connection.ready().await.map_err(|why| Status::from_error(Box::new(why)))?;
     // Closing the request stream would also close a watch's response stream.
-    let end = stream::poll_fn(|_| if A::GOES_ON { Poll::Pending } else { Poll::Ready(None) });
+    let end = stream::poll_fn(|_| if A::IS_STREAMING { Poll::Pending } else { Poll::Ready(None) });
     let mut request = tonic::Request::new(stream::iter([request]).chain(end));
     let metadata = request.metadata_mut();
     if let Some(token) = token {
@@ -270,15 +273,15 @@ impl From<Lost> for Status {
 }
 
 /// The status for a request that timed out on the client side.
-pub(crate) fn silence() -> Status {
+pub(crate) fn timed_out() -> Status {
     Status::deadline_exceeded("request timed out")
 }
 
-async fn in_time<T>(
-    patience: Duration,
+async fn with_timeout<T>(
+    limit: Duration,
     answer: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    timeout(patience, answer).await.unwrap_or_else(|_| Err(silence()))
+    timeout(limit, answer).await.unwrap_or_else(|_| Err(timed_out()))
 }
 
 /// Connects lazily, on first use. HTTP/2 flow control bounds the unread data from a member.
@@ -288,10 +291,10 @@ fn connect(member: &Endpoint) -> Grpc<Channel> {
 
 /// The minimum request timeout. It must be shorter than an etcd election, because requests on their way to the old
 /// leader are lost without an error.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// The maximum request timeout, reached while no member responds. etcd itself abandons a request after 7 s.
-const PATIENCE_MAX: Duration = Duration::from_secs(8);
+const TIMEOUT_MAX: Duration = Duration::from_secs(8);
 
 /// The delay between attempts, for example during an etcd election.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -304,7 +307,7 @@ const AVOIDED: Duration = Duration::from_secs(2);
 const ATTEMPTS: usize = 3;
 
 /// How long to retry opening a log, in case etcd is electing a leader or still starting.
-const OPENING: Duration = Duration::from_secs(3);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum response size. Watch fragments have at most 2 MiB, unless etcd is configured for larger requests.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;

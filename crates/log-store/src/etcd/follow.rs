@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::{
     Worker,
-    client::silence,
+    client::timed_out,
     identity::Versions,
     keys::{Key, Keys},
     messages::{Change, Changes, Create, Pair, Range, Watch, position, revision},
@@ -19,19 +19,19 @@ use crate::{
 };
 
 /// Sends the entries after `after` to `events`. Returns if the next entry has been trimmed.
-pub(super) async fn tell(worker: &mut Worker, after: u64, events: &Sender<Event>) {
+pub(super) async fn deliver(worker: &mut Worker, after: u64, events: &Sender<Event>) {
     let mut progress = Progress::after(after);
-    worker.client.was_told(after);
+    worker.client.record_position(after);
     loop {
-        let there = match watch(worker, &mut progress, events).await {
-            Ok(at) => who_was_there(worker, progress.at, at).await.map(|it| Some((at, it?))),
+        let members = match watch(worker, &mut progress, events).await {
+            Ok(at) => gateways_at(worker, progress.at, at).await.map(|it| Some((at, it?))),
             Err(why) => Err(why),
         };
-        match there {
+        match members {
             Ok(Some((at, gateways))) => {
                 let at = position(at);
                 progress = Progress::after(at);
-                let _ = events.send(Event::Entry { at, entry: Entry::There { gateways } }).await;
+                let _ = events.send(Event::Entry { at, entry: Entry::Members { gateways } }).await;
             }
             Ok(None) => return,
             Err(why) => worker.recover(&why).await,
@@ -40,22 +40,22 @@ pub(super) async fn tell(worker: &mut Worker, after: u64, events: &Sender<Event>
 }
 
 /// Lists the gateways at revision `at`, or returns `None` if a batch was appended between `after` and `at`.
-async fn who_was_there(
+async fn gateways_at(
     Worker { client, keys, .. }: &mut Worker,
     after: u64,
     at: i64,
 ) -> Result<Option<Vec<Gateway>>, Status> {
-    let found = client.ask(Range { at, ..keys.entries() }).await?;
-    let (mut gateways, mut is_there) = (Vec::new(), false);
+    let found = client.request(Range { at, ..keys.entries() }).await?;
+    let (mut gateways, mut has_base) = (Vec::new(), false);
     for pair in found.pairs {
-        is_there |= pair.key == keys.base();
+        has_base |= pair.key == keys.base();
         match keys.read(&pair.key) {
             Some(Key::Log) if position(pair.changed_at) > after => return Ok(None),
             Some(Key::Gateway(node)) => gateways.push(gateway(node, pair)),
             Some(Key::Log) | None => {}
         }
     }
-    Ok(is_there.then_some(gateways))
+    Ok(has_base.then_some(gateways))
 }
 
 /// Builds a gateway's description from its etcd key and value.
@@ -78,16 +78,16 @@ async fn watch(
     let mut answers = worker.client.open(Watch { create: Some(create) }).await?;
     let mut seen = Seen { versions: worker.versions_at(from).await?, last: None };
     // An open watch stays within one history, so verifying once, after opening it, covers all its entries.
-    if !worker.satisfies(&worker.access.reached.guard()).await? {
-        return Err(worker.access.reached.lose().into());
+    if !worker.satisfies(&worker.access.verifier.guard()).await? {
+        return Err(worker.access.verifier.halt().into());
     }
-    progress.again = progress.told;
+    progress.to_skip = progress.delivered;
     let mut newest = 0;
     loop {
-        let answer = match timeout(worker.client.patience, answers.message()).await {
+        let answer = match timeout(worker.client.timeout, answers.message()).await {
             Ok(answer) => answer?.ok_or_else(|| Status::unavailable("etcd closed the watch"))?,
             // The watch had another full timeout to deliver an entry that is known to exist.
-            Err(_) if newest > progress.at => return Err(silence()),
+            Err(_) if newest > progress.at => return Err(timed_out()),
             // An idle watch looks the same as one on a partitioned member, so check whether the log has advanced.
             Err(_) => {
                 newest = position(worker.newest_batch().await?);
@@ -97,12 +97,12 @@ async fn watch(
         if answer.is_refused && answer.trimmed_to == 0 {
             return Err(Status::permission_denied(answer.why));
         }
-        worker.access.reached.before()?;
-        worker.client.is_fine();
+        worker.access.verifier.before()?;
+        worker.client.clear_failures();
         if answer.trimmed_to > 0 {
             return Ok(answer.trimmed_to);
         }
-        seen.record(&answer, &worker.keys, &mut worker.access.reached.evidence());
+        seen.record(&answer, &worker.keys, &mut worker.access.verifier.evidence());
         for change in answer.changes {
             let Some((at, entry)) = progress.take(change, &worker.keys) else { continue };
             let _ = events.send(Event::Entry { at, entry }).await;
@@ -148,15 +148,15 @@ struct Progress {
     /// The position of the last delivered change.
     at: u64,
     /// The number of changes at that position that were delivered.
-    told: usize,
+    delivered: usize,
     /// The number of delivered changes that a reopened watch will repeat, and that must be skipped.
-    again: usize,
+    to_skip: usize,
 }
 
 impl Progress {
     /// Starts as if all changes at position `at` had been delivered.
     const fn after(at: u64) -> Self {
-        Self { at, told: usize::MAX, again: 0 }
+        Self { at, delivered: usize::MAX, to_skip: 0 }
     }
 
     /// Converts a change to a log entry. Returns `None` if the change was already delivered or is not an entry.
@@ -164,12 +164,12 @@ impl Progress {
         let Change { kind, pair: Some(pair) } = change else { return None };
         let at = position(pair.changed_at);
         if at > self.at {
-            *self = Self { at, told: 0, again: 0 };
-        } else if self.again > 0 {
-            self.again -= 1;
+            *self = Self { at, delivered: 0, to_skip: 0 };
+        } else if self.to_skip > 0 {
+            self.to_skip -= 1;
             return None;
         }
-        self.told += 1;
+        self.delivered += 1;
         let entry = match (keys.read(&pair.key)?, kind) {
             (Key::Gateway(node), DELETED) => Entry::Gone { node },
             // Copied, because the metadata lives long and would otherwise keep the whole response buffer alive.
@@ -191,10 +191,10 @@ mod tests {
     use super::*;
 
     /// Simulates a new watch with these `(node, position)` gateway deletions, and returns those that are delivered.
-    fn told(progress: &mut Progress, changes: &[(u32, i64)]) -> Vec<(u64, u32)> {
-        progress.again = progress.told;
+    fn delivered(progress: &mut Progress, changes: &[(u32, i64)]) -> Vec<(u64, u32)> {
+        progress.to_skip = progress.delivered;
         let keys = Keys::new("x");
-        let told = changes.iter().filter_map(|(node, changed_at)| {
+        let entries = changes.iter().filter_map(|(node, changed_at)| {
             let key = keys.gateway(rollcall_shared::id::NodeId(*node));
             let pair = Pair { key, changed_at: *changed_at, ..Pair::default() };
             match progress.take(Change { kind: DELETED, pair: Some(pair) }, &keys)? {
@@ -202,17 +202,17 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         });
-        told.collect()
+        entries.collect()
     }
 
     #[test]
     fn a_reopened_watch_skips_delivered_changes() {
         let mut progress = Progress::after(7);
-        assert_eq!(told(&mut progress, &[(1, 7), (2, 7), (3, 8), (4, 9)]), [(8, 3), (9, 4)]);
+        assert_eq!(delivered(&mut progress, &[(1, 7), (2, 7), (3, 8), (4, 9)]), [(8, 3), (9, 4)]);
         // The previous watch ended in the middle of a position.
-        assert_eq!(told(&mut progress, &[(4, 9), (5, 9), (6, 10)]), [(9, 5), (10, 6)]);
+        assert_eq!(delivered(&mut progress, &[(4, 9), (5, 9), (6, 10)]), [(9, 5), (10, 6)]);
         // The last position is not repeated, because its keys were deleted and it was compacted.
-        assert_eq!(told(&mut progress, &[(7, 11), (8, 11)]), [(11, 7), (11, 8)]);
-        assert_eq!(told(&mut progress, &[(7, 11), (8, 11)]), []);
+        assert_eq!(delivered(&mut progress, &[(7, 11), (8, 11)]), [(11, 7), (11, 8)]);
+        assert_eq!(delivered(&mut progress, &[(7, 11), (8, 11)]), []);
     }
 }

@@ -16,7 +16,7 @@ use super::{
     keys::Key,
     messages::{Compare, Outcome, Put, Range, Step, Txn},
 };
-use crate::{evidence::Mark, reached::Guard};
+use crate::{evidence::Mark, history_verifier::Guard};
 
 impl Worker {
     /// Runs a transaction if the store satisfies the guard.
@@ -28,7 +28,7 @@ impl Worker {
             let fence = guard.fence.iter().map(|name| Compare::absent(self.keys.record(name)));
             txn.conditions.extend(marks.chain(fence));
             txn.otherwise = vec![Step::read(Range::one(self.keys.horizon()))];
-            let outcome = self.client.ask(txn).await?;
+            let outcome = self.client.request(txn).await?;
             let horizon = outcome.pairs().first().filter(|_| !outcome.is_done);
             match horizon.and_then(|pair| str::from_utf8(&pair.value).ok()?.parse().ok()) {
                 Some(horizon) if horizon > self.horizon => self.horizon = horizon,
@@ -39,12 +39,12 @@ impl Worker {
 
     /// Runs a transaction under this process's guard, and halts the log if the guard fails.
     pub(super) async fn transact(&mut self, txn: Txn) -> Result<Outcome, Status> {
-        let (guard, is_plain) = (self.access.reached.guard(), txn.conditions.is_empty());
+        let (guard, is_plain) = (self.access.verifier.guard(), txn.conditions.is_empty());
         let outcome = self.guarded(&guard, txn).await?;
         if !outcome.is_done && (is_plain || !self.satisfies(&guard).await?) {
-            return Err(self.access.reached.lose().into());
+            return Err(self.access.verifier.halt().into());
         }
-        self.access.reached.evidence().confirm(&guard.evidence.marks, None);
+        self.access.verifier.evidence().confirm(&guard.evidence.marks, None);
         Ok(outcome)
     }
 
@@ -54,7 +54,7 @@ impl Worker {
         txn.steps.insert(0, Step::write(Put::new(self.keys.writer(id), Vec::new())));
         let outcome = self.transact(txn).await?;
         if outcome.is_done {
-            self.access.reached.evidence().marks.insert(Mark { at: outcome.revision(), id });
+            self.access.verifier.evidence().marks.insert(Mark { at: outcome.revision(), id });
         }
         self.writer = Some(id);
         Ok(outcome)
@@ -79,7 +79,8 @@ impl Worker {
 
     /// The log's keys as of a revision, unless it is compacted.
     pub(super) async fn versions_at(&mut self, at: i64) -> Result<Option<Versions>, Status> {
-        let found = match self.client.ask(Range { at, ..self.keys.entries().keys_only() }).await {
+        let found = match self.client.request(Range { at, ..self.keys.entries().keys_only() }).await
+        {
             Err(error) if error.code() == Code::OutOfRange => return Ok(None),
             found => found?,
         };
@@ -90,7 +91,7 @@ impl Worker {
 
     /// Deletes the oldest writer keys from before a revision. The horizon tells other processes that they were not lost.
     pub(super) async fn prune_writers(&mut self, before: i64) -> Result<(), Status> {
-        let mut writers = self.client.ask(self.keys.writers()).await?.pairs;
+        let mut writers = self.client.request(self.keys.writers()).await?.pairs;
         writers.sort_by_key(|pair| pair.changed_at);
         writers.truncate(writers.len().saturating_sub(WRITERS_RETAINED));
         for pair in writers.into_iter().take_while(|pair| pair.changed_at < before) {

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use prost::Message;
 
 /// An etcd request, with its gRPC path and response type.
-pub(crate) trait Ask: Message + Clone + 'static {
+pub(crate) trait Rpc: Message + Clone + 'static {
     const PATH: &'static str;
     /// Whether responses keep streaming for as long as the request is open.
-    const GOES_ON: bool = false;
+    const IS_STREAMING: bool = false;
     type Answer: Message + Default + 'static;
 
     /// The store's revision at the time of the response, if it is linearizable. Lease and watch responses carry
@@ -29,9 +29,9 @@ macro_rules! messages {
 }
 
 /// Declares the gRPC path and the response type of each request.
-macro_rules! asks {
+macro_rules! impl_rpc {
     ($($request:ty => $path:literal => $answer:ty $(, $header:ident)?;)*) => {
-        $(impl Ask for $request {
+        $(impl Rpc for $request {
             const PATH: &'static str = concat!("/etcdserverpb.", $path);
             type Answer = $answer;
             $(fn newest(answer: &$answer) -> Option<i64> {
@@ -41,7 +41,7 @@ macro_rules! asks {
     };
 }
 
-asks! {
+impl_rpc! {
     Range => "KV/Range" => Found, header;
     Txn => "KV/Txn" => Outcome, header;
     Compact => "KV/Compact" => ();
@@ -51,9 +51,9 @@ asks! {
     Authenticate => "Auth/Authenticate" => Token;
 }
 
-impl Ask for Watch {
+impl Rpc for Watch {
     const PATH: &'static str = "/etcdserverpb.Watch/Watch";
-    const GOES_ON: bool = true;
+    const IS_STREAMING: bool = true;
     type Answer = Changes;
 }
 
@@ -183,10 +183,10 @@ impl Range {
     }
 
     /// A request for all keys with this prefix, which must end with a slash.
-    pub(crate) fn below(folder: &str) -> Self {
-        let before = folder.strip_suffix('/').expect("folders end with a slash");
+    pub(crate) fn below(prefix: &str) -> Self {
+        let before = prefix.strip_suffix('/').expect("folders end with a slash");
         // `0` follows `/` in ASCII.
-        Self { key: folder.into(), end: format!("{before}0").into(), at: 0, keys_only: false }
+        Self { key: prefix.into(), end: format!("{before}0").into(), at: 0, keys_only: false }
     }
 
     pub(crate) fn keys_only(self) -> Self {

@@ -19,7 +19,7 @@ impl Worker {
         from: &str,
         to: &str,
     ) -> Result<Vec<(String, Bytes)>, Status> {
-        let pairs = self.client.ask(self.keys.records(from, to)).await?.pairs;
+        let pairs = self.client.request(self.keys.records(from, to)).await?.pairs;
         let prefix = self.keys.record("").len();
         let name = |key: &[u8]| String::from_utf8_lossy(&key[prefix..]).into_owned();
         Ok(pairs.into_iter().map(|pair| (name(&pair.key), pair.value)).collect())
@@ -46,17 +46,17 @@ impl Worker {
         txn.conditions.extend(required.map(|name| Compare::since(keys.record(name), 1)));
         if let Write::Base { old, .. } = write {
             txn.conditions.push(Compare::holds(keys.base(), old.to_vec()));
-            // Delete the gateway keys too: after a compaction, `Entry::There` would list them to some readers only.
+            // Delete the gateway keys too: after a compaction, `Entry::Members` would list them to some readers only.
             txn.steps.push(Step::remove(keys.gateways()));
         }
         let is_done = self.transact(txn).await?.is_done;
         if !is_done && let Write::Base { new, .. } = write {
             // An earlier attempt may have succeeded without a response.
-            let found = self.client.ask(Range::one(self.keys.base())).await?;
+            let found = self.client.request(Range::one(self.keys.base())).await?;
             return Ok(found.pairs.iter().any(|pair| pair.value == new));
         }
         if is_done && let Write::Trim { through } = write {
-            match self.client.ask(Compact { revision: through }).await {
+            match self.client.request(Compact { revision: through }).await {
                 Err(error) if error.code() == Code::PermissionDenied => {
                     return Err(Status::permission_denied(format!(
                         "compaction denied: {COMPACTION_ADVICE}"

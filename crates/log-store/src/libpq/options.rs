@@ -168,12 +168,12 @@ pub(super) fn default_socket_directory() -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{address::Keeper, libpq::host_name};
+    use crate::{address::StoreKind, libpq::host_name};
 
     /// Resolves a URL to `USER@HOST:PORT/DATABASE` for each host, without connecting.
     fn targets(url: &str, variables: &[(&str, &str)]) -> Vec<String> {
         let settings = Settings::new(url.parse().unwrap());
-        let Keeper::Postgres { database } = &settings.address.keeper else { panic!("{url}") };
+        let StoreKind::Postgres { database } = &settings.address.kind else { panic!("{url}") };
         let variable = |name: &str| Some(variables.iter().find(|it| it.0 == name)?.1.to_owned());
         let hosts = Options::resolve(&settings, database, variable).unwrap().hosts().unwrap();
         let target = |it: &Config| {

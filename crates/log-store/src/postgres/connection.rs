@@ -24,10 +24,10 @@ use tokio::{
 use tokio_postgres::{AsyncMessage, Client as Connected, Connection, Error, error::SqlState};
 
 use crate::{
-    engine::Troubles,
+    engine::Outages,
     error::{OpenError, backoff, reason},
+    history_verifier::{HistoryVerifier, Lost},
     libpq::Dialer,
-    reached::{Lost, Reached},
     settings::Settings,
 };
 
@@ -45,40 +45,40 @@ pub(super) struct Access {
     timeline: AtomicU32,
     /// How many of [`TIMELINE_QUERIES`] the server has denied.
     denied: AtomicUsize,
-    pub(super) reached: Arc<Reached>,
-    pub(super) troubles: Troubles,
+    pub(super) verifier: Arc<HistoryVerifier>,
+    pub(super) outages: Outages,
 }
 
 impl Access {
     pub(super) fn new(settings: &Settings, database: &str) -> Result<Self, OpenError> {
         let dialer = Dialer::new(settings, database)?;
         let checked = (0..dialer.host_count()).map(|_| AtomicBool::new(false)).collect();
-        let (checking, last, timeline, denied, reached, troubles) = Default::default();
-        Ok(Self { dialer, checked, checking, last, timeline, denied, reached, troubles })
+        let (checking, last, timeline, denied, verifier, outages) = Default::default();
+        Ok(Self { dialer, checked, checking, last, timeline, denied, verifier, outages })
     }
 
     /// With several hosts, connects to each to learn the newest timeline, so that the newer of two primaries is
     /// used.
-    pub(super) async fn look_around(&self) {
+    pub(super) async fn probe_hosts(&self) {
         if self.dialer.host_count() > 1 {
-            let heard = Arc::default();
-            let ask = |host| timeout(PATIENCE, self.connect(host, &heard));
-            join_all((0..self.dialer.host_count()).map(ask)).await;
+            let notify = Arc::default();
+            let probe = |host| timeout(TIMEOUT_MIN, self.connect(host, &notify));
+            join_all((0..self.dialer.host_count()).map(probe)).await;
         }
     }
 
     async fn dial(
         &self,
         host: usize,
-        heard: &Arc<Notify>,
+        notify: &Arc<Notify>,
     ) -> Result<(Connected, JoinSet<()>), Error> {
         let ((client, connection), mut driver) = (self.dialer.connect(host).await?, JoinSet::new());
-        driver.spawn(drive(connection, Arc::clone(heard)));
+        driver.spawn(drive(connection, Arc::clone(notify)));
         Ok((client, driver))
     }
 
-    async fn connect(&self, host: usize, heard: &Arc<Notify>) -> Result<Open, Trouble> {
-        let (client, driver) = self.dial(host, heard).await?;
+    async fn connect(&self, host: usize, notify: &Arc<Notify>) -> Result<Open, RequestError> {
+        let (client, driver) = self.dial(host, notify).await?;
         if !self.checked[host].load(Ordering::Relaxed) {
             // One check at a time, so that a gateway needs only one spare connection.
             let _turn = self.checking.lock().await;
@@ -91,9 +91,9 @@ impl Access {
         if self.timeline.fetch_max(timeline, Ordering::Relaxed) > timeline {
             if self.dialer.host_count() == 1 {
                 // No other host can have the newer timeline, so this database went back in time.
-                return Err(self.reached.lose().into());
+                return Err(self.verifier.halt().into());
             }
-            return Err(Trouble::replaced());
+            return Err(RequestError::replaced());
         }
         self.last.store(host, Ordering::Relaxed);
         Ok(Open { client, timeline, _driver: driver })
@@ -119,10 +119,10 @@ impl Access {
         (0..self.dialer.host_count()).map(|host| self.dialer.describe(host)).collect()
     }
 
-    async fn check(&self, host: usize, client: &Connected) -> Result<(), Trouble> {
+    async fn check(&self, host: usize, client: &Connected) -> Result<(), RequestError> {
         let (other, mut driver) = self.dial(host, &Arc::default()).await?;
         if !session::are_dedicated([client, &other]).await? {
-            return Err(Trouble::pooled());
+            return Err(RequestError::pooled());
         }
         // A clean disconnect keeps the server's log free of errors.
         drop(other);
@@ -134,14 +134,14 @@ impl Access {
 }
 
 /// Drives the connection's I/O until it closes, and signals each `NOTIFY` that arrives.
-async fn drive<S, T>(mut connection: Connection<S, T>, heard: Arc<Notify>)
+async fn drive<S, T>(mut connection: Connection<S, T>, notify: Arc<Notify>)
 where
     S: AsyncRead + AsyncWrite + Unpin,
     T: AsyncRead + AsyncWrite + Unpin,
 {
     while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
         if matches!(message, AsyncMessage::Notification(_)) {
-            heard.notify_one();
+            notify.notify_one();
         }
     }
 }
@@ -163,9 +163,9 @@ pub(super) struct Client {
     open: Option<Open>,
     /// Whether the connection uses `LISTEN` to be notified of new entries.
     pub(super) listens: bool,
-    pub(super) heard: Arc<Notify>,
+    pub(super) notify: Arc<Notify>,
     /// The time since which all requests have succeeded.
-    pub(super) works_since: Instant,
+    pub(super) healthy_since: Instant,
     /// The number of failures since the last successful request.
     failures: usize,
     /// How many consecutive failures need an operator's action, such as a wrong password.
@@ -173,7 +173,7 @@ pub(super) struct Client {
     /// The last error from each host, so that a repeated error is logged once.
     errors: BTreeMap<usize, String>,
     /// The request timeout, which adapts to the observed latency.
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Client {
@@ -184,19 +184,19 @@ impl Client {
             host: access.last.load(Ordering::Relaxed),
             open: None,
             listens: false,
-            heard: Arc::default(),
-            works_since: Instant::now(),
+            notify: Arc::default(),
+            healthy_since: Instant::now(),
             failures: 0,
             refusals: 0,
             errors: BTreeMap::new(),
-            patience: PATIENCE,
+            timeout: TIMEOUT_MIN,
         }
     }
 
     /// Retries an operation until it succeeds.
-    pub(super) async fn insist<T>(
+    pub(super) async fn retry_forever<T>(
         &mut self,
-        act: impl AsyncFn(&mut Connected) -> Result<T, Trouble>,
+        act: impl AsyncFn(&mut Connected) -> Result<T, RequestError>,
     ) -> T {
         loop {
             match self.attempt(&act).await {
@@ -208,13 +208,13 @@ impl Client {
 
     /// Retries an operation for a caller that is waiting. Gives up on an error that needs an operator, or at a
     /// deadline.
-    pub(super) async fn try_to<T>(
+    pub(super) async fn retry_briefly<T>(
         &mut self,
-        act: impl AsyncFn(&mut Connected) -> Result<T, Trouble>,
+        act: impl AsyncFn(&mut Connected) -> Result<T, RequestError>,
     ) -> Result<T, OpenError> {
-        let deadline = Instant::now() + OPENING.max(self.access.dialer.timeout);
+        let deadline = Instant::now() + OPEN_TIMEOUT.max(self.access.dialer.timeout);
         loop {
-            let Trouble { why, help, .. } = match self.attempt(&act).await {
+            let RequestError { why, help, .. } = match self.attempt(&act).await {
                 Ok(done) => return Ok(done),
                 Err(why) if why.help.is_none() && Instant::now() < deadline => {
                     self.recover(why).await;
@@ -233,16 +233,16 @@ impl Client {
     /// Runs an operation once. After a failure the connection is discarded.
     pub(super) async fn attempt<T>(
         &mut self,
-        act: impl AsyncFnOnce(&mut Connected) -> Result<T, Trouble>,
-    ) -> Result<T, Trouble> {
-        let begun = Instant::now();
-        let done = timeout(self.patience, async {
+        act: impl AsyncFnOnce(&mut Connected) -> Result<T, RequestError>,
+    ) -> Result<T, RequestError> {
+        let started = Instant::now();
+        let done = timeout(self.timeout, async {
             // Send no requests once the store has lost entries and the log is halted.
-            self.access.reached.before()?;
+            self.access.verifier.before()?;
             let open = match &mut self.open {
                 Some(open) if open.timeline == self.access.timeline.load(Ordering::Relaxed) => open,
                 none => {
-                    let open = self.access.connect(self.host, &self.heard).await?;
+                    let open = self.access.connect(self.host, &self.notify).await?;
                     if self.listens {
                         open.client.batch_execute("LISTEN rollcall").await?;
                     }
@@ -251,11 +251,11 @@ impl Client {
             };
             act(&mut open.client).await
         });
-        let done = done.await.unwrap_or_else(|_| Err(Trouble::silence()));
+        let done = done.await.unwrap_or_else(|_| Err(RequestError::timed_out()));
         if done.is_ok() {
             // Adapt the timeout to the latency, so that slow requests do not time out and repeat forever.
-            self.patience = (begun.elapsed() * 4).clamp(PATIENCE, PATIENCE_MAX);
-            self.is_fine();
+            self.timeout = (started.elapsed() * 4).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
+            self.clear_failures();
         } else {
             self.open = None;
             self.access.checked[self.host].store(false, Ordering::Relaxed);
@@ -264,7 +264,7 @@ impl Client {
     }
 
     /// Records a failure, switches to the next host, and pauses.
-    pub(super) async fn recover(&mut self, why: Trouble) {
+    pub(super) async fn recover(&mut self, why: RequestError) {
         let hosts = self.access.dialer.host_count();
         self.failures += 1;
         self.refusals = if why.help.is_some() { self.refusals + 1 } else { 0 };
@@ -277,24 +277,24 @@ impl Client {
             tracing::warn!(%host, error = %why, fix = why.help, retry_ms, "PostgreSQL request failed");
         }
         self.host = (self.host + 1) % hosts;
-        if why.is_silence && self.failures.is_multiple_of(hosts) {
-            self.patience = (self.patience * 2).min(PATIENCE_MAX);
+        if why.is_timeout && self.failures.is_multiple_of(hosts) {
+            self.timeout = (self.timeout * 2).min(TIMEOUT_MAX);
         }
         // Report an outage only after every host has failed: the first error may come from an idle connection that
         // closed long ago.
         if self.failures > hosts {
             let (work, why) = (self.work, format!("PostgreSQL ({}): {}", self.work, why.why));
-            self.access.troubles.send_if_modified(|all| all.insert(work, why).is_none());
+            self.access.outages.send_if_modified(|all| all.insert(work, why).is_none());
         }
         sleep(pause).await;
     }
 
-    fn is_fine(&mut self) {
+    fn clear_failures(&mut self) {
         if std::mem::take(&mut self.failures) > 0 {
-            self.works_since = Instant::now();
+            self.healthy_since = Instant::now();
             self.refusals = 0;
             self.errors.clear();
-            self.access.troubles.send_if_modified(|troubles| troubles.remove(self.work).is_some());
+            self.access.outages.send_if_modified(|outages| outages.remove(self.work).is_some());
         }
     }
 }
@@ -302,54 +302,54 @@ impl Client {
 impl Drop for Client {
     fn drop(&mut self) {
         // Clear the reported error, because the operation is no longer being attempted.
-        self.is_fine();
+        self.clear_failures();
     }
 }
 
 /// The error of a failed PostgreSQL request.
 #[derive(Debug)]
-pub(crate) struct Trouble {
+pub(crate) struct RequestError {
     why: String,
     /// Advice for the operator, or `None` if the error may be transient.
     help: Option<&'static str>,
-    is_silence: bool,
+    is_timeout: bool,
 }
 
-impl From<Error> for Trouble {
+impl From<Error> for RequestError {
     fn from(error: Error) -> Self {
         let why = reason(&error);
         let by_code = HELP.iter().find(|(code, _)| error.code() == Some(code)).map(|it| it.1);
         let by_text = HELP_BY_TEXT.iter().find(|(part, _)| why.contains(part)).map(|it| it.1);
-        Self { why, help: by_code.or(by_text), is_silence: false }
+        Self { why, help: by_code.or(by_text), is_timeout: false }
     }
 }
 
-impl From<Lost> for Trouble {
+impl From<Lost> for RequestError {
     fn from(lost: Lost) -> Self {
-        Self { why: lost.to_string(), help: None, is_silence: false }
+        Self { why: lost.to_string(), help: None, is_timeout: false }
     }
 }
 
-impl Trouble {
-    fn silence() -> Self {
-        Self { why: "request timed out".to_owned(), help: None, is_silence: true }
+impl RequestError {
+    fn timed_out() -> Self {
+        Self { why: "request timed out".to_owned(), help: None, is_timeout: true }
     }
 
     fn pooled() -> Self {
         let why = "the connection pooler is in transaction or statement mode".to_owned();
         let help = "set PgBouncer's pool_mode = session for this database, or connect to PostgreSQL directly";
-        Self { why, help: Some(help), is_silence: false }
+        Self { why, help: Some(help), is_timeout: false }
     }
 
     /// The error for a server that a promoted standby has replaced.
     fn replaced() -> Self {
         let why = "the server's timeline is older than one seen before; stop this server if a standby has replaced it, \
                    or restart the gateway if this is a new database";
-        Self { why: why.to_owned(), help: None, is_silence: false }
+        Self { why: why.to_owned(), help: None, is_timeout: false }
     }
 }
 
-impl std::fmt::Display for Trouble {
+impl std::fmt::Display for RequestError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.why)
     }
@@ -417,13 +417,13 @@ const UNAVAILABLE: [SqlState; 4] = [
 ];
 
 /// The minimum request timeout, including the time to connect.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// The maximum request timeout, reached while no host responds.
-const PATIENCE_MAX: Duration = Duration::from_secs(16);
+const TIMEOUT_MAX: Duration = Duration::from_secs(16);
 
 /// The minimum delay between attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// How long to retry opening a log, in case the server is still starting.
-const OPENING: Duration = Duration::from_secs(3);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);

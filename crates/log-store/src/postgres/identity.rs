@@ -8,10 +8,10 @@ use tokio_postgres::{
     types::{ToSql, Type},
 };
 
-use super::{Values, connection::Trouble};
+use super::{Values, connection::RequestError};
 use crate::{
     evidence::Mark,
-    reached::{Guard, Reached},
+    history_verifier::{Guard, HistoryVerifier},
 };
 
 /// Runs a statement that continues a `WITH` clause. The relation `verified(head)` has one row if the guard holds, and
@@ -22,7 +22,7 @@ pub(super) async fn guarded(
     Guard { evidence, fence }: &Guard,
     statement: &str,
     values: &[(&(dyn ToSql + Sync), Type)],
-) -> Result<Vec<Row>, Trouble> {
+) -> Result<Vec<Row>, RequestError> {
     let (ats, ids): (Vec<_>, Vec<_>) = evidence.marks.iter().map(|mark| (mark.at, mark.id)).unzip();
     let guard: Values<'_, 5> = [
         (&name, Type::TEXT),
@@ -42,17 +42,17 @@ pub(super) async fn guarded(
 pub(super) async fn query(
     client: &Connected,
     name: &str,
-    reached: &Reached,
+    verifier: &HistoryVerifier,
     statement: &str,
     values: &[(&(dyn ToSql + Sync), Type)],
-) -> Result<(i64, Vec<Row>), Trouble> {
-    let guard = reached.guard();
+) -> Result<(i64, Vec<Row>), RequestError> {
+    let guard = verifier.guard();
     let rows = guarded(client, name, &guard, statement, values).await?;
-    let last = rows.last().ok_or_else(|| reached.lose())?;
+    let last = rows.last().ok_or_else(|| verifier.halt())?;
     let (newest, at, id): (_, Option<i64>, _) =
         (last.try_get(0)?, last.try_get(1)?, last.try_get(2)?);
-    reached.has(newest);
-    reached.evidence().confirm(&guard.evidence.marks, at.zip(id).map(|(at, id)| Mark { at, id }));
+    verifier.record_position(newest);
+    verifier.evidence().confirm(&guard.evidence.marks, at.zip(id).map(|(at, id)| Mark { at, id }));
     Ok((newest, rows))
 }
 

@@ -8,13 +8,13 @@ use tokio_postgres::{
 
 use super::{
     Values, Worker,
-    connection::Trouble,
+    connection::RequestError,
     identity::{HEAD, guarded},
 };
-use crate::{reached::Guard, records::Write};
+use crate::{history_verifier::Guard, records::Write};
 
 impl Worker {
-    pub(crate) async fn recover(&mut self, error: Trouble) {
+    pub(crate) async fn recover(&mut self, error: RequestError) {
         self.client.recover(error).await;
     }
 
@@ -22,7 +22,7 @@ impl Worker {
         &mut self,
         from: &str,
         to: &str,
-    ) -> Result<Vec<(String, Bytes)>, Trouble> {
+    ) -> Result<Vec<(String, Bytes)>, RequestError> {
         let name = &*self.name;
         let values: Values<'_, 3> = [(&name, Type::TEXT), (&from, Type::TEXT), (&to, Type::TEXT)];
         let read = async |client: &mut Connected| Ok(client.query_typed(READ, &values).await?);
@@ -30,12 +30,12 @@ impl Worker {
         self.client.attempt(read).await?.iter().map(record).collect()
     }
 
-    pub(crate) async fn satisfies(&mut self, guard: &Guard) -> Result<bool, Trouble> {
+    pub(crate) async fn satisfies(&mut self, guard: &Guard) -> Result<bool, RequestError> {
         self.returns_row(guard, HEAD, &[]).await
     }
 
-    pub(crate) async fn retains(&mut self, after: i64) -> Result<bool, Trouble> {
-        self.returns_row(&self.reached.guard(), RETAINS, &[(&after, Type::INT8)]).await
+    pub(crate) async fn retains(&mut self, after: i64) -> Result<bool, RequestError> {
+        self.returns_row(&self.verifier.guard(), RETAINS, &[(&after, Type::INT8)]).await
     }
 
     /// Returns whether the conditions of the write held.
@@ -43,7 +43,7 @@ impl Worker {
         &mut self,
         write: Write<'_>,
         required: Option<&str>,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool, RequestError> {
         let mut values: Vec<(&(dyn ToSql + Sync), Type)> = vec![(&required, Type::TEXT)];
         let statements: &[&str] = match &write {
             Write::Put { name, value } => {
@@ -66,7 +66,7 @@ impl Worker {
         };
         for statement in statements {
             let statement = format!(", {ALLOWED}, {statement}");
-            if !self.returns_row(&self.reached.guard(), &statement, &values).await? {
+            if !self.returns_row(&self.verifier.guard(), &statement, &values).await? {
                 return Ok(false);
             }
         }
@@ -78,7 +78,7 @@ impl Worker {
         guard: &Guard,
         statement: &str,
         values: &[(&(dyn ToSql + Sync), Type)],
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool, RequestError> {
         let name = &*self.name;
         let run =
             async |client: &mut Connected| guarded(client, name, guard, statement, values).await;

@@ -30,7 +30,7 @@ impl Batch {
         self.entries += 1;
         let Op::Command(Command::Write {
             client,
-            write: Write::Say { .. } | Write::Publish { .. },
+            write: Write::SendMessage { .. } | Write::Publish { .. },
             ..
         }) = op
         else {

@@ -109,7 +109,7 @@ impl Candidate {
 impl Consensus {
     /// Becomes the candidate for `epoch`: persists its own promise first, then sends PREPARE (R7).
     pub(super) fn prepare(&mut self, epoch: Epoch) {
-        self.raise(epoch);
+        self.promise_epoch(epoch);
         self.promised_to = Some(self.config.process);
         self.role = Role::Candidate(Candidate {
             epoch,
@@ -137,7 +137,7 @@ impl Consensus {
                     let reply = self.own_reply(boot);
                     self.take_promise(self.config.me, reply);
                 }
-                for node in self.linked() {
+                for node in self.connected_peers() {
                     self.send_prepare(node);
                 }
                 self.count_promises();
@@ -195,7 +195,7 @@ impl Consensus {
                 && !candidate.promises.contains_key(node)
                 && !candidate.refused.contains(node)
         };
-        let awaited: Vec<_> = self.linked().into_iter().filter(is_awaited).collect();
+        let awaited: Vec<_> = self.connected_peers().into_iter().filter(is_awaited).collect();
         let promised = self.unsuperseded().difference(&candidate.gone).count();
         let can_win = 2 * (promised + awaited.len()) >= self.config.members.count();
         let is_in_time = self.now.since(candidate.since) < VOTER_DISK_WAIT;
@@ -219,7 +219,7 @@ impl Consensus {
         }
         let Promise { established, pending, last, commit, admissions, hold, .. } = promise;
         let elections = ElectionRecord { established, pending };
-        let leases_end = self.now + Timings::waited(hold);
+        let leases_end = self.now + Timings::with_margin(hold);
         self.take_promise(node, Reply { boot, elections, last, commit, admissions, leases_end });
         self.count_promises();
     }
@@ -228,13 +228,13 @@ impl Consensus {
         Reply {
             boot,
             elections: ElectionRecord {
-                established: self.stamp(),
+                established: self.log_epoch(),
                 pending: self.stored.pending.clone(),
             },
             last: self.stored.log.last(),
             commit: self.commit,
             admissions: self.admissions.clone(),
-            leases_end: self.now + Timings::waited(self.leases.left(self.now)),
+            leases_end: self.now + Timings::with_margin(self.leases.left(self.now)),
         }
     }
 
@@ -301,7 +301,7 @@ impl Consensus {
             self.send(best, Message::Fetch { epoch, from: Position::Outline(outline) });
             self.enter(Phase::Fetching { staging, elected });
         } else {
-            self.without(best);
+            self.exclude_source(best);
         }
     }
 
@@ -319,8 +319,8 @@ impl Consensus {
 
     /// Continues the election without the server whose log was to be fetched. Any other election quorum is
     /// sufficient (R10).
-    fn without(&mut self, node: NodeId) {
-        self.break_off_copy();
+    fn exclude_source(&mut self, node: NodeId) {
+        self.interrupt_transfer();
         if let Role::Candidate(candidate) = &mut self.role {
             candidate.gone.insert(node);
             candidate.phase = Phase::Gathering;
@@ -341,7 +341,7 @@ impl Consensus {
     pub(super) fn abandon_candidate_source(&mut self, node: NodeId) {
         let Role::Candidate(candidate) = &mut self.role else { return };
         if candidate.staging().is_some_and(|staging| staging.source == node) {
-            self.without(node);
+            self.exclude_source(node);
         }
     }
 
@@ -370,7 +370,7 @@ impl Consensus {
         };
         self.store(Record::Adopt(Adopt { epoch, base, entries }));
         // The log is complete, so a partially received snapshot is no longer needed.
-        self.copies.aside.clear();
+        self.transfers.interrupted.clear();
         if let Some(snapshot) = installed {
             let index = snapshot.index;
             self.outputs.push_back(Output::Installed(snapshot));

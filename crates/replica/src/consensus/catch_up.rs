@@ -22,7 +22,7 @@ impl Consensus {
     }
 
     fn needs_source(&self) -> bool {
-        self.missed_change() && self.contact.is_none() && self.copies.copying.is_none()
+        self.missed_change() && self.contact.is_none() && self.transfers.active.is_none()
     }
 
     /// Handles a pre-vote request from `voter` on a server that cannot vote yet. The server sends its own PROPOSE,
@@ -44,7 +44,7 @@ impl Consensus {
             // Forget any later leader, which is gone. This is safe because it received no promise, and a restart
             // would forget it too.
             self.followed = epoch;
-            self.copy_from(node, epoch, Index(0));
+            self.start_transfer(node, epoch, Index(0));
         }
     }
 
@@ -60,10 +60,10 @@ impl Consensus {
     }
 
     /// Abandons a log transfer that its source refuses, so that the next proposal starts another.
-    pub(super) fn handle_refused_copy(&mut self, node: NodeId, epoch: Epoch) {
-        let copy = self.copies.copying.as_ref();
+    pub(super) fn handle_refused_transfer(&mut self, node: NodeId, epoch: Epoch) {
+        let copy = self.transfers.active.as_ref();
         if self.missed_change() && copy.is_some_and(|it| it.source == node && it.epoch == epoch) {
-            self.break_off_copy();
+            self.interrupt_transfer();
         }
     }
 

@@ -11,7 +11,7 @@ use crate::fault::{Fault, planted};
 impl Consensus {
     /// Advances the commit index as far as R13 allows.
     pub(super) fn advance_commit(&mut self) {
-        for node in self.leases.drop_ended(self.now) {
+        for node in self.leases.drop_expired(self.now) {
             if matches!(self.role, Role::Leader(_)) {
                 self.penalise(node);
             }
@@ -119,13 +119,13 @@ impl Consensus {
         if !self.is_durable_in_quorum(next) {
             return;
         }
-        let lacks = |node: NodeId, link| {
+        let is_missing = |node: NodeId, link| {
             let same = self.peers.get(&node).is_some_and(|peer| peer.link == link);
             let acked = leader.followers.get(&node).and_then(|follower| follower.acked);
             !same || acked.is_none_or(|(received, _)| received < next)
         };
         let awaited: Vec<_> =
-            self.leases.grants.iter().map(|grant| lacks(grant.node, grant.link)).collect();
+            self.leases.grants.iter().map(|grant| is_missing(grant.node, grant.link)).collect();
         for (grant, awaited) in self.leases.grants.iter_mut().zip(awaited) {
             grant.awaited = awaited;
         }
@@ -141,13 +141,13 @@ impl Consensus {
         let Role::Leader(leader) = &self.role else { return };
         let (epoch, init, settled) = (leader.epoch, leader.init, leader.settled);
         if !leader.complete {
-            let there = |node: NodeId| {
+            let has_joined = |node: NodeId| {
                 node == self.config.me
                     || (self.peers.get(&node).is_some_and(|peer| peer.voter)
                         && self.counts_now(node)
                         && leader.followers.get(&node).is_some_and(|f| f.acked.is_some()))
             };
-            let complete = self.config.members.ids().all(there);
+            let complete = self.config.members.ids().all(has_joined);
             if let Role::Leader(leader) = &mut self.role {
                 leader.complete = complete;
             }
@@ -167,7 +167,7 @@ impl Consensus {
             return;
         }
         self.commit = index;
-        self.copies.aside.committed(index);
+        self.transfers.interrupted.committed(index);
         match self.outputs.back_mut() {
             Some(Output::Committed(last)) => *last = index,
             _ => self.outputs.push_back(Output::Committed(index)),

@@ -5,7 +5,7 @@ use rollcall_shared::id::{NodeId, Revision};
 use super::ids::{Boot, ClusterId, ProcessId};
 pub use super::member_list::{InvalidMembers, MAX_MEMBERS, Members};
 use super::timings::Timings;
-use crate::directory::{Bounds, FIRST_GRACE};
+use crate::directory::{Bounds, INITIAL_GRACE};
 
 /// The configuration with which a server starts.
 #[derive(Clone, Debug)]
@@ -54,7 +54,7 @@ impl Config {
             cutoff_wait,
         } = self.timings;
         let waits = [heartbeat, lease, hold, suspect, suspect_jitter, elect_retry, elect_retry_max];
-        let waits = waits.into_iter().chain([FIRST_GRACE, cutoff, cutoff_wait]);
+        let waits = waits.into_iter().chain([INITIAL_GRACE, cutoff, cutoff_wait]);
         let waits = waits.map(|wait| u64::try_from(wait.as_micros()).unwrap_or(u64::MAX));
         let Bounds { registrations, sessions } = Bounds::default();
         let bounds = [registrations as u64, sessions as u64];
@@ -95,8 +95,9 @@ mod tests {
         let (timings, bounds) = (Timings::default(), Bounds::default());
         let usual = settings(3, timings, bounds);
         let grace = Duration::ZERO;
-        let told = settings(3, Timings { grace, ..timings }, Bounds { registrations: 1, ..bounds });
-        assert_eq!(told, usual);
+        let custom =
+            settings(3, Timings { grace, ..timings }, Bounds { registrations: 1, ..bounds });
+        assert_eq!(custom, usual);
         assert_ne!(settings(4, timings, bounds), usual);
         let hold = timings.hold + Duration::from_micros(1);
         assert_ne!(settings(3, Timings { hold, ..timings }, bounds), usual);

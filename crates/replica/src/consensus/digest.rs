@@ -46,14 +46,14 @@ impl Consensus {
         self.digest_stored(hasher);
         (self.commit, &self.config.members).hash(hasher);
         self.promised_to.hash(hasher);
-        (self.begins, self.stopped, self.obliged()).hash(hasher);
+        (self.is_bootstrapping, self.stopped, self.min_epoch()).hash(hasher);
         self.contact.hash(hasher);
         (self.election.seen, self.election.failures.min(1)).hash(hasher);
         let due = |PromiseDue { to, link }: &PromiseDue| {
             (*to, self.peers.get(to).is_some_and(|peer| peer.link == *link))
         };
         self.promise_due.as_ref().map(due).hash(hasher);
-        self.copies.digest(hasher);
+        self.transfers.digest(hasher);
         match &self.role {
             Role::Follower(follower) => (0, follower.digest()).hash(hasher),
             Role::Proposer(proposer) => (1, proposer.digest()).hash(hasher),

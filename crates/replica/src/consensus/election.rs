@@ -71,7 +71,7 @@ impl Proposer {
 impl Consensus {
     /// Restarts the timer after which a silent leader is suspected.
     pub(super) fn await_contact(&mut self) {
-        let wait = self.patience() + self.random.up_to(self.config.timings.suspect_jitter);
+        let wait = self.timeout() + self.random.up_to(self.config.timings.suspect_jitter);
         self.timers.set(Timer::Suspect, self.now + wait);
     }
 
@@ -82,8 +82,8 @@ impl Consensus {
             return;
         }
         if let Some(Contact { with, .. }) = self.contact {
-            self.give_up(with);
-            self.silences.doubt = Some(self.why_gone(with));
+            self.record_timeout(with);
+            self.silences.leader_loss = Some(self.loss_reason(with));
         }
         self.lose_contact();
     }
@@ -107,7 +107,7 @@ impl Consensus {
         let opinions = BTreeMap::from([(self.config.me, self.opinion(round))]);
         self.role = Role::Proposer(Proposer { round, opinions, decided: false });
         self.extend_retry();
-        for node in self.linked() {
+        for node in self.connected_peers() {
             self.send(node, Message::Propose { round });
         }
         self.weigh_opinions();
@@ -162,7 +162,7 @@ impl Consensus {
             return;
         }
         self.record_delay(Delay::HigherEpoch);
-        self.break_off_copy();
+        self.interrupt_transfer();
         self.role = Role::Follower(Follower::default());
         self.contact = Some(Contact { with: node, leads: false });
         self.timers.stop(Timer::Retry);
@@ -178,7 +178,7 @@ impl Consensus {
             return;
         }
         let answered = |node: &NodeId| proposer.opinions.contains_key(node);
-        if self.linked().iter().all(answered) {
+        if self.connected_peers().iter().all(answered) {
             self.elect_from_opinions();
         } else if !self.timers.is_set(Timer::Gather) {
             self.timers.set(Timer::Gather, self.now + self.config.timings.heartbeat);
@@ -225,7 +225,7 @@ impl Consensus {
         let mine = self.config.members.leader(epoch) == self.config.me;
         // The proposer may reach more servers than this one does. A candidate without a reachable quorum would only
         // delay the election.
-        let too_few = 2 * (self.linked().len() + 1) < self.config.members.count();
+        let too_few = 2 * (self.connected_peers().len() + 1) < self.config.members.count();
         if !self.is_voter() || !mine || epoch <= self.stored.promised || too_few {
             return;
         }

@@ -67,7 +67,7 @@ impl Entry {
                 Op::Command(Command::Call(submitted)) => submitted.call.bytes() as u64,
                 Op::Command(Command::Write {
                     write:
-                        Write::Say { data, .. }
+                        Write::SendMessage { data, .. }
                         | Write::Publish { publication: Publication { data, .. }, .. },
                     ..
                 }) => data.as_str().len() as u64,
@@ -82,9 +82,9 @@ impl Entry {
 /// The backlog size, in bytes awaiting commit or the leader's disk, at which this command is rejected. Messages
 /// have a lower limit, so that a flood cannot delay or block registrations: even the smallest messages leave room
 /// for other entries.
-pub(super) const fn most_bytes_before(command: &Command) -> u64 {
+pub(super) const fn max_backlog_bytes(command: &Command) -> u64 {
     match command {
-        Command::Write { write: Write::Say { .. } | Write::Publish { .. }, .. } => 12 << 20,
+        Command::Write { write: Write::SendMessage { .. } | Write::Publish { .. }, .. } => 12 << 20,
         Command::Call(submitted) if matches!(submitted.call, Call::Publish { .. }) => 12 << 20,
         _ => 256 << 20,
     }

@@ -45,12 +45,12 @@ impl Follower {
 
 impl Consensus {
     /// Promises `epoch` and becomes a follower. Messages from lower epochs are rejected afterwards (R1, R7).
-    pub(super) fn raise(&mut self, epoch: Epoch) {
+    pub(super) fn promise_epoch(&mut self, epoch: Epoch) {
         if !planted(Fault::LeaseOutlivesPromise) {
             self.leases.read = None;
         }
         self.resign(true);
-        self.end_copies();
+        self.end_transfers();
         self.role = Role::Follower(Follower::default());
         self.contact = None;
         self.timers.stop(Timer::Retry);
@@ -62,20 +62,20 @@ impl Consensus {
 
     /// Whether to accept a message that `node` sends as the leader or candidate of `epoch` (R1). A voter first
     /// promises a higher epoch; a non-voter only follows it.
-    fn obeys(&mut self, node: NodeId, epoch: Epoch) -> Result<bool, Violation> {
+    fn accepts_leader(&mut self, node: NodeId, epoch: Epoch) -> Result<bool, Violation> {
         if self.config.members.leader(epoch) != node {
             return Err(Violation::Leader);
         }
-        let promised = self.obliged();
-        if epoch < promised && !planted(Fault::OldEpochsObeyed) {
+        let promised = self.min_epoch();
+        if epoch < promised && !planted(Fault::OldEpochsAccepted) {
             self.send(node, Message::Nack { epoch, promised });
             return Ok(false);
         }
         if epoch > promised {
             if self.has_vote() {
-                self.raise(epoch);
+                self.promise_epoch(epoch);
             } else {
-                self.end_copies();
+                self.end_transfers();
                 self.followed = epoch;
             }
         }
@@ -84,7 +84,7 @@ impl Consensus {
 
     /// The lowest epoch that this server accepts: its highest promise or, for a non-voter, the highest epoch it has
     /// followed.
-    pub(super) fn obliged(&self) -> Epoch {
+    pub(super) fn min_epoch(&self) -> Epoch {
         if self.has_vote() { self.stored.promised } else { self.stored.promised.max(self.followed) }
     }
 
@@ -116,7 +116,7 @@ impl Consensus {
         };
         let promised = self.stored.promised;
         if epoch > promised {
-            self.raise(epoch);
+            self.promise_epoch(epoch);
             self.promised_to = Some(process);
         } else if epoch < promised || self.promised_to != Some(process) {
             self.announce_candidacy(node);
@@ -151,7 +151,7 @@ impl Consensus {
         }
         let promise = Promise {
             epoch: self.stored.promised,
-            established: self.stamp(),
+            established: self.log_epoch(),
             pending: self.stored.pending.clone(),
             last: self.stored.log.last(),
             commit: self.commit,
@@ -163,7 +163,7 @@ impl Consensus {
 
     /// The epoch by which this server's log is ranked in an election: the established epoch, not that of the last
     /// entry (R9).
-    pub(super) fn stamp(&self) -> Epoch {
+    pub(super) fn log_epoch(&self) -> Epoch {
         let log = &self.stored.log;
         match log.epoch_at(log.last()).filter(|_| planted(Fault::LogByLastEntry)) {
             Some(epoch) => epoch,
@@ -180,7 +180,7 @@ impl Consensus {
         if echo.is_some_and(|echo| echo > self.now) {
             return Err(Violation::Acknowledgement);
         }
-        if !self.obeys(node, epoch)? {
+        if !self.accepts_leader(node, epoch)? {
             return Ok(());
         }
         self.follow(node);
@@ -226,16 +226,16 @@ impl Consensus {
         if !outline.is_valid() || init > outline.last {
             return Err(Violation::Log);
         }
-        if !self.obeys(node, epoch)? {
+        if !self.accepts_leader(node, epoch)? {
             return Ok(());
         }
         self.follow(node);
         self.leave_if_replaced();
         self.leave_if_removed();
-        self.reads.ask_anew();
-        self.break_off_copy();
+        self.reads.requeue();
+        self.interrupt_transfer();
         // The new leader no longer needs a snapshot from this server.
-        self.copies.offers.end(node);
+        self.transfers.offers.end(node);
         let adopted = self.adopted() == Some(epoch);
         if adopted && self.stored.log.last() >= outline.base.0 {
             if let Role::Follower(follower) = &mut self.role {
@@ -243,13 +243,13 @@ impl Consensus {
             }
             return Ok(());
         }
-        self.copy_from(node, epoch, init);
+        self.start_transfer(node, epoch, init);
         Ok(())
     }
 
     /// Starts fetching the log of `epoch` from `node`, up to at least the index `init`.
-    pub(super) fn copy_from(&mut self, node: NodeId, epoch: Epoch, init: Index) {
-        self.copies.copying = Some(Box::new(Staging::new(epoch, node, init)));
+    pub(super) fn start_transfer(&mut self, node: NodeId, epoch: Epoch, init: Index) {
+        self.transfers.active = Some(Box::new(Staging::new(epoch, node, init)));
         let from = Position::Outline(self.stored.log.outline());
         self.send(node, Message::Fetch { epoch, from });
     }
@@ -267,7 +267,7 @@ impl Consensus {
         mut entries: Vec<Arc<Entry>>,
         commit: Index,
     ) -> Result<(), Violation> {
-        if !self.obeys(node, epoch)? {
+        if !self.accepts_leader(node, epoch)? {
             return Ok(());
         }
         let next = self.stored.log.last().next();
@@ -304,7 +304,7 @@ impl Consensus {
 
     /// Acknowledges the received and durable entries to the leader, if they have changed.
     pub(super) fn send_ack(&mut self) {
-        let epoch = self.obliged();
+        let epoch = self.min_epoch();
         let leader = self.config.members.leader(epoch);
         let follows = self.contact == Some(Contact { with: leader, leads: true });
         let stored = self.promise_is_durable() && self.is_durable(self.marks.adopt);
@@ -321,7 +321,7 @@ impl Consensus {
         };
         let ack = Acked { link, epoch, received, durable, voter };
         let Role::Follower(follower) = &mut self.role else { return };
-        if follower.acked == Some(ack) || self.copies.copying.is_some() {
+        if follower.acked == Some(ack) || self.transfers.active.is_some() {
             return;
         }
         follower.acked = Some(ack);

@@ -9,12 +9,12 @@ use super::timers::Timer;
 use super::{Consensus, Role};
 
 /// How long a leader waits for a successor.
-const LEAVE: Duration = Duration::from_secs(1);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Consensus {
     /// Starts shutting down. A leader first transfers its leadership.
     pub(super) fn handle_shutdown(&mut self) {
-        self.timers.stop(Timer::Stay);
+        self.timers.stop(Timer::CancelHandOver);
         if !self.seek_successor(Timer::Leave) {
             self.stop(StopReason::Shutdown);
         }
@@ -24,7 +24,7 @@ impl Consensus {
     /// over in time.
     pub(super) fn handle_hand_over(&mut self) {
         if !self.timers.is_set(Timer::Leave) {
-            self.seek_successor(Timer::Stay);
+            self.seek_successor(Timer::CancelHandOver);
         }
     }
 
@@ -34,7 +34,7 @@ impl Consensus {
         match &mut self.role {
             Role::Leader(leader) if self.config.members.count() > 1 => {
                 leader.leaving = true;
-                self.timers.set(timer, self.now + LEAVE);
+                self.timers.set(timer, self.now + HAND_OVER_TIMEOUT);
                 self.hand_over();
                 true
             }
@@ -59,15 +59,15 @@ impl Consensus {
         let Some(epoch) = self.config.members.next_epoch(self.stored.promised, &live) else {
             return;
         };
-        let heir = self.config.members.leader(epoch);
-        let acked = leader.followers.get(&heir).and_then(|follower| follower.acked);
+        let successor = self.config.members.leader(epoch);
+        let acked = leader.followers.get(&successor).and_then(|follower| follower.acked);
         if acked.is_some_and(|(_, durable)| durable >= self.stored.log.last()) {
-            self.send(heir, Message::Elect { epoch });
+            self.send(successor, Message::Elect { epoch });
         }
     }
 
     /// Resumes leading after no successor took over in time.
-    pub(super) fn lead_on(&mut self) {
+    pub(super) fn cancel_hand_over(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.leaving = false;
         }

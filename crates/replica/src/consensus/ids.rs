@@ -61,11 +61,11 @@ number!(
 
 impl Epoch {
     /// The number of epochs reserved for each member list (R41).
-    pub(super) const OF_MEMBERS: u64 = 1_000_000_000;
+    pub(super) const PER_MEMBER_LIST: u64 = 1_000_000_000;
 
     /// The number of the member list that this epoch belongs to.
     pub(super) const fn members(self) -> u64 {
-        self.0 / Self::OF_MEMBERS
+        self.0 / Self::PER_MEMBER_LIST
     }
 
     /// The epoch after this one.

@@ -21,7 +21,7 @@ use super::message::{Heartbeat, Message};
 use super::peer::Violation;
 use super::quorum::commits;
 use super::retry::Delay;
-use super::silence::Doubt;
+use super::silence::LeaderLoss;
 use super::timers::Timer;
 use super::timings::Timings;
 use super::{Consensus, Output, Role};
@@ -70,7 +70,7 @@ pub(super) struct Progress {
     /// The next entry to send.
     next: Index,
     /// The commit index most recently sent to the follower.
-    told: Index,
+    sent_commit: Index,
     /// The send time of the newest heartbeat that the follower acknowledged, by the leader's clock.
     echo: Option<Instant>,
     /// When the follower sent its newest heartbeat acknowledgement, by the follower's clock.
@@ -78,7 +78,7 @@ pub(super) struct Progress {
     /// The base index of the leader's log when NEWEPOCH was last sent to the follower.
     greeted: Index,
     /// The follower's pending read point request, which waits until the leader has a lease.
-    pub(super) asks: Option<ReadId>,
+    pub(super) pending_read: Option<ReadId>,
 }
 
 /// A period without read leases for a follower that made a write wait until its lease expired (R18).
@@ -108,8 +108,8 @@ impl Leader {
         (self.settled, self.complete, self.announced, self.leaving).hash(hasher);
         (ahead(self.commit_from, now), self.stuck.map(|(_, epoch)| epoch)).hash(hasher);
         for (node, follower) in &self.followers {
-            let Progress { acked, next, told, asks, .. } = follower;
-            (node, acked, next, told, asks).hash(hasher);
+            let Progress { acked, next, sent_commit, pending_read, .. } = follower;
+            (node, acked, next, sent_commit, pending_read).hash(hasher);
         }
     }
 
@@ -155,7 +155,7 @@ impl Consensus {
         }));
         self.outputs.push_back(Output::Leading { epoch });
         self.committed(commit.min(init));
-        for node in self.linked() {
+        for node in self.connected_peers() {
             self.greet_follower(node);
         }
         self.advance_commit();
@@ -197,13 +197,13 @@ impl Consensus {
     /// Whether every other member has sent this leader an acknowledgement on its current connection. Each of them
     /// has then already reported all its clients (R32).
     #[must_use]
-    pub fn hears_everyone(&self) -> bool {
+    pub fn all_members_acked(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let (me, members) = (self.config.me, &self.config.members);
         // A server that was removed at the start of this epoch may not know it yet, and may still have clients.
         let is_one_gone = members.number() > 0 && members.first_epoch() == leader.epoch;
-        let hears = |id| leader.followers.get(&id).is_some_and(|it| it.acked.is_some());
-        !is_one_gone && members.ids().all(|id| id == me || hears(id))
+        let has_acked = |id| leader.followers.get(&id).is_some_and(|it| it.acked.is_some());
+        !is_one_gone && members.ids().all(|id| id == me || has_acked(id))
     }
 
     /// Adds an entry at the end of the log. It is stored and sent at the next flush.
@@ -259,33 +259,33 @@ impl Consensus {
         match &self.role {
             Role::Leader(_) => self.beat_as_leader(),
             Role::Candidate(_) => {
-                for node in self.linked() {
+                for node in self.connected_peers() {
                     self.send_prepare(node);
                 }
             }
             Role::Follower(_) | Role::Proposer(_) => {}
         }
-        self.tend_links();
+        self.maintain_links();
         self.timers.set(Timer::Beat, self.now + self.config.timings.heartbeat);
     }
 
     fn beat_as_leader(&mut self) {
         // Check on every heartbeat, because a leader that is a quorum by itself may receive no acknowledgements.
-        let heard = self.confirm();
-        self.recover_stuck(heard);
+        let acked_at = self.confirm();
+        self.recover_stuck(acked_at);
         let Role::Leader(leader) = &self.role else { return };
         // Step down without acknowledgements from a commit quorum, so that a leader that can send but not receive
         // is replaced (R21). Their latency is irrelevant: if all servers are slow, another leader would be no
         // faster. If its connections to a commit quorum have closed, an established leader steps down at once.
-        let alone = heard == Instant::default();
+        let alone = acked_at == Instant::default();
         let confirmed = if alone { leader.since } else { leader.confirmed };
-        if self.now.since(confirmed) >= self.patience() {
-            self.silences.doubt = Some(Doubt::Unacknowledged);
+        if self.now.since(confirmed) >= self.timeout() {
+            self.silences.leader_loss = Some(LeaderLoss::Unacknowledged);
             self.resign(false);
             self.lose_contact();
             return;
         }
-        for node in self.linked() {
+        for node in self.connected_peers() {
             self.send_heartbeat(node);
         }
         self.hand_over();
@@ -297,14 +297,14 @@ impl Consensus {
         let epoch = leader.epoch;
         // An echo proves contact with a leader (R34), so it is sent only while a quorum has recently confirmed this
         // one.
-        let heard = self.quorum_time(self.now).unwrap_or_default();
-        let is_confirmed = self.now.since(heard) < self.config.timings.echoes();
+        let acked_at = self.quorum_time(self.now).unwrap_or_default();
+        let is_confirmed = self.now.since(acked_at) < self.config.timings.echo_window();
         let echo = leader.followers.get(&node).and_then(|follower| follower.sent);
         let echo = echo.filter(|_| is_confirmed);
         if !grant.is_zero()
             && let Some(peer) = self.peers.get(&node)
         {
-            self.leases.grant(node, peer.link, self.now + Timings::waited(grant));
+            self.leases.grant(node, peer.link, self.now + Timings::with_margin(grant));
         }
         let (commit, sent) = (self.commit, self.now);
         self.send(node, Message::Heartbeat(Heartbeat { epoch, commit, sent, echo, grant }));
@@ -334,7 +334,7 @@ impl Consensus {
             return timings.lease;
         }
         let rest = self.lease_end(self.now).map_or(Duration::ZERO, |end| end.since(self.now));
-        let margin = Timings::waited(rest) - rest;
+        let margin = Timings::with_margin(rest) - rest;
         timings.lease.min(rest.saturating_sub(margin))
     }
 
@@ -400,7 +400,7 @@ impl Consensus {
     /// Whether this server leads and may answer reads at `now`.
     #[must_use]
     pub fn holds_lease(&self, now: Instant) -> bool {
-        if planted(Fault::ReadsByBelief) {
+        if planted(Fault::ReadsWithoutLease) {
             return matches!(self.role, Role::Leader(_));
         }
         self.lease_end(now).is_some_and(|end| end > now)
@@ -526,7 +526,7 @@ impl Consensus {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.voter |= voter;
         }
-        self.copies.offers.end(node);
+        self.transfers.offers.end(node);
         self.admit(node);
         self.advance_commit();
         self.hand_over();
@@ -566,11 +566,11 @@ impl Consensus {
             && log.bytes_between(durable, first.previous()) < UNSTORED_BYTES;
         let room = if has_room { most.saturating_sub(first.0) } else { 0 };
         let entries = log.part(first, usize::try_from(room).unwrap_or(usize::MAX));
-        if entries.is_empty() && follower.told >= commit {
+        if entries.is_empty() && follower.sent_commit >= commit {
             return None;
         }
         follower.next = Index(first.0 + entries.len() as u64);
-        follower.told = commit;
+        follower.sent_commit = commit;
         Some(Message::Append { epoch: leader.epoch, first, entries, commit })
     }
 }

@@ -2,7 +2,7 @@
 //! to expire (R15–R18, R20).
 //!
 //! This state survives role changes. `leader`, `follower` and `read` decide when a lease is granted or used. Only
-//! clock *rates* matter: the side that waits for a lease to expire adds a margin ([`Timings::waited`]), and the
+//! clock *rates* matter: the side that waits for a lease to expire adds a margin ([`Timings::with_margin`]), and the
 //! holder adds none.
 
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ impl Leases {
     /// The state at process start. Leases that the previous process supported may remain valid for `hold` (R15).
     pub(super) fn new(now: Instant, hold: Duration) -> Self {
         Self {
-            hold_until: now + Timings::waited(hold),
+            hold_until: now + Timings::with_margin(hold),
             waits_until: now,
             grants: Vec::new(),
             read: None,
@@ -81,7 +81,7 @@ impl Leases {
 
     /// Records that this server supports a lease for `hold` from `now`, plus the clock margin (R16, R20).
     pub(super) fn hold(&mut self, now: Instant, hold: Duration) {
-        self.hold_until = self.hold_until.max(now + Timings::waited(hold));
+        self.hold_until = self.hold_until.max(now + Timings::with_margin(hold));
     }
 
     /// How much longer any lease may depend on this server (R15).
@@ -101,7 +101,7 @@ impl Leases {
     }
 
     /// Removes expired grants. Returns the servers whose grants made a write wait until they expired.
-    pub(super) fn drop_ended(&mut self, now: Instant) -> Vec<NodeId> {
+    pub(super) fn drop_expired(&mut self, now: Instant) -> Vec<NodeId> {
         let mut awaited = Vec::new();
         self.grants.retain(|grant| {
             if grant.until > now {

@@ -46,8 +46,8 @@ impl Outline {
     /// relies on invariant 5: entries with equal index and epoch have equal prefixes.
     #[must_use]
     pub fn common(&self, other: &Self) -> Option<Index> {
-        let ours: Vec<_> = self.stretches().collect();
-        let theirs: Vec<_> = other.stretches().collect();
+        let ours: Vec<_> = self.epoch_ranges().collect();
+        let theirs: Vec<_> = other.epoch_ranges().collect();
         let mut common = None;
         for &(epoch, first, last) in &ours {
             for &(_, other_first, other_last) in theirs.iter().filter(|other| other.0 == epoch) {
@@ -76,7 +76,7 @@ impl Outline {
     }
 
     /// The epoch, first index and last index of each run of entries. The base counts as a run of its own.
-    fn stretches(&self) -> impl Iterator<Item = (Epoch, Index, Index)> + '_ {
+    fn epoch_ranges(&self) -> impl Iterator<Item = (Epoch, Index, Index)> + '_ {
         let ends = self.runs.iter().skip(1).map(|run| run.1.previous());
         let ends = ends.chain(std::iter::once(self.last));
         let runs = self.runs.iter().zip(ends).map(|(&(epoch, first), last)| (epoch, first, last));

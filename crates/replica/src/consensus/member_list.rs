@@ -17,7 +17,7 @@ pub const MAX_MEMBERS: usize = 7;
 
 /// The servers of a cluster, identical on all of them. A membership change creates a new list (R40).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Said")]
+#[serde(try_from = "RawMembers")]
 pub struct Members {
     /// The number of membership changes that led to this list.
     number: u32,
@@ -34,7 +34,7 @@ pub struct Members {
 
 /// The unvalidated, serialized form of [`Members`].
 #[derive(Deserialize)]
-struct Said {
+struct RawMembers {
     number: u32,
     servers: Vec<(NodeId, String)>,
     first: NodeId,
@@ -42,14 +42,14 @@ struct Said {
     joins: Option<(NodeId, Boot)>,
 }
 
-impl TryFrom<Said> for Members {
+impl TryFrom<RawMembers> for Members {
     type Error = InvalidMembers;
 
-    fn try_from(said: Said) -> Result<Self, InvalidMembers> {
-        let Said { number, servers, first, named_in, joins } = said;
+    fn try_from(raw: RawMembers) -> Result<Self, InvalidMembers> {
+        let RawMembers { number, servers, first, named_in, joins } = raw;
         let members = Self { number, named_in, joins, ..Self::of(servers)? };
         if !members.contains(first) {
-            return Err(InvalidMembers::NotOne(first));
+            return Err(InvalidMembers::NotMember(first));
         }
         Ok(Self { first, ..members })
     }
@@ -63,11 +63,11 @@ pub enum InvalidMembers {
     /// The list has more than [`MAX_MEMBERS`] servers.
     TooMany,
     /// This server id is listed twice.
-    Twice(NodeId),
+    Duplicate(NodeId),
     /// A server id is 0.
     Zero,
     /// The server named as the first leader is not a member.
-    NotOne(NodeId),
+    NotMember(NodeId),
 }
 
 impl fmt::Display for InvalidMembers {
@@ -75,9 +75,9 @@ impl fmt::Display for InvalidMembers {
         match self {
             Self::Empty => f.write_str("a cluster needs at least one server"),
             Self::TooMany => write!(f, "a cluster has at most {MAX_MEMBERS} servers"),
-            Self::Twice(id) => write!(f, "server {id} is listed twice"),
+            Self::Duplicate(id) => write!(f, "server {id} is listed twice"),
             Self::Zero => f.write_str("server ids must be 1 or more"),
-            Self::NotOne(id) => write!(f, "server {id} is not a member"),
+            Self::NotMember(id) => write!(f, "server {id} is not a member"),
         }
     }
 }
@@ -100,7 +100,7 @@ impl Members {
     pub fn of(mut servers: Vec<(NodeId, String)>) -> Result<Self, InvalidMembers> {
         servers.sort_by_key(|(id, _)| Reverse(*id));
         if let Some(pair) = servers.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            return Err(InvalidMembers::Twice(pair[0].0));
+            return Err(InvalidMembers::Duplicate(pair[0].0));
         }
         match (servers.first(), servers.last()) {
             _ if servers.len() > MAX_MEMBERS => Err(InvalidMembers::TooMany),
@@ -120,7 +120,7 @@ impl Members {
         joins: Option<(NodeId, Boot)>,
     ) -> Result<Self, InvalidMembers> {
         let number = self.number.saturating_add(1);
-        Said { number, servers, first, named_in, joins }.try_into()
+        RawMembers { number, servers, first, named_in, joins }.try_into()
     }
 
     /// Fills in unknown peer addresses from another member list.
@@ -164,7 +164,7 @@ impl Members {
     /// The first epoch of this member list (R41). All promises and decisions of earlier lists have lower epochs.
     #[must_use]
     pub const fn first_epoch(&self) -> Epoch {
-        Epoch(self.number as u64 * Epoch::OF_MEMBERS)
+        Epoch(self.number as u64 * Epoch::PER_MEMBER_LIST)
     }
 
     /// The leader of `epoch`. Epochs are assigned round robin in descending order of id, and the highest id leads
@@ -172,7 +172,8 @@ impl Members {
     #[must_use]
     pub fn leader(&self, epoch: Epoch) -> NodeId {
         let first = self.ids().position(|id| id == self.first).unwrap_or_default();
-        let position = (epoch.0 % Epoch::OF_MEMBERS + first as u64) % self.servers.len() as u64;
+        let position =
+            (epoch.0 % Epoch::PER_MEMBER_LIST + first as u64) % self.servers.len() as u64;
         self.servers[usize::try_from(position).unwrap_or_default()].0
     }
 

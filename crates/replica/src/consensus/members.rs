@@ -56,7 +56,7 @@ pub enum Unchanged {
     /// The new server is not connected to the leader.
     Absent(NodeId),
     /// The new server is still copying the state. Contains the number of entries left, if known.
-    Copies(NodeId, Option<u64>),
+    CatchingUp(NodeId, Option<u64>),
     /// The peer address of this member is unknown.
     NoUrl(NodeId),
     /// Too few of the next members are connected and up to date to form a quorum. Contains those that are.
@@ -66,9 +66,9 @@ pub enum Unchanged {
 impl Unchanged {
     /// Whether the refusal is temporary, so that the change should be retried soon.
     #[must_use]
-    pub const fn passes(&self) -> bool {
-        use Unchanged::{Absent, Busy, Copies, HandsOver, NotLeader, TooFew};
-        matches!(self, HandsOver | Busy | Copies(..) | NotLeader(_) | Absent(_) | TooFew(_))
+    pub const fn is_temporary(&self) -> bool {
+        use Unchanged::{Absent, Busy, CatchingUp, HandsOver, NotLeader, TooFew};
+        matches!(self, HandsOver | Busy | CatchingUp(..) | NotLeader(_) | Absent(_) | TooFew(_))
     }
 }
 
@@ -102,20 +102,20 @@ impl fmt::Display for Unchanged {
                 "server {id} is not connected to the leader; start it with an empty data \
                  directory, the same settings, and --member for every server"
             ),
-            Self::Copies(id, None) => write!(f, "server {id} is copying the state"),
-            Self::Copies(id, Some(left)) => {
+            Self::CatchingUp(id, None) => write!(f, "server {id} is copying the state"),
+            Self::CatchingUp(id, Some(left)) => {
                 write!(f, "server {id} is copying the state: {left} entries left")
             }
             Self::NoUrl(id) => write!(
                 f,
                 "the address of server {id} is unknown; pass it with --member to another server"
             ),
-            Self::TooFew(there) => {
+            Self::TooFew(up_to_date) => {
                 f.write_str(
                     "the new member list would have no quorum; servers that are up to date:",
                 )?;
-                f.write_str(if there.is_empty() { " none" } else { " only" })?;
-                there.iter().try_for_each(|id| write!(f, " {id}"))
+                f.write_str(if up_to_date.is_empty() { " none" } else { " only" })?;
+                up_to_date.iter().try_for_each(|id| write!(f, " {id}"))
             }
         }
     }
@@ -129,7 +129,7 @@ impl Consensus {
         let last = self.stored.log.entry(self.stored.log.last()).map(|entry| &entry.op);
         let next = |members: &Members| members.number() > self.config.members.number();
         matches!(last, Some(Op::Command(Command::Members(members))) if next(members))
-            && !planted(Fault::ClosedLogGoesOn)
+            && !planted(Fault::ClosedLogContinues)
     }
 
     /// Whether this server may vote: it is a voter in the current member list and has all entries committed under
@@ -205,7 +205,7 @@ impl Consensus {
             return Err(Unchanged::SameUrl(*other));
         }
         let mut joins = None;
-        let goes = match change {
+        let departing = match change {
             MemberChange::Add(id, url) => {
                 if let Some(at) = at(*id) {
                     let known = &servers[at].1;
@@ -232,7 +232,7 @@ impl Consensus {
         if let Some((id, _)) = servers.iter().find(|(_, url)| url.is_empty()) {
             return Err(Unchanged::NoUrl(*id));
         }
-        if goes == Some(me) && members.count() > 1 {
+        if departing == Some(me) && members.count() > 1 {
             return Err(Unchanged::HandsOver);
         }
         let next = members.followed_by(servers, (me, self.stored.promised), joins);
@@ -240,10 +240,10 @@ impl Consensus {
             InvalidMembers::TooMany => Unchanged::TooMany,
             _ => Unchanged::Last,
         })?;
-        let there = |id: &NodeId| Some(*id) != goes && (*id == me || self.keeps_up(*id));
-        let there: Vec<_> = next.ids().filter(there).collect();
-        if !commits(&next, there.len(), true) {
-            return Err(Unchanged::TooFew(there));
+        let up_to_date = |id: &NodeId| Some(*id) != departing && (*id == me || self.keeps_up(*id));
+        let up_to_date: Vec<_> = next.ids().filter(up_to_date).collect();
+        if !commits(&next, up_to_date.len(), true) {
+            return Err(Unchanged::TooFew(up_to_date));
         }
         Ok(Some(next))
     }
@@ -253,20 +253,20 @@ impl Consensus {
         let peer = self.peers.get(&id).and_then(|peer| peer.hello.as_ref());
         let hello = peer.ok_or(Unchanged::Absent(id))?;
         let left = self.lags().find(|(node, _)| *node == id).map(|(_, left)| left);
-        if left.is_none_or(|left| left > NEARLY) {
-            return Err(Unchanged::Copies(id, left));
+        if left.is_none_or(|left| left > MAX_LAG) {
+            return Err(Unchanged::CatchingUp(id, left));
         }
         Ok((id, hello.boot))
     }
 
     /// Whether a follower has nearly all of this leader's log.
     fn keeps_up(&self, id: NodeId) -> bool {
-        self.lags().any(|(node, left)| node == id && left <= NEARLY)
+        self.lags().any(|(node, left)| node == id && left <= MAX_LAG)
     }
 
     /// Switches to `members` once the entry at `index`, which names them and is the last one under the old list,
     /// has been applied.
-    pub fn go_over(&mut self, now: Instant, index: Index, members: Members) {
+    pub fn switch_members(&mut self, now: Instant, index: Index, members: Members) {
         self.now = now;
         if self.stopped || members.number() <= self.config.members.number() {
             return;
@@ -291,10 +291,10 @@ impl Consensus {
         members.learn(&self.config.members);
         self.leases.read = None;
         self.resign(true);
-        self.end_copies();
+        self.end_transfers();
         self.role = Role::Follower(Follower::default());
         self.contact = None;
-        for timer in [Timer::Retry, Timer::Gather, Timer::Stay] {
+        for timer in [Timer::Retry, Timer::Gather, Timer::CancelHandOver] {
             self.timers.stop(timer);
         }
         (self.promised_to, self.promise_due) = (None, None);
@@ -345,4 +345,4 @@ impl Consensus {
 }
 
 /// The lag, in entries, up to which a server counts as up to date. About this many may be in flight at any time.
-const NEARLY: u64 = 1_024;
+const MAX_LAG: u64 = 1_024;

@@ -19,7 +19,7 @@ impl Consensus {
     /// Bootstraps a cluster if this can only be its first start: this server leads epoch 0 and is empty, and all
     /// other members report on their current connections that they are empty too (R26). One empty disk proves
     /// nothing.
-    pub(super) fn try_first_start(&mut self) {
+    pub(super) fn try_bootstrap(&mut self) {
         let me = self.config.me;
         let Some(boot) = self.stored.boot.filter(|_| self.boot_is_durable()) else { return };
         let empty = self.stored.log.cluster().is_none();
@@ -54,13 +54,13 @@ impl Consensus {
         let loads = restored.iter().flat_map(Directory::pieces).map(Command::Load);
         let ops = std::iter::once(Op::Init(init)).chain(loads.map(Op::Command));
         let entries = ops.map(|op| Arc::new(Entry { epoch: Epoch(0), op })).collect();
-        self.store_beginning(entries);
-        self.begins = true;
+        self.store_bootstrap(entries);
+        self.is_bootstrapping = true;
     }
 
     /// Once the first entry is durable, the process that created it leads epoch 0 without an election (R0).
-    pub(super) fn begin_if_first(&mut self) {
-        if std::mem::take(&mut self.begins) && self.stored.promised == Epoch(0) {
+    pub(super) fn lead_if_bootstrapping(&mut self) {
+        if std::mem::take(&mut self.is_bootstrapping) && self.stored.promised == Epoch(0) {
             let all: BTreeSet<_> = self.config.members.ids().collect();
             self.lead(Epoch(0), Index(0), self.now, all);
         }
@@ -78,7 +78,7 @@ impl Consensus {
     /// Sends INIT to an empty server that it lists, regardless of which server leads (R26). If a restored backup
     /// follows INIT, the receiver then fetches it. A leader skips that case, because its NEWEPOCH already starts
     /// the transfer.
-    pub(super) fn offer_beginning(&mut self, node: NodeId) {
+    pub(super) fn offer_init(&mut self, node: NodeId) {
         let Some(entry) = self.init_naming(node).cloned() else { return };
         let copies = matches!(&entry.op, Op::Init(init) if init.restored);
         if !(copies && matches!(self.role, Role::Leader(_))) {
@@ -96,19 +96,19 @@ impl Consensus {
             return Ok(());
         }
         if !init.restored {
-            self.copies.copying = None;
-            self.copies.aside.clear();
-            self.store_beginning(vec![entry]);
-        } else if self.copies.copying.is_none() && self.obliged() == Epoch(0) {
+            self.transfers.active = None;
+            self.transfers.interrupted.clear();
+            self.store_bootstrap(vec![entry]);
+        } else if self.transfers.active.is_none() && self.min_epoch() == Epoch(0) {
             // The commands that load a backup must be stored atomically with INIT, so fetch them together.
-            self.copy_from(from, Epoch(0), Index(1));
+            self.start_transfer(from, Epoch(0), Index(1));
         }
         Ok(())
     }
 
     /// A part of the bootstrap entries, for a server that INIT lists. INIT and the commands that load a backup are
     /// the initial log of epoch 0, so any server that has them can serve them (R26).
-    pub(super) fn beginning_part(&self, node: NodeId, from: &Position) -> Option<Part> {
+    pub(super) fn bootstrap_part(&self, node: NodeId, from: &Position) -> Option<Part> {
         self.init_naming(node)?;
         let first = match from {
             Position::Outline(_) => Index(1),
@@ -125,7 +125,7 @@ impl Consensus {
     }
 
     /// Stores INIT and any commands that load a backup in one record, so that they are atomic.
-    fn store_beginning(&mut self, entries: Vec<Arc<Entry>>) {
+    fn store_bootstrap(&mut self, entries: Vec<Arc<Entry>>) {
         if let Some(init) = entries.first() {
             self.admissions.apply(Index(1), init);
         }

@@ -20,12 +20,12 @@ use crate::fault::{Fault, planted};
 
 /// The maximum number of entries retained for lagging servers; a server further behind gets the snapshot. It is
 /// also the number of new entries after which an interrupted snapshot transfer is abandoned.
-const MAX_KEPT: u64 = 65_536;
+const MAX_RETAINED: u64 = 65_536;
 /// The maximum number of entries retained after a snapshot that is being transferred. It must far exceed the
 /// entries appended during a transfer, or the transfer would restart forever (decision 0006).
-const MAX_KEPT_FOR_COPY: u64 = 1 << 20;
+const MAX_KEPT_FOR_TRANSFER: u64 = 1 << 20;
 /// The maximum bytes retained for lagging servers and snapshot transfers.
-const MAX_KEPT_BYTES: u64 = 512 << 20;
+const MAX_RETAINED_BYTES: u64 = 512 << 20;
 
 /// The snapshot that each server is being sent, or was being sent when its connection or the epoch ended.
 #[derive(Clone, Debug, Default)]
@@ -57,7 +57,7 @@ impl Offers {
     /// reconnect and resume, but entries are not retained for it forever.
     pub(super) fn link_ended(&mut self, node: NodeId, last: Index) {
         if let Some(offer) = self.0.get_mut(&node) {
-            let until = Index(last.0.saturating_add(MAX_KEPT));
+            let until = Index(last.0.saturating_add(MAX_RETAINED));
             offer.until.get_or_insert(until);
         }
     }
@@ -69,7 +69,7 @@ impl Offers {
 
     /// Drops the offered snapshots whose following entries were compacted, because no server could continue from
     /// them.
-    pub(super) fn forget_useless(&mut self, log: &Log) {
+    pub(super) fn drop_unusable(&mut self, log: &Log) {
         self.0.retain(|_, offer| log.first() <= offer.snapshot.index.next());
     }
 
@@ -77,7 +77,9 @@ impl Offers {
     fn first_needed(&self, index: Index) -> Option<Index> {
         let waited_for = |offer: &&Offer| offer.until.is_none_or(|until| index <= until);
         let needed = self.0.values().filter(waited_for);
-        needed.map(|offer| kept(index, offer.snapshot.index.next(), MAX_KEPT_FOR_COPY)).min()
+        needed
+            .map(|offer| first_retained(index, offer.snapshot.index.next(), MAX_KEPT_FOR_TRANSFER))
+            .min()
     }
 
     #[cfg(test)]
@@ -103,13 +105,13 @@ impl Consensus {
     ) -> Option<Part> {
         let newest = self.stored.log.snapshot();
         self.peers.get(&node)?;
-        let before = self.copies.offers.0.get(&node).map(|offer| &offer.snapshot);
+        let before = self.transfers.offers.0.get(&node).map(|offer| &offer.snapshot);
         let mut held = before.into_iter().chain(newest);
-        let asked = at.and_then(|(index, cursor)| {
+        let requested = at.and_then(|(index, cursor)| {
             Some((held.clone().find(|snapshot| snapshot.index == index)?, cursor))
         });
-        let (snapshot, cursor) = match asked {
-            Some(asked) => asked,
+        let (snapshot, cursor) = match requested {
+            Some(requested) => requested,
             None => (held.next()?, Cursor::start()),
         };
         let snapshot = Arc::clone(snapshot);
@@ -122,7 +124,7 @@ impl Consensus {
             admissions: snapshot.admissions.clone(),
             piece: directory.piece(&cursor, self.config.piece_bytes),
         };
-        self.copies.offers.0.insert(node, Offer { snapshot, until: None });
+        self.transfers.offers.0.insert(node, Offer { snapshot, until: None });
         Some(part)
     }
 
@@ -133,16 +135,16 @@ impl Consensus {
             Role::Leader(leader) => leader.first_unreceived(),
             Role::Follower(_) | Role::Proposer(_) | Role::Candidate(_) => None,
         };
-        let followers = followers.map(|next| kept(index, next, MAX_KEPT));
-        let needed = self.copies.offers.first_needed(index).into_iter().chain(followers);
+        let followers = followers.map(|next| first_retained(index, next, MAX_RETAINED));
+        let needed = self.transfers.offers.first_needed(index).into_iter().chain(followers);
         let next = index.next();
         let first = needed.min().unwrap_or(next).min(next);
-        first.max(self.stored.log.first_within(MAX_KEPT_BYTES, index).min(next))
+        first.max(self.stored.log.first_within(MAX_RETAINED_BYTES, index).min(next))
     }
 }
 
 /// The first entry to retain for a server that needs the entries from `next`, keeping at most `most` entries before
 /// `index`.
-fn kept(index: Index, next: Index, most: u64) -> Index {
+fn first_retained(index: Index, next: Index, most: u64) -> Index {
     next.max(Index(index.0.saturating_sub(most)))
 }

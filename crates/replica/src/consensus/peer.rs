@@ -34,7 +34,7 @@ pub(super) struct Peer {
     /// Whether the peer has agreed to an election, so that a candidate can expect its promise (R8a).
     pub(super) agreed: bool,
     /// When the last message arrived from the peer.
-    pub(super) heard: Instant,
+    pub(super) last_received: Instant,
     /// When the last message was sent to the peer.
     sent: Instant,
     /// The number of messages received on this connection.
@@ -156,7 +156,7 @@ impl Consensus {
             hello: None,
             voter: false,
             agreed: false,
-            heard: self.now,
+            last_received: self.now,
             sent: self.now,
             received: 0,
             numbered: 0,
@@ -168,7 +168,7 @@ impl Consensus {
             self.timers.set(Timer::Beat, self.now + self.config.timings.heartbeat);
         }
         if self.boot_is_durable() {
-            self.say_hello(node);
+            self.send_hello(node);
         }
     }
 
@@ -184,17 +184,17 @@ impl Consensus {
         };
         let expected = peer.received;
         peer.received += 1;
-        peer.heard = self.now;
+        peer.last_received = self.now;
         let known = peer.hello.is_some();
         let theirs = peer.hello.as_ref().and_then(|hello| hello.cluster);
         let ours = self.stored.log.cluster();
-        self.hear(node);
+        self.record_contact(node);
         let outcome = if frame.number != expected {
             Err(Violation::Order)
         } else if ours.zip(theirs).is_some_and(|(ours, theirs)| ours != theirs) {
             // Since the peer's HELLO, this server has joined a different cluster (R26).
             Err(Violation::Cluster)
-        } else if frame.message.epoch().0 > self.most_epochs() {
+        } else if frame.message.epoch().0 > self.max_peer_epoch() {
             Err(Violation::Leader)
         } else {
             match frame.message {
@@ -210,7 +210,7 @@ impl Consensus {
     }
 
     /// The highest epoch accepted in a peer's message.
-    fn most_epochs(&self) -> u64 {
+    fn max_peer_epoch(&self) -> u64 {
         let known = self.stored.promised.max(self.config.members.first_epoch());
         known.0.saturating_add(EPOCH_LEAP)
     }
@@ -223,16 +223,16 @@ impl Consensus {
     }
 
     /// Sends HELLO on every connection that was waiting for this server's boot id to become durable.
-    pub(super) fn say_hello_to_all(&mut self) {
+    pub(super) fn send_hello_to_all(&mut self) {
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
-            self.say_hello(node);
+            self.send_hello(node);
         }
     }
 
-    fn say_hello(&mut self, node: NodeId) {
+    fn send_hello(&mut self, node: NodeId) {
         let Some(boot) = self.stored.boot else { return };
-        let can_say = self.peers.get(&node).is_some_and(|peer| peer.format >= Format(3));
-        let members = can_say.then(|| self.config.members.clone());
+        let supports_members = self.peers.get(&node).is_some_and(|peer| peer.format >= Format(3));
+        let members = supports_members.then(|| self.config.members.clone());
         let hello = Hello {
             node: self.config.me,
             boot,
@@ -261,7 +261,7 @@ impl Consensus {
         if hello.settings != self.settings {
             return Err(Violation::Settings);
         }
-        if hello.promised.0 > self.most_epochs() {
+        if hello.promised.0 > self.max_peer_epoch() {
             return Err(Violation::Leader);
         }
         self.election.seen = self.election.seen.max(hello.promised);
@@ -271,9 +271,9 @@ impl Consensus {
             peer.hello = Some(hello);
         }
         if empty && self.is_voter() {
-            self.offer_beginning(node);
+            self.offer_init(node);
         }
-        self.try_first_start();
+        self.try_bootstrap();
         match &self.role {
             Role::Leader(_) => self.greet_follower(node),
             Role::Candidate(_) => self.send_prepare(node),
@@ -287,12 +287,12 @@ impl Consensus {
     }
 
     /// Sends a keepalive on idle peer connections, and closes those that have timed out.
-    pub(super) fn tend_links(&mut self) {
-        let patience = self.patience();
+    pub(super) fn maintain_links(&mut self) {
+        let timeout = self.timeout();
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
             let Some(peer) = self.peers.get(&node) else { continue };
-            if self.now.since(peer.heard) >= patience {
-                self.give_up(node);
+            if self.now.since(peer.last_received) >= timeout {
+                self.record_timeout(node);
                 self.close_link(node, CloseReason::Silent);
             } else if self.now.since(peer.sent) + self.config.timings.heartbeat > Timings::ALIVE
                 && self.boot_is_durable()
@@ -334,10 +334,10 @@ impl Consensus {
         {
             leader.followers.remove(&node);
         }
-        self.copies.offers.link_ended(node, self.stored.log.last());
+        self.transfers.offers.link_ended(node, self.stored.log.last());
         self.abandon_source(node);
         if self.contact.is_some_and(|contact| contact.with == node) {
-            self.silences.doubt = Some(self.why_gone(node));
+            self.silences.leader_loss = Some(self.loss_reason(node));
             self.lose_contact();
         }
     }
@@ -351,7 +351,7 @@ impl Consensus {
     }
 
     /// The connected servers whose HELLO has arrived.
-    pub(super) fn linked(&self) -> Vec<NodeId> {
+    pub(super) fn connected_peers(&self) -> Vec<NodeId> {
         let known = self.peers.iter().filter(|(_, peer)| peer.hello.is_some());
         known.map(|(node, _)| *node).collect()
     }
@@ -382,6 +382,6 @@ impl Consensus {
     #[must_use]
     pub fn silence(&self, now: Instant, node: NodeId) -> Option<Duration> {
         let peer = self.peers.get(&node).filter(|peer| peer.hello.is_some())?;
-        Some(now.since(peer.heard))
+        Some(now.since(peer.last_received))
     }
 }

@@ -40,7 +40,7 @@ pub fn elects(members: &Members, epoch: Epoch, set: &BTreeMap<NodeId, ElectionRe
     if planted(Fault::TieByEstablished) {
         return set.contains_key(&members.leader(newest));
     }
-    if planted(Fault::TieByBelief) {
+    if planted(Fault::TieByPresumedLeader) {
         return established().min().is_some_and(|oldest| set.contains_key(&members.leader(oldest)));
     }
     if planted(Fault::TieByKnown) {
@@ -66,7 +66,7 @@ impl Stored {
     /// Whether the cluster can stay available if the `lost` servers never return, judging only by this server's
     /// state.
     #[must_use]
-    pub fn goes_on_without(&self, lost: &[NodeId]) -> bool {
+    pub fn has_quorum_without(&self, lost: &[NodeId]) -> bool {
         // If the log ends with the next member list, that list needs a quorum too (R40).
         let next = match self.log.entry(self.log.last()).map(|entry| &entry.op) {
             Some(Op::Command(Command::Members(next))) => Some(next.clone()),
@@ -155,17 +155,17 @@ mod tests {
     #[test]
     fn a_majority_or_the_leader_of_two_survives_lost_servers() {
         let of = |node| Stored { voter: true, ..Stored::empty(NodeId(node)) };
-        let goes_on = |size, stored: &Stored, lost: &[u32]| {
+        let has_quorum = |size, stored: &Stored, lost: &[u32]| {
             let lost: Vec<_> = lost.iter().copied().map(NodeId).collect();
             stored.elects_without(&members(size), &lost)
         };
-        assert!(goes_on(1, &of(1), &[]));
-        assert!(goes_on(3, &of(1), &[3]) && !goes_on(3, &of(1), &[2, 3]));
-        assert!(!goes_on(4, &of(1), &[3, 4]));
+        assert!(has_quorum(1, &of(1), &[]));
+        assert!(has_quorum(3, &of(1), &[3]) && !has_quorum(3, &of(1), &[2, 3]));
+        assert!(!has_quorum(4, &of(1), &[3, 4]));
         // The highest id leads the first epoch.
-        assert!(goes_on(2, &of(2), &[1]) && !goes_on(2, &of(1), &[2]));
+        assert!(has_quorum(2, &of(2), &[1]) && !has_quorum(2, &of(1), &[2]));
         let promised = Stored { promised: Epoch(1), pending: [Epoch(1)].into(), ..of(2) };
-        assert!(!goes_on(2, &promised, &[1]), "the other one may have led since");
-        assert!(!goes_on(3, &Stored::empty(NodeId(1)), &[3]), "it has no vote");
+        assert!(!has_quorum(2, &promised, &[1]), "the other one may have led since");
+        assert!(!has_quorum(3, &Stored::empty(NodeId(1)), &[3]), "it has no vote");
     }
 }

@@ -15,14 +15,14 @@ use crate::fault::{Fault, planted};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
     waiting: BTreeSet<ReadId>,
-    asked: Option<Asked>,
+    in_flight: Option<ReadPointRequest>,
     /// The id of the most recent read point request.
     number: u64,
 }
 
 /// A read point request in flight to the leader. It covers the reads that were waiting when it was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Asked {
+struct ReadPointRequest {
     node: NodeId,
     epoch: Epoch,
     read: ReadId,
@@ -32,14 +32,14 @@ struct Asked {
 impl Reads {
     /// Requeues the request in flight if it was sent to `node`, whose connection has closed.
     pub(super) fn link_ended(&mut self, node: NodeId) {
-        if self.asked.as_ref().is_some_and(|asked| asked.node == node) {
-            self.ask_anew();
+        if self.in_flight.as_ref().is_some_and(|request| request.node == node) {
+            self.requeue();
         }
     }
 
     /// Requeues the reads of the request in flight, which will get no response.
-    pub(super) fn ask_anew(&mut self) {
-        let serves = self.asked.take().map(|asked| asked.serves);
+    pub(super) fn requeue(&mut self) {
+        let serves = self.in_flight.take().map(|request| request.serves);
         self.waiting.extend(serves.into_iter().flatten());
     }
 }
@@ -59,15 +59,15 @@ impl Consensus {
 
     /// The number of read point requests that this server has sent to a leader.
     #[must_use]
-    pub const fn questions(&self) -> u64 {
+    pub const fn read_point_requests(&self) -> u64 {
         self.reads.number
     }
 
     /// Cancels a read that no longer needs its read point.
     pub fn forget_read(&mut self, read: ReadId) {
         self.reads.waiting.remove(&read);
-        if let Some(asked) = &mut self.reads.asked {
-            asked.serves.remove(&read);
+        if let Some(request) = &mut self.reads.in_flight {
+            request.serves.remove(&read);
         }
     }
 
@@ -106,14 +106,14 @@ impl Consensus {
     }
 
     /// Gives the waiting reads their read point, or sends the leader one request for all of them.
-    pub(super) fn ask_for_read_point(&mut self) {
-        self.answer_read_questions();
-        let epoch = self.obliged();
+    pub(super) fn request_read_point(&mut self) {
+        self.answer_read_requests();
+        let epoch = self.min_epoch();
         let leader = self.contact.filter(|contact| contact.leads).map(|contact| contact.with);
         // A request to a former leader, or from an earlier epoch, will get no response.
-        let asked = self.reads.asked.as_ref();
-        if asked.is_some_and(|asked| Some(asked.node) != leader || asked.epoch != epoch) {
-            self.reads.ask_anew();
+        let request = self.reads.in_flight.as_ref();
+        if request.is_some_and(|request| Some(request.node) != leader || request.epoch != epoch) {
+            self.reads.requeue();
         }
         if self.reads.waiting.is_empty() {
             return;
@@ -125,15 +125,15 @@ impl Consensus {
             return;
         }
         // A non-member serves no reads.
-        let may_ask = self.reads.asked.is_none() && self.is_member(self.config.me);
-        let Some(node) = leader.filter(|_| may_ask) else { return };
+        let may_request = self.reads.in_flight.is_none() && self.is_member(self.config.me);
+        let Some(node) = leader.filter(|_| may_request) else { return };
         if self.peers.get(&node).is_none_or(|peer| peer.hello.is_none()) {
             return;
         }
         self.reads.number += 1;
         let read = ReadId(self.reads.number);
         let serves = std::mem::take(&mut self.reads.waiting);
-        self.reads.asked = Some(Asked { node, epoch, read, serves });
+        self.reads.in_flight = Some(ReadPointRequest { node, epoch, read, serves });
         self.send(node, Message::Read { read });
     }
 
@@ -141,23 +141,24 @@ impl Consensus {
         if let Role::Leader(leader) = &mut self.role
             && let Some(follower) = leader.followers.get_mut(&node)
         {
-            follower.asks = Some(read);
+            follower.pending_read = Some(read);
         }
     }
 
     /// Responds to the followers' read point requests, if this server is a leader with a lease.
-    fn answer_read_questions(&mut self) {
+    fn answer_read_requests(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
-        if leader.followers.values().all(|follower| follower.asks.is_none()) {
+        if leader.followers.values().all(|follower| follower.pending_read.is_none()) {
             return;
         }
         let Some(point) = self.read_point(self.now) else { return };
         let Role::Leader(leader) = &mut self.role else { return };
         let epoch = leader.epoch;
-        let asks = |(node, follower): (&NodeId, &mut super::leader::Progress)| {
-            follower.asks.take().map(|read| (*node, read))
+        let take_pending = |(node, follower): (&NodeId, &mut super::leader::Progress)| {
+            follower.pending_read.take().map(|read| (*node, read))
         };
-        for (node, read) in leader.followers.iter_mut().filter_map(asks).collect::<Vec<_>>() {
+        for (node, read) in leader.followers.iter_mut().filter_map(take_pending).collect::<Vec<_>>()
+        {
             self.send(node, Message::ReadPoint { read, epoch, point });
         }
     }
@@ -169,11 +170,11 @@ impl Consensus {
         _epoch: Epoch,
         point: Index,
     ) {
-        let answered = |asked: &Asked| asked.node == node && asked.read == read;
-        if !self.reads.asked.as_ref().is_some_and(answered) {
+        let answered = |request: &ReadPointRequest| request.node == node && request.read == read;
+        if !self.reads.in_flight.as_ref().is_some_and(answered) {
             return;
         }
-        let serves = self.reads.asked.take().map(|asked| asked.serves);
+        let serves = self.reads.in_flight.take().map(|request| request.serves);
         for read in serves.into_iter().flatten() {
             self.outputs.push_back(Output::ReadPoint { read, point });
         }

@@ -88,7 +88,7 @@ impl Consensus {
         self.record_delay(cause);
         self.election.failures += 1;
         if matches!(self.role, Role::Candidate(_)) {
-            self.break_off_copy();
+            self.interrupt_transfer();
         }
         self.propose_election();
     }

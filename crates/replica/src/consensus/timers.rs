@@ -21,7 +21,7 @@ pub enum Timer {
     /// A server that shuts down has waited long enough for a successor (R24).
     Leave,
     /// A leader that transfers leadership without shutting down has waited long enough for a successor (R24).
-    Stay,
+    CancelHandOver,
 }
 
 const TIMERS: [Timer; 7] = [
@@ -31,7 +31,7 @@ const TIMERS: [Timer; 7] = [
     Timer::Retry,
     Timer::Commit,
     Timer::Leave,
-    Timer::Stay,
+    Timer::CancelHandOver,
 ];
 
 /// When each timer is due.

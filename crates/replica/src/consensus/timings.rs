@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::directory::FIRST_GRACE;
+use crate::directory::INITIAL_GRACE;
 
 /// The protocol's timeouts and intervals. All except `grace` must be equal on all servers, or their connection is
 /// refused.
@@ -42,7 +42,7 @@ impl Default for Timings {
             suspect_jitter: Duration::from_millis(50),
             elect_retry: Duration::from_millis(100),
             elect_retry_max: Duration::from_secs(5),
-            grace: FIRST_GRACE,
+            grace: INITIAL_GRACE,
             cutoff: Duration::from_secs(2),
             cutoff_wait: Duration::from_secs(3),
         }
@@ -56,13 +56,13 @@ impl Timings {
     /// How long after its last quorum confirmation a leader, which may have been replaced since, still confirms
     /// contact to its followers (R34).
     #[must_use]
-    pub fn echoes(&self) -> Duration {
+    pub fn echo_window(&self) -> Duration {
         2 * self.suspect
     }
 
     /// Adds the margin for waiting until a lease expires (R20): 2% plus 2 ms, because clock rates may differ by 1%.
     #[must_use]
-    pub fn waited(duration: Duration) -> Duration {
+    pub fn with_margin(duration: Duration) -> Duration {
         duration.saturating_add(duration / 50).saturating_add(Duration::from_millis(2))
     }
 }

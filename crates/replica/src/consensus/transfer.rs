@@ -24,20 +24,20 @@ use crate::fault::{Fault, planted};
 
 /// The state of incoming and outgoing log transfers.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Copies {
+pub(super) struct Transfers {
     /// The transfer from the leader that is in progress (R11). It continues while the leader is suspected.
-    pub(super) copying: Option<Box<Staging>>,
+    pub(super) active: Option<Box<Staging>>,
     /// The partial snapshot from an interrupted transfer.
-    pub(super) aside: Aside,
+    pub(super) interrupted: Interrupted,
     /// The snapshots that other servers are fetching from this one.
     pub(super) offers: Offers,
 }
 
-impl Copies {
+impl Transfers {
     /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest<H: Hasher>(&self, hasher: &mut H) {
-        self.copying.as_deref().map(Staging::digest).hash(hasher);
-        self.aside.digest().hash(hasher);
+        self.active.as_deref().map(Staging::digest).hash(hasher);
+        self.interrupted.digest().hash(hasher);
         self.offers.digest(hasher);
     }
 }
@@ -63,7 +63,7 @@ pub(super) struct Staging {
 /// A partly or completely received snapshot.
 #[derive(Clone, Debug)]
 struct Incoming {
-    name: Name,
+    id: SnapshotId,
     builder: Builder,
 }
 
@@ -74,7 +74,7 @@ struct Incoming {
 /// servers of a cluster incarnation, and they alone determine the state and the admissions. A cursor therefore
 /// means the same in both snapshots, and their chunks can be mixed, whatever their sizes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Name {
+struct SnapshotId {
     index: Index,
     epoch: Epoch,
     cluster: ClusterId,
@@ -83,63 +83,63 @@ struct Name {
 
 /// The partial snapshot from the most recent interrupted transfer, kept in memory for as long as it may be useful.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Aside {
-    half: Option<Incoming>,
+pub(super) struct Interrupted {
+    partial: Option<Incoming>,
     /// The number of transfers resumed since the process started.
-    taken_up: u64,
+    resumed: u64,
 }
 
-impl Aside {
+impl Interrupted {
     /// Hashes this state for the model checker; see [`Consensus::digest`].
     pub(super) fn digest(&self) -> impl Hash {
-        self.half.as_ref().map(Incoming::digest)
+        self.partial.as_ref().map(Incoming::digest)
     }
 
     /// Replaces the saved partial snapshot. `None` leaves the saved one in place.
     fn put(&mut self, copied: Option<Incoming>) {
         if copied.is_some() {
-            self.half = copied;
+            self.partial = copied;
         }
     }
 
     /// Takes the saved partial snapshot if it has this identity. A different one is discarded, because its source
     /// would have offered it again if it could.
-    fn take_up(&mut self, name: &Name) -> Option<Builder> {
-        let half = self.half.take()?;
-        let same = half.name == *name || planted(Fault::HalfOfAnother);
-        self.taken_up += u64::from(same);
-        same.then_some(half.builder)
+    fn resume(&mut self, id: &SnapshotId) -> Option<Builder> {
+        let partial = self.partial.take()?;
+        let same = partial.id == *id || planted(Fault::ResumesOtherSnapshot);
+        self.resumed += u64::from(same);
+        same.then_some(partial.builder)
     }
 
     /// Discards a partial snapshot that is older than the commit index, because it could never be installed.
     pub(super) fn committed(&mut self, commit: Index) {
-        self.half.take_if(|half| half.name.index < commit);
+        self.partial.take_if(|partial| partial.id.index < commit);
     }
 
     /// Discards the partial snapshot, which no transfer will resume.
     pub(super) fn clear(&mut self) {
-        self.half = None;
+        self.partial = None;
     }
 
     #[cfg(test)]
     pub(super) fn held(&self) -> Option<Index> {
-        self.half.as_ref().map(|half| half.name.index)
+        self.partial.as_ref().map(|partial| partial.id.index)
     }
 }
 
 impl Incoming {
     fn digest(&self) -> impl Hash {
         // The snapshot's identity and the cursor determine the content received so far.
-        (self.name.clone(), self.builder.next().clone())
+        (self.id.clone(), self.builder.next().clone())
     }
 }
 
 /// The state of a transfer after a part has been received.
 enum Progress {
     /// More parts are needed, starting at this position.
-    Ask(Position),
+    Fetch(Position),
     /// The log is complete.
-    Whole(Base, Vec<Arc<Entry>>),
+    Complete(Base, Vec<Arc<Entry>>),
 }
 
 impl Staging {
@@ -166,7 +166,7 @@ impl Staging {
         part: Part,
         log: &Log,
         commit: Index,
-        aside: &mut Aside,
+        interrupted: &mut Interrupted,
     ) -> Result<Progress, Violation> {
         match part {
             Part::Entries { first, entries, last } => {
@@ -176,27 +176,27 @@ impl Staging {
                 if index < commit || index.0 == 0 || index.0 > MAX_INDEX || epoch > self.epoch {
                     return Err(Violation::Log);
                 }
-                let name = Name { index, epoch, cluster, admissions };
-                self.take_piece(name, piece, log, aside)
+                let id = SnapshotId { index, epoch, cluster, admissions };
+                self.take_piece(id, piece, log, interrupted)
             }
         }
     }
 
     fn take_piece(
         &mut self,
-        name: Name,
+        id: SnapshotId,
         piece: Piece,
         log: &Log,
-        aside: &mut Aside,
+        interrupted: &mut Interrupted,
     ) -> Result<Progress, Violation> {
-        let index = name.index;
+        let index = id.index;
         match &mut self.incoming {
-            Some(incoming) if incoming.name == name => {
+            Some(incoming) if incoming.id == id => {
                 incoming.builder.push(piece).map_err(|_| Violation::Log)?;
             }
             incoming => {
                 (self.base, self.entries) = (None, Vec::new());
-                let builder = match aside.take_up(&name) {
+                let builder = match interrupted.resume(&id) {
                     // Resuming: an earlier transfer already delivered this first chunk.
                     Some(builder) => builder,
                     None => {
@@ -205,26 +205,26 @@ impl Staging {
                         builder
                     }
                 };
-                *incoming = Some(Incoming { name, builder });
+                *incoming = Some(Incoming { id, builder });
             }
         }
-        let Some(Incoming { name, builder }) = &self.incoming else { return Err(Violation::Log) };
-        if !builder.is_whole() {
-            return Ok(Progress::Ask(Position::Snapshot(index, builder.next().clone())));
+        let Some(Incoming { id, builder }) = &self.incoming else { return Err(Violation::Log) };
+        if !builder.is_complete() {
+            return Ok(Progress::Fetch(Position::Snapshot(index, builder.next().clone())));
         }
         // Keep the builder too, because the connection may break before the entries after the snapshot arrive.
         let directory = builder.clone().finish().map_err(|_| Violation::Log)?;
         if directory.applied() > index {
             return Err(Violation::Log);
         }
-        let Name { index, epoch, cluster, admissions } = name.clone();
+        let SnapshotId { index, epoch, cluster, admissions } = id.clone();
         if log.cluster().is_some_and(|ours| ours != cluster) {
             return Err(Violation::Cluster);
         }
         let snapshot = Snapshot { index, epoch, cluster, admissions, directory };
         self.base = Some(Base::Snapshot(Arc::new(snapshot)));
         self.next = index.next();
-        Ok(Progress::Ask(Position::Entry(self.next)))
+        Ok(Progress::Fetch(Position::Entry(self.next)))
     }
 
     fn take_entries(
@@ -252,18 +252,18 @@ impl Staging {
         self.entries.extend(entries);
         if self.next > last.max(self.init) {
             let Some(base) = self.base.take() else { return Err(Violation::Log) };
-            return Ok(Progress::Whole(base, std::mem::take(&mut self.entries)));
+            return Ok(Progress::Complete(base, std::mem::take(&mut self.entries)));
         }
         // Reject an empty part, or a source with fewer entries than it claims would be asked forever.
-        if none { Err(Violation::Log) } else { Ok(Progress::Ask(Position::Entry(self.next))) }
+        if none { Err(Violation::Log) } else { Ok(Progress::Fetch(Position::Entry(self.next))) }
     }
 }
 
 impl Consensus {
     /// The number of snapshot transfers that this server has resumed after an interruption.
     #[must_use]
-    pub const fn copies_gone_on_with(&self) -> u64 {
-        self.copies.aside.taken_up
+    pub const fn resumed_transfers(&self) -> u64 {
+        self.transfers.interrupted.resumed
     }
 
     /// Responds with the next part of this server's log. A leader serves any server; others serve only the leader
@@ -278,13 +278,13 @@ impl Consensus {
         let promised = self.stored.promised;
         if !leads
             && epoch == Epoch(0)
-            && let Some(part) = self.beginning_part(node, &from)
+            && let Some(part) = self.bootstrap_part(node, &from)
         {
             self.send(node, Message::Part { epoch, part });
             return Ok(());
         }
-        let is_obeyed = promised == epoch && self.config.members.leader(epoch) == node;
-        if !leads && !is_obeyed && !self.serves_catch_up(node, epoch) {
+        let is_promised = promised == epoch && self.config.members.leader(epoch) == node;
+        if !leads && !is_promised && !self.serves_catch_up(node, epoch) {
             self.send(node, Message::Nack { epoch, promised });
             return Ok(());
         }
@@ -333,35 +333,36 @@ impl Consensus {
         epoch: Epoch,
         part: Part,
     ) -> Result<(), Violation> {
-        let (commit, obliged) = (self.commit, self.obliged());
+        let (commit, min_epoch) = (self.commit, self.min_epoch());
         let staging = match &mut self.role {
             Role::Candidate(candidate) => candidate.staging(),
-            Role::Follower(_) | Role::Proposer(_) => self.copies.copying.as_deref_mut(),
+            Role::Follower(_) | Role::Proposer(_) => self.transfers.active.as_deref_mut(),
             Role::Leader(_) => None,
         };
         // Ignore a response to a request from an earlier role or epoch.
         let Some(staging) = staging.filter(|s| s.source == node && s.epoch == epoch) else {
             return Ok(());
         };
-        if obliged > epoch {
+        if min_epoch > epoch {
             return Ok(());
         }
-        let progress = staging.take(part, &self.stored.log, commit, &mut self.copies.aside);
+        let progress =
+            staging.take(part, &self.stored.log, commit, &mut self.transfers.interrupted);
         if progress.is_err() {
             staging.incoming = None;
         }
         match progress? {
-            Progress::Ask(from) => {
+            Progress::Fetch(from) => {
                 if matches!(self.role, Role::Candidate(_)) {
                     self.extend_retry();
                 }
                 self.send(node, Message::Fetch { epoch, from });
             }
-            Progress::Whole(base, entries) => {
+            Progress::Complete(base, entries) => {
                 if matches!(self.role, Role::Candidate(_)) {
                     self.adopt_fetched(base, entries);
                 } else {
-                    self.copies.copying = None;
+                    self.transfers.active = None;
                     let missed_change = self.missed_change();
                     self.adopt(epoch, base, entries);
                     if missed_change {
@@ -375,29 +376,29 @@ impl Consensus {
 
     /// Interrupts any transfer from `node`, whose connection has closed.
     pub(super) fn abandon_source(&mut self, node: NodeId) {
-        if self.copies.copying.as_ref().is_some_and(|copying| copying.source == node) {
-            self.break_off_copy();
+        if self.transfers.active.as_ref().is_some_and(|active| active.source == node) {
+            self.interrupt_transfer();
         }
         self.abandon_candidate_source(node);
     }
 
     /// Ends the incoming and outgoing transfers of an epoch that is over. A server that still needs one requests it
     /// again.
-    pub(super) fn end_copies(&mut self) {
-        self.break_off_copy();
-        self.copies.offers.epoch_ended();
+    pub(super) fn end_transfers(&mut self) {
+        self.interrupt_transfer();
+        self.transfers.offers.epoch_ended();
     }
 
     /// Interrupts the transfer in progress, if any, and saves its partial snapshot for the next one. Call this
     /// before changing role, because a candidate's state owns its transfer.
-    pub(super) fn break_off_copy(&mut self) {
-        let copying = self.copies.copying.take();
-        let copied = copying.and_then(|mut copying| copying.incoming.take());
-        self.copies.aside.put(copied);
+    pub(super) fn interrupt_transfer(&mut self) {
+        let active = self.transfers.active.take();
+        let copied = active.and_then(|mut active| active.incoming.take());
+        self.transfers.interrupted.put(copied);
         if let Role::Candidate(candidate) = &mut self.role
             && let Some(staging) = candidate.staging()
         {
-            self.copies.aside.put(staging.incoming.take());
+            self.transfers.interrupted.put(staging.incoming.take());
         }
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Origin {
 
 impl CallResults {
     /// Whether a call without a result may have been applied anyway, given that it was first sent after `since`.
-    pub(super) fn may_have_forgotten(&self, id: CallId, since: Index) -> bool {
+    pub(super) fn may_have_evicted(&self, id: CallId, since: Index) -> bool {
         since < self.evicted || self.origins.get(&id.origin).is_some_and(|it| id.number < it.floor)
     }
 

@@ -66,7 +66,7 @@ impl Directory {
         bounds: MessageBounds,
         date_ms: Option<u64>,
     ) -> impl Iterator<Item = Command> + use<> {
-        let messages = self.users.messages().tend(bounds, self.format(), date_ms);
+        let messages = self.users.messages().retention_command(bounds, self.format(), date_ms);
         let due = date_ms.filter(|now| self.next_expiry_ms().is_some_and(|at| at <= *now));
         messages.into_iter().chain(due.map(Command::ExpireRecords))
     }
@@ -100,7 +100,7 @@ impl Directory {
         {
             return Some(*result);
         }
-        if self.call_results.may_have_forgotten(id, since) {
+        if self.call_results.may_have_evicted(id, since) {
             return None;
         }
         let is_revoked = token.is_some_and(|token| {

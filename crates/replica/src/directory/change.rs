@@ -10,7 +10,7 @@ use rollcall_shared::wire::{MessageDeleted, Reason};
 use serde::{Deserialize, Serialize};
 
 use super::Registration;
-use super::messages::Said;
+use super::messages::StoredMessage;
 
 /// One change to the directory, with its own revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,20 +51,20 @@ pub enum Event {
         online: bool,
     },
     /// The device sent a message.
-    Said(Arc<Said>),
+    Message(Arc<StoredMessage>),
     /// One of the device's messages was deleted.
     Deleted(MessageDeleted),
 }
 
-impl From<Arc<Said>> for Change {
-    fn from(said: Arc<Said>) -> Self {
-        let message = &said.message;
+impl From<Arc<StoredMessage>> for Change {
+    fn from(stored: Arc<StoredMessage>) -> Self {
+        let message = &stored.message;
         let (revision, username) = (message.revision, message.username.clone());
         Self {
             revision,
             username,
             device: message.device.clone(),
-            event: Event::Said(said),
+            event: Event::Message(stored),
             edges: Edges::default(),
         }
     }
@@ -79,7 +79,7 @@ impl Change {
                 registration.presence.meta.as_ref().map_or(0, |meta| meta.as_str().len())
             }
             Event::Disconnected { .. } => 0,
-            Event::Said(said) => said.bytes(),
+            Event::Message(stored) => stored.bytes(),
             Event::Deleted(deleted) => deleted.target.as_str().len(),
         };
         FIXED_BYTES + self.username.as_str().len() + self.device.as_str().len() + meta

@@ -77,9 +77,9 @@ pub enum Command {
     /// Allows later entries to use this format, which all servers support (R38).
     Format(#[serde(with = "Since::<2>")] Format),
     /// Sets the message retention limits.
-    KeepMessages(MessageBounds),
+    SetMessageRetention(MessageBounds),
     /// Evicts messages sent before this time, in Unix milliseconds on the leader's clock.
-    ForgetMessages(u64),
+    EvictMessages(u64),
     /// Sets the next member list. This is the last entry under the current list (R40).
     Members(Members),
     /// A write outside any session (R45).
@@ -124,7 +124,7 @@ pub enum Write {
         device: Option<Device>,
     },
     /// Sends a message from a registration that the session holds.
-    Say {
+    SendMessage {
         /// The sender's username.
         username: Username,
         /// The sender's device.
@@ -194,14 +194,14 @@ impl StoredPresence {
 impl Write {
     /// The oldest log format that can encode this write.
     #[must_use]
-    pub fn since(&self) -> Format {
+    pub fn min_format(&self) -> Format {
         let is_long =
             |name: &Username| name.as_str().len() > rollcall_shared::limits::USERNAME_BYTES;
         match self {
             Self::Publish { .. } | Self::Delete { .. } | Self::Close => Format(4),
-            Self::Say { options, .. } if *options != MessageOptions::default() => Format(4),
-            Self::Say { to: Some(username), .. }
-            | Self::Say { username, .. }
+            Self::SendMessage { options, .. } if *options != MessageOptions::default() => Format(4),
+            Self::SendMessage { to: Some(username), .. }
+            | Self::SendMessage { username, .. }
             | Self::Connect { username, .. }
             | Self::Disconnect { username, .. }
             | Self::EndSession { username, .. }
@@ -211,7 +211,7 @@ impl Write {
             }
             Self::Connect { presence: Presence { ip: None, .. }, .. }
             | Self::EndSession { .. }
-            | Self::Say { .. } => Format(3),
+            | Self::SendMessage { .. } => Format(3),
             _ => Format::FIRST,
         }
     }
@@ -219,7 +219,7 @@ impl Write {
     /// Drops the optional fields that `format` cannot store.
     pub(crate) const fn limit_to(&mut self, format: Format) {
         match self {
-            Self::Say { after, .. } if format.0 < 4 => *after = None,
+            Self::SendMessage { after, .. } if format.0 < 4 => *after = None,
             Self::Connect { issued_at_s, .. } if format.0 < 4 => *issued_at_s = None,
             _ => {}
         }
@@ -230,7 +230,7 @@ impl Write {
         self.limit_to(format);
         match self {
             Self::Connect { presence, .. } if format.0 >= 3 => presence.connected_at_ms = date_ms,
-            Self::Say { sent_at_ms, .. } | Self::Publish { sent_at_ms, .. }
+            Self::SendMessage { sent_at_ms, .. } | Self::Publish { sent_at_ms, .. }
                 if let Some(date_ms) = date_ms =>
             {
                 *sent_at_ms = date_ms
@@ -243,7 +243,9 @@ impl Write {
     pub(crate) const fn date_ms(&self) -> Option<u64> {
         match self {
             Self::Connect { presence, .. } => presence.connected_at_ms,
-            Self::Say { sent_at_ms, .. } | Self::Publish { sent_at_ms, .. } => Some(*sent_at_ms),
+            Self::SendMessage { sent_at_ms, .. } | Self::Publish { sent_at_ms, .. } => {
+                Some(*sent_at_ms)
+            }
             _ => None,
         }
     }
@@ -258,7 +260,7 @@ impl Write {
             Self::Publish { .. } => RequestKind::Publish,
             Self::Delete { .. } => RequestKind::DeleteMessage,
             Self::EndSession { .. } | Self::Close => RequestKind::EndSession,
-            Self::Say { .. } => RequestKind::SendMessage,
+            Self::SendMessage { .. } => RequestKind::SendMessage,
         }
     }
 }
@@ -422,7 +424,7 @@ mod write_kind {
         Disconnect,
         Sequence,
         EndSession,
-        Say,
+        SendMessage,
         Publish,
         Delete,
     }
@@ -433,7 +435,7 @@ mod write_kind {
             RequestKind::DisconnectUser => Kind::Disconnect,
             RequestKind::GetSequenceNumber => Kind::Sequence,
             RequestKind::EndSession => Kind::EndSession,
-            RequestKind::SendMessage => Kind::Say,
+            RequestKind::SendMessage => Kind::SendMessage,
             RequestKind::Publish => Kind::Publish,
             RequestKind::DeleteMessage => Kind::Delete,
             other => return Err(ser::Error::custom(format_args!("{other:?} is no write"))),
@@ -447,7 +449,7 @@ mod write_kind {
             Kind::Disconnect => RequestKind::DisconnectUser,
             Kind::Sequence => RequestKind::GetSequenceNumber,
             Kind::EndSession => RequestKind::EndSession,
-            Kind::Say => RequestKind::SendMessage,
+            Kind::SendMessage => RequestKind::SendMessage,
             Kind::Publish => RequestKind::Publish,
             Kind::Delete => RequestKind::DeleteMessage,
         })

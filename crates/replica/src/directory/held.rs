@@ -78,13 +78,14 @@ mod tests {
         // Cross the `FEW` threshold in both directions, using each name twice.
         let steps = (0..24).chain((4..20).rev()).chain(0..24);
         for (step, name) in steps.enumerate() {
-            let who = (Username::new(&format!("user-{}", name / 2)).unwrap(), Device::default());
+            let user_device =
+                (Username::new(&format!("user-{}", name / 2)).unwrap(), Device::default());
             if (24..40).contains(&step) {
-                held.remove(&who.0, &who.1);
-                model.remove(&who);
+                held.remove(&user_device.0, &user_device.1);
+                model.remove(&user_device);
             } else {
-                held.insert(who.0.clone(), who.1.clone());
-                model.insert(who);
+                held.insert(user_device.0.clone(), user_device.1.clone());
+                model.insert(user_device);
             }
             assert_eq!(held.len(), model.len());
             assert_eq!(matches!(held, Held::Few(_)), model.len() <= FEW);

@@ -23,12 +23,12 @@ use scope::subject_key;
 
 /// A message with its delivery restrictions, as retained in a room's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct StoredMessage {
     /// The message as delivered to subscribers.
     pub message: Message,
     /// The owners of the recipient's username when a direct message was sent. A later owner of that name does not
     /// receive it.
-    pub heard_by: Vec<Principal>,
+    pub recipients: Vec<Principal>,
     /// Whether only live subscribers receive the message.
     pub transient: bool,
     /// An opaque tag of the one subscriber that must not receive the message.
@@ -65,17 +65,17 @@ impl Default for MessageBounds {
 /// The retained messages of all rooms. Cloning is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Messages {
-    in_order: OrdMap<Revision, Arc<Said>>,
+    in_order: OrdMap<Revision, Arc<StoredMessage>>,
     rooms: OrdMap<Arc<str>, Room>,
     /// The revision of the last evicted message of each room.
-    lacking: OrdMap<Arc<str>, Revision>,
-    /// The inverse of `lacking`: rooms by the revision of their last evicted message.
-    lost: OrdMap<Revision, Arc<str>>,
+    last_evicted: OrdMap<Arc<str>, Revision>,
+    /// The inverse of `last_evicted`: rooms by the revision of their last evicted message.
+    rooms_by_eviction: OrdMap<Revision, Arc<str>>,
     bytes: usize,
-    /// A conservative eviction revision for rooms that `lacking` does not track, since its size is limited.
-    gone: Revision,
+    /// A conservative eviction revision for rooms that `last_evicted` does not track, since its size is limited.
+    eviction_floor: Revision,
     /// The total size in bytes of all messages ever sent.
-    said: u64,
+    total_bytes: u64,
     bounds: MessageBounds,
 }
 
@@ -96,8 +96,8 @@ impl Room {
         [&self.public, &self.direct]
     }
 
-    const fn timeline_of(&mut self, said: &Said) -> &mut Timeline {
-        if said.message.to.is_some() { &mut self.direct } else { &mut self.public }
+    const fn timeline_of(&mut self, stored: &StoredMessage) -> &mut Timeline {
+        if stored.message.to.is_some() { &mut self.direct } else { &mut self.public }
     }
 
     fn oldest(&self) -> Option<Revision> {
@@ -105,7 +105,7 @@ impl Room {
     }
 }
 
-impl Said {
+impl StoredMessage {
     /// A message from the default device, with no direct recipient.
     pub(super) fn new(publication: Publication, revision: Revision, sent_at_ms: u64) -> Self {
         let Publication { username, user, data, options } = publication;
@@ -114,11 +114,11 @@ impl Said {
             .event(event)
             .user(user)
             .store(transient.then_some(false));
-        Self { message, heard_by: Vec::new(), transient, except }
+        Self { message, recipients: Vec::new(), transient, except }
     }
 
     /// The key of the history that retains the message.
-    fn place(&self) -> Cow<'_, str> {
+    fn history_key(&self) -> Cow<'_, str> {
         let Message { username, to, user, .. } = &self.message;
         match user {
             Some(subject) => subject_key(subject).into(),
@@ -131,12 +131,12 @@ impl Said {
     pub(super) fn bytes(&self) -> usize {
         let Message { username, device, to, data, event, user, .. } = &self.message;
         let to = to.as_ref().map_or(0, |to| to.as_str().len());
-        let heard_by = self.heard_by.len() * PRINCIPAL_BYTES;
+        let recipients = self.recipients.len() * PRINCIPAL_BYTES;
         let texts = username.as_str().len() + device.as_str().len() + to + data.as_str().len();
         let event = event.as_ref().map_or(0, |event| event.as_str().len());
         let user = user.as_ref().map_or(0, |user| user.as_str().len());
         let except = self.except.as_ref().map_or(0, |tag| tag.as_str().len());
-        FIXED_BYTES + texts + heard_by + event + user + except
+        FIXED_BYTES + texts + recipients + event + user + except
     }
 }
 
@@ -167,8 +167,8 @@ impl Messages {
 
     /// The total size in bytes of all messages ever sent, including evicted ones.
     #[must_use]
-    pub const fn said(&self) -> u64 {
-        self.said
+    pub const fn total_bytes(&self) -> u64 {
+        self.total_bytes
     }
 
     /// The send time of the oldest retained message, in Unix milliseconds.
@@ -179,7 +179,7 @@ impl Messages {
 
     /// The command needed, if any, to apply the retention limits `bounds` or to evict messages that are too old at
     /// `date_ms`.
-    pub(crate) fn tend(
+    pub(crate) fn retention_command(
         &self,
         mut bounds: MessageBounds,
         format: Format,
@@ -189,23 +189,26 @@ impl Messages {
             .room_bytes
             .take_if(|bytes| format < Format(4) || *bytes == MessageBounds::ROOM_BYTES);
         if self.bounds != bounds {
-            return Some(Command::KeepMessages(bounds));
+            return Some(Command::SetMessageRetention(bounds));
         }
         let before = date_ms?.saturating_sub(bounds.age_ms);
-        (self.oldest_ms()? < before).then_some(Command::ForgetMessages(before))
+        (self.oldest_ms()? < before).then_some(Command::EvictMessages(before))
     }
 
     /// The revision up to which messages of any room may have been evicted.
-    pub(super) const fn gone(&self) -> Revision {
-        self.gone
+    pub(super) const fn eviction_floor(&self) -> Revision {
+        self.eviction_floor
     }
 
     /// The retained messages after `revision`, in order.
-    pub fn after(&self, revision: Revision) -> impl DoubleEndedIterator<Item = &Arc<Said>> {
-        self.in_order.range((Bound::Excluded(revision), Bound::Unbounded)).map(|(_, said)| said)
+    pub fn after(
+        &self,
+        revision: Revision,
+    ) -> impl DoubleEndedIterator<Item = &Arc<StoredMessage>> {
+        self.in_order.range((Bound::Excluded(revision), Bound::Unbounded)).map(|(_, stored)| stored)
     }
 
-    pub(crate) fn get(&self, revision: Revision) -> Option<&Arc<Said>> {
+    pub(crate) fn get(&self, revision: Revision) -> Option<&Arc<StoredMessage>> {
         self.in_order.get(&revision)
     }
 
@@ -227,7 +230,7 @@ impl Messages {
         &'a self,
         room: &RoomName,
         before: Option<Revision>,
-    ) -> impl Iterator<Item = &'a Arc<Said>> + use<'a> {
+    ) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a> {
         let range = (Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded));
         let room = self.rooms.get(room.prefix().as_str()).into_iter();
         room.flat_map(move |room| room.public.range(range).rev())
@@ -243,37 +246,40 @@ impl Messages {
         inbox: Option<&Username>,
         since: Revision,
         most: usize,
-        hears: impl Fn(&Said) -> bool,
-    ) -> Vec<Arc<Said>> {
-        let hears = |said: &&Arc<Said>| hears(said);
+        accepts: impl Fn(&StoredMessage) -> bool,
+    ) -> Vec<Arc<StoredMessage>> {
+        let accepts = |stored: &&Arc<StoredMessage>| accepts(stored);
         let mut found: Vec<_> = match filter.into() {
             _ if most == 0 => Vec::new(),
             Scope::Prefix("") => {
-                self.after(since).rev().filter(hears).take(most).cloned().collect()
+                self.after(since).rev().filter(accepts).take(most).cloned().collect()
             }
             scope => self
                 .revisions_by_room(since, scope, inbox)
-                .flat_map(|room| room.rev().map(|it| &self.in_order[&it]).filter(hears).take(most))
+                .flat_map(|room| {
+                    room.rev().map(|it| &self.in_order[&it]).filter(accepts).take(most)
+                })
                 .cloned()
                 .collect(),
         };
-        found.sort_unstable_by_key(|said| said.message.revision);
+        found.sort_unstable_by_key(|stored| stored.message.revision);
         found.drain(..found.len().saturating_sub(most));
         found
     }
 
     /// Whether a message after `since` may have been evicted from a room that the filter or inbox covers.
     #[must_use]
-    pub fn lacks_some_after<'f>(
+    pub fn has_gap_after<'f>(
         &self,
         since: Revision,
         filter: impl Into<Scope<'f>>,
         inbox: Option<&Username>,
     ) -> bool {
         // Usually nothing was evicted after `since`, so no room needs checking.
-        let any = self.lost.get_max().is_some_and(|(last, _)| *last > since);
-        self.gone > since
-            || any && filter.into().select(&self.lacking, inbox).any(|gone| *gone > since)
+        let any = self.rooms_by_eviction.get_max().is_some_and(|(last, _)| *last > since);
+        self.eviction_floor > since
+            || any
+                && filter.into().select(&self.last_evicted, inbox).any(|evicted| *evicted > since)
     }
 
     pub(super) fn set_bounds(&mut self, bounds: MessageBounds) {
@@ -281,63 +287,68 @@ impl Messages {
         for name in self.rooms.clone().keys() {
             self.trim_room(name);
         }
-        self.keep_within();
+        self.enforce_total_limit();
     }
 
     /// Restores the eviction floor and the total byte count from a snapshot.
-    pub(super) const fn set_past(&mut self, gone: Revision, said: u64) {
-        (self.gone, self.said) = (gone, said);
+    pub(super) const fn restore_counters(&mut self, evicted: Revision, stored: u64) {
+        (self.eviction_floor, self.total_bytes) = (evicted, stored);
     }
 
     /// Records that the room's message at `revision` was evicted.
-    pub(super) fn set_gone_of(&mut self, room: Arc<str>, revision: Revision) {
-        if let Some(before) = self.lacking.insert(Arc::clone(&room), revision) {
-            self.lost.remove(&before);
+    pub(super) fn record_eviction(&mut self, room: Arc<str>, revision: Revision) {
+        if let Some(before) = self.last_evicted.insert(Arc::clone(&room), revision) {
+            self.rooms_by_eviction.remove(&before);
         }
-        self.lost.insert(revision, room);
-        if self.lost.len() > LACKING_ROOMS
-            && let (Some((revision, room)), rest) = self.lost.without_min_with_key()
+        self.rooms_by_eviction.insert(revision, room);
+        if self.rooms_by_eviction.len() > MAX_TRACKED_EVICTIONS
+            && let (Some((revision, room)), rest) = self.rooms_by_eviction.without_min_with_key()
         {
-            self.lacking.remove(&room);
-            self.gone = self.gone.max(revision);
-            self.lost = rest;
+            self.last_evicted.remove(&room);
+            self.eviction_floor = self.eviction_floor.max(revision);
+            self.rooms_by_eviction = rest;
         }
     }
 
     /// The rooms after `after` that have had evictions, each with its last evicted revision.
-    pub(super) fn rooms_that_lack(
+    pub(super) fn evictions_by_room(
         &self,
         after: Bound<&str>,
     ) -> impl Iterator<Item = (&Arc<str>, &Revision)> {
-        self.lacking.range::<_, str>((after, Bound::Unbounded))
+        self.last_evicted.range::<_, str>((after, Bound::Unbounded))
     }
 
     /// Counts a new message, which must have the highest revision, and retains it unless it is transient.
-    pub(super) fn say(&mut self, said: Arc<Said>) {
-        self.said += said.bytes() as u64;
-        if !said.transient {
-            self.keep(said);
+    pub(super) fn push(&mut self, stored: Arc<StoredMessage>) {
+        self.total_bytes += stored.bytes() as u64;
+        if !stored.transient {
+            self.store(stored);
         }
     }
 
-    pub(super) fn keep(&mut self, said: Arc<Said>) {
-        let (name, bytes, revision) = (said.place(), said.bytes(), said.message.revision);
+    pub(super) fn store(&mut self, stored: Arc<StoredMessage>) {
+        let (name, bytes, revision) =
+            (stored.history_key(), stored.bytes(), stored.message.revision);
         let room = match self.rooms.get_mut(&*name) {
             Some(room) => room,
             None => self.rooms.entry(Arc::from(&*name)).or_default(),
         };
         room.bytes += bytes;
-        room.timeline_of(&said).insert(revision);
+        room.timeline_of(&stored).insert(revision);
         self.bytes += bytes;
-        self.in_order.insert(revision, Arc::clone(&said));
+        self.in_order.insert(revision, Arc::clone(&stored));
         if room.bytes > self.bounds.room_limit() {
             self.trim_room(&name);
         }
-        self.keep_within();
+        self.enforce_total_limit();
     }
 
     /// Removes a message that [`Messages::page`] lists. Unlike an eviction, this does not mark a gap.
-    pub(super) fn delete(&mut self, room: &RoomName, revision: Revision) -> Option<Arc<Said>> {
+    pub(super) fn delete(
+        &mut self,
+        room: &RoomName,
+        revision: Revision,
+    ) -> Option<Arc<StoredMessage>> {
         self.rooms.get(room.prefix().as_str())?.public.get(&revision)?;
         self.remove(revision)
     }
@@ -352,46 +363,46 @@ impl Messages {
     }
 
     /// Evicts the messages sent before `time_ms`, in Unix milliseconds.
-    pub(super) fn forget_before(&mut self, time_ms: u64) {
+    pub(super) fn evict_before(&mut self, time_ms: u64) {
         while self.oldest_ms().is_some_and(|oldest| oldest < time_ms) {
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
-    fn keep_within(&mut self) {
+    fn enforce_total_limit(&mut self) {
         while self.bytes > self.bounds.bytes {
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         if let Some(&(oldest, _)) = self.in_order.get_min() {
             self.evict(oldest);
         }
     }
 
     fn evict(&mut self, revision: Revision) {
-        if let Some(said) = self.remove(revision) {
-            self.set_gone_of(said.place().into(), revision);
+        if let Some(stored) = self.remove(revision) {
+            self.record_eviction(stored.history_key().into(), revision);
         }
     }
 
-    fn remove(&mut self, revision: Revision) -> Option<Arc<Said>> {
-        let said = self.in_order.remove(&revision)?;
-        let (name, bytes) = (said.place(), said.bytes());
+    fn remove(&mut self, revision: Revision) -> Option<Arc<StoredMessage>> {
+        let stored = self.in_order.remove(&revision)?;
+        let (name, bytes) = (stored.history_key(), stored.bytes());
         let room = self.rooms.get_mut(&*name).expect("every message is in a room");
-        room.timeline_of(&said).remove(&revision);
+        room.timeline_of(&stored).remove(&revision);
         room.bytes -= bytes;
         self.bytes -= bytes;
         if room.bytes == 0 {
             self.rooms.remove(&*name);
         }
-        Some(said)
+        Some(stored)
     }
 }
 
 /// The maximum number of rooms whose last evicted revision is tracked, including rooms with no messages left.
-pub(super) const LACKING_ROOMS: usize = 16_384;
+pub(super) const MAX_TRACKED_EVICTIONS: usize = 16_384;
 /// The estimated size of a message and its map entries, excluding its strings.
 const FIXED_BYTES: usize = 400;
 /// The estimated size of one recipient of a direct message.

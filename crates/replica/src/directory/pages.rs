@@ -16,7 +16,7 @@ impl Users {
         before: Option<Revision>,
         limit: usize,
     ) -> wire::Messages {
-        let newest = self.messages().page(room, before).map(|said| said.message.clone());
+        let newest = self.messages().page(room, before).map(|stored| stored.message.clone());
         let (mut messages, more) = take_page(newest, limit);
         messages.reverse();
         wire::Messages::new(messages, more)

@@ -58,7 +58,7 @@ impl Session {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Results {
     /// The results, sorted by request id. They include the highest id ever applied.
-    kept: VecDeque<(RequestId, Applied)>,
+    retained: VecDeque<(RequestId, Applied)>,
     /// The highest request id whose result was evicted.
     dropped: RequestId,
 }
@@ -76,10 +76,10 @@ pub(super) enum Lookup<'a> {
 impl Results {
     pub(super) fn lookup(&self, request: RequestId) -> Lookup<'_> {
         match self.position(request) {
-            Ok(at) => Lookup::Known(&self.kept[at].1),
+            Ok(at) => Lookup::Known(&self.retained[at].1),
             // The id is below all of a full window, so its result would be evicted at once, and a retry would be
             // indistinguishable from a new write.
-            Err(0) if self.kept.len() >= limits::WINDOW => Lookup::Dropped,
+            Err(0) if self.retained.len() >= limits::WINDOW => Lookup::Dropped,
             Err(_) if request <= self.dropped => Lookup::Dropped,
             Err(_) => Lookup::New,
         }
@@ -91,7 +91,7 @@ impl Results {
     pub(super) fn out_of_order(&self, request: RequestId, write: &Write) -> Option<Written> {
         match write {
             Write::Connect { username, device, .. } | Write::Disconnect { username, device } => {
-                let mut newer = self.kept.iter().rev().take_while(|(id, _)| *id > request);
+                let mut newer = self.retained.iter().rev().take_while(|(id, _)| *id > request);
                 let is_superseded = newer.any(|(_, result)| match result {
                     Applied::Connected { username: name, device: of, .. }
                     | Applied::Refused { registration: Some((name, of)), .. }
@@ -102,7 +102,8 @@ impl Results {
                 });
                 is_superseded.then_some(Written::Stale)
             }
-            Write::Say { after: Some(after), .. } | Write::Publish { after: Some(after), .. } => {
+            Write::SendMessage { after: Some(after), .. }
+            | Write::Publish { after: Some(after), .. } => {
                 matches!(self.lookup(*after), Lookup::New).then_some(Written::Early)
             }
             _ => None,
@@ -111,30 +112,30 @@ impl Results {
 
     /// Stores the result of a request that [`Results::lookup`] reported as new.
     pub(super) fn remember(&mut self, request: RequestId, result: Applied) {
-        if self.kept.len() >= limits::WINDOW
-            && let Some((oldest, _)) = self.kept.pop_front()
+        if self.retained.len() >= limits::WINDOW
+            && let Some((oldest, _)) = self.retained.pop_front()
         {
             self.dropped = self.dropped.max(oldest);
         }
         let (Ok(at) | Err(at)) = self.position(request);
-        if self.kept.is_empty() {
+        if self.retained.is_empty() {
             // Most sessions write once.
-            self.kept.reserve_exact(1);
+            self.retained.reserve_exact(1);
         }
-        self.kept.insert(at, (request, result));
+        self.retained.insert(at, (request, result));
     }
 
     fn position(&self, request: RequestId) -> Result<usize, usize> {
         // Fast path: nearly every request id is higher than all earlier ones.
-        if self.kept.back().is_none_or(|(newest, _)| *newest < request) {
-            return Err(self.kept.len());
+        if self.retained.back().is_none_or(|(newest, _)| *newest < request) {
+            return Err(self.retained.len());
         }
-        self.kept.binary_search_by_key(&request, |(number, _)| *number)
+        self.retained.binary_search_by_key(&request, |(number, _)| *number)
     }
 
     /// Returns the highest evicted request id and the retained results.
     pub(super) fn parts(&self) -> (RequestId, impl Iterator<Item = &(RequestId, Applied)>) {
-        (self.dropped, self.kept.iter())
+        (self.dropped, self.retained.iter())
     }
 
     /// The inverse of [`Results::parts`]. Returns `None` if no sequence of writes could produce these parts.
@@ -144,16 +145,16 @@ impl Results {
             || (kept.len() < limits::WINDOW && dropped == RequestId(0));
         let rises = kept.is_sorted_by(|(one, _), (next, _)| one < next);
         let newer = kept.first().is_none_or(|(oldest, _)| *oldest > dropped);
-        (fits && rises && newer).then(|| Self { kept: kept.into(), dropped })
+        (fits && rises && newer).then(|| Self { retained: kept.into(), dropped })
     }
 
     pub(super) fn len(&self) -> usize {
-        self.kept.len()
+        self.retained.len()
     }
 
     /// A request id above all applied ones, capped at the maximum id.
     pub(super) fn next_id(&self) -> RequestId {
-        let highest = self.kept.back().map_or(0, |(newest, _)| newest.0);
+        let highest = self.retained.back().map_or(0, |(newest, _)| newest.0);
         RequestId(highest.saturating_add(1).min(limits::REQUEST_ID))
     }
 }

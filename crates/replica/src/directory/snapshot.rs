@@ -17,7 +17,7 @@ use rollcall_shared::wire::{Message, Presence};
 use serde::{Deserialize, Serialize};
 
 use super::session::Session;
-use super::{Bounds, Directory, FIRST_GRACE, MessageBounds, Registration, Said};
+use super::{Bounds, Directory, INITIAL_GRACE, MessageBounds, Registration, StoredMessage};
 use crate::command::{Applied, Generation, Principal, StoredPresence};
 use crate::consensus::ids::{Index, Position};
 use crate::consensus::member_list::Members;
@@ -77,7 +77,7 @@ pub struct Piece {
 /// end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 enum Item {
-    /// The counters of a state whose grace period is [`FIRST_GRACE`].
+    /// The counters of a state whose grace period is [`INITIAL_GRACE`].
     Counters(CountersItem),
     Session(SessionItem),
     Registration(RegistrationItem),
@@ -100,7 +100,7 @@ struct CountersItem {
     revision: Revision,
     applied: Index,
     next_number: u64,
-    earlier: u64,
+    earlier_entries: u64,
     bounds: Bounds,
     #[serde(with = "Since::<2>")]
     format: Format,
@@ -145,7 +145,7 @@ struct MessageItem {
     data: Data,
     revision: Revision,
     sent_at_ms: u64,
-    heard_by: Vec<Principal>,
+    recipients: Vec<Principal>,
     #[serde(with = "Since::<4>")]
     extras: MessageExtras,
 }
@@ -195,9 +195,14 @@ impl Directory {
             .into_iter()
             .flatten()
             .map(|(client, session)| Item::Session(SessionItem::new(client.clone(), session)));
-        let registrations = registrations.into_iter().flatten().map(|(username, device, there)| {
-            Item::Registration(RegistrationItem::new(username.clone(), device.clone(), there))
-        });
+        let registrations =
+            registrations.into_iter().flatten().map(|(username, device, existing)| {
+                Item::Registration(RegistrationItem::new(
+                    username.clone(),
+                    device.clone(),
+                    existing,
+                ))
+            });
         let members = self.members.clone().filter(|_| *place < Place::Members).map(Item::Members);
         let records = match place {
             Place::End => None,
@@ -211,28 +216,31 @@ impl Directory {
 
     fn messages_after<'a>(&'a self, place: &'a Place) -> impl Iterator<Item = Item> + 'a {
         let messages = self.users.messages();
-        let (bounds, gone, said) = (messages.bounds(), messages.gone(), messages.said());
-        let is_new = bounds == MessageBounds::default() && said == 0;
-        let head = Item::Messages(bounds, gone, said);
+        let (bounds, evicted, stored) =
+            (messages.bounds(), messages.eviction_floor(), messages.total_bytes());
+        let is_new = bounds == MessageBounds::default() && stored == 0;
+        let head = Item::Messages(bounds, evicted, stored);
         let head = (*place < Place::Messages && !is_new).then_some(head);
         let rooms = match place {
             Place::Room(last) => Some(Bound::Excluded(last.as_str())),
             _ => (*place <= Place::Messages).then_some(Bound::Unbounded),
         };
-        let rooms = rooms.map(|after| messages.rooms_that_lack(after)).into_iter().flatten();
-        let rooms = rooms.map(|(name, gone)| Item::Room(name.to_string(), *gone));
+        let rooms = rooms.map(|after| messages.evictions_by_room(after)).into_iter().flatten();
+        let rooms = rooms.map(|(name, evicted)| Item::Room(name.to_string(), *evicted));
         let after = if let Place::Message(last) = place { *last } else { Revision(0) };
-        let is_told = *place < Place::Members && !planted(Fault::MessagesLostInSnapshot);
-        let said = messages.after(after).take_while(move |_| is_told);
-        head.into_iter().chain(rooms).chain(said.map(|said| Item::Message(MessageItem::new(said))))
+        let is_included = *place < Place::Members && !planted(Fault::MessagesLostInSnapshot);
+        let stored = messages.after(after).take_while(move |_| is_included);
+        head.into_iter()
+            .chain(rooms)
+            .chain(stored.map(|stored| Item::Message(MessageItem::new(stored))))
     }
 
     fn counters(&self) -> Item {
-        let Self { first, applied, next_number, earlier, bounds, grace, .. } = *self;
+        let Self { first, applied, next_number, earlier_entries, bounds, grace, .. } = *self;
         let (revision, format) = (self.revision(), self.format());
         let counters =
-            CountersItem { first, revision, applied, next_number, earlier, bounds, format };
-        if grace == FIRST_GRACE {
+            CountersItem { first, revision, applied, next_number, earlier_entries, bounds, format };
+        if grace == INITIAL_GRACE {
             Item::Counters(counters)
         } else {
             Item::CountersAndGrace(counters, grace)
@@ -266,8 +274,8 @@ impl RegistrationItem {
 }
 
 impl MessageItem {
-    fn new(said: &Said) -> Self {
-        let Said { message, heard_by, except, .. } = said.clone();
+    fn new(stored: &StoredMessage) -> Self {
+        let StoredMessage { message, recipients, except, .. } = stored.clone();
         let Message {
             username,
             device,
@@ -281,18 +289,18 @@ impl MessageItem {
             ..
         } = message;
         let extras = MessageExtras { event, published, user, except };
-        Self { username, device, to, data, revision, sent_at_ms, heard_by, extras }
+        Self { username, device, to, data, revision, sent_at_ms, recipients, extras }
     }
 
-    fn said(self) -> Said {
-        let Self { username, device, to, data, revision, sent_at_ms, heard_by, extras } = self;
+    fn into_stored(self) -> StoredMessage {
+        let Self { username, device, to, data, revision, sent_at_ms, recipients, extras } = self;
         let MessageExtras { event, published, user, except } = extras;
         let message = Message::new(username, device, data, revision, sent_at_ms)
             .to(to)
             .event(event)
             .published(published)
             .user(user);
-        Said { message, heard_by, transient: false, except }
+        StoredMessage { message, recipients, transient: false, except }
     }
 }
 

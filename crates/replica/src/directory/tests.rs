@@ -47,7 +47,7 @@ fn check(transcript: &str) {
             ["format", number] => {
                 bench.apply(Command::Format(crate::Format(number.parse().unwrap())))
             }
-            ["crowd", count] => bench.come_and_go(count.parse().unwrap()),
+            ["crowd", count] => bench.open_and_expire(count.parse().unwrap()),
             [name, requests, ..] => bench.write(name, requests, &words[2..].join(" ")),
             _ => panic!("not a command: {command}"),
         }
@@ -91,7 +91,7 @@ impl Bench {
         lines
     }
 
-    fn come_and_go(&mut self, count: usize) -> Vec<String> {
+    fn open_and_expire(&mut self, count: usize) -> Vec<String> {
         for _ in 0..count {
             self.crowd += 1;
             let name = format!("crowd.{}", self.crowd);
@@ -128,7 +128,7 @@ impl Bench {
             vec![format!("at @{revision}: {count} users, {devices} devices, {sessions} sessions")];
         for (username, user) in users.matching("", None) {
             for (device, registration) in user.devices() {
-                let place = transcript::place_text(registration);
+                let place = transcript::presence_text(registration);
                 let (revision, client) = (registration.revision, registration.holder.client());
                 if only.is_none_or(|only| only == format!("{username}/{device}")) {
                     lines.push(format!("{username}/{device} {place} @{revision} of {client}"));

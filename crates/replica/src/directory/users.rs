@@ -9,7 +9,7 @@ use rollcall_shared::id::{ClientId, Device, Prefix, Revision, Subject, Username}
 use rollcall_shared::wire::Presence;
 use smallvec::{SmallVec, smallvec};
 
-use super::messages::{Messages, Said};
+use super::messages::{Messages, StoredMessage};
 use super::rooms::Rooms;
 use super::webhooks::Webhooks;
 use super::{Edges, Revocations};
@@ -89,7 +89,7 @@ impl User {
     }
 
     fn position(&self, device: &Device) -> Result<usize, usize> {
-        self.devices.binary_search_by(|(there, _)| there.cmp(device))
+        self.devices.binary_search_by(|(existing, _)| existing.cmp(device))
     }
 }
 
@@ -151,7 +151,7 @@ impl Users {
     }
 
     /// Sets the current revision, after a restore or a deletion.
-    pub(super) const fn go_on_from(&mut self, revision: Revision) {
+    pub(super) const fn set_revision(&mut self, revision: Revision) {
         self.revision = revision;
     }
 
@@ -172,10 +172,10 @@ impl Users {
     }
 
     /// Adds a message and advances to its revision.
-    pub(super) fn say(&mut self, said: Arc<Said>) {
-        debug_assert!(said.message.revision > self.revision, "revisions only grow");
-        self.revision = said.message.revision;
-        self.messages.say(said);
+    pub(super) fn push_message(&mut self, stored: Arc<StoredMessage>) {
+        debug_assert!(stored.message.revision > self.revision, "revisions only grow");
+        self.revision = stored.message.revision;
+        self.messages.push(stored);
     }
 
     /// How many users are online.
@@ -235,7 +235,7 @@ impl Users {
             let seen = after.filter(|(last, _)| *last == name).map_or(0, |(_, device)| {
                 user.position(device).map_or_else(|next| next, |last| last + 1)
             });
-            user.devices[seen..].iter().map(move |(device, there)| (name, device, there))
+            user.devices[seen..].iter().map(move |(device, existing)| (name, device, existing))
         })
     }
 

@@ -6,13 +6,13 @@ use rollcall_shared::id::{ClientId, Device, Revision, RoomName, Username};
 use rollcall_shared::limits;
 use rollcall_shared::wire::{MessageDeleted, Reason, RequestKind};
 
-use super::{Change, Directory, Effect, Event, Holder, Registration, Said};
+use super::{Change, Directory, Effect, Event, Holder, Registration, StoredMessage};
 use crate::Format;
 use crate::command::{Applied, Publication, Refusal, Write};
 
 impl Directory {
     /// Applies a live session's write that is not a retry. Returns `None` if it would exceed a limit.
-    pub(super) fn write_anew(
+    pub(super) fn apply_new_write(
         &mut self,
         holder: Holder,
         write: Write,
@@ -32,11 +32,12 @@ impl Directory {
             Write::EndSession { username, device } => {
                 Some(self.end_sessions(username, device, effects))
             }
-            Write::Say { username, device, to, data, sent_at_ms, options, .. } => {
+            Write::SendMessage { username, device, to, data, sent_at_ms, options, .. } => {
                 let publication = Publication { username, user: None, data, options };
-                let mut said = Said::new(publication, self.revision().next(), sent_at_ms);
-                (said.message.device, said.message.to) = (device, to);
-                Some(self.say(holder.client(), said, effects))
+                let mut stored =
+                    StoredMessage::new(publication, self.revision().next(), sent_at_ms);
+                (stored.message.device, stored.message.to) = (device, to);
+                Some(self.send_message(holder.client(), stored, effects))
             }
             Write::Publish { publication, sent_at_ms, .. } => Some(Applied::Published {
                 revision: self.publish(publication, sent_at_ms, effects),
@@ -60,21 +61,26 @@ impl Directory {
         first
     }
 
-    fn say(&mut self, client: &ClientId, mut said: Said, effects: &mut Vec<Effect>) -> Applied {
-        let Said { message, heard_by, .. } = &mut said;
-        let speaker = self.users.registration(&message.username, &message.device);
-        if speaker.is_none_or(|it| it.holder.client() != client) {
+    fn send_message(
+        &mut self,
+        client: &ClientId,
+        mut stored: StoredMessage,
+        effects: &mut Vec<Effect>,
+    ) -> Applied {
+        let StoredMessage { message, recipients, .. } = &mut stored;
+        let sender = self.users.registration(&message.username, &message.device);
+        if sender.is_none_or(|it| it.holder.client() != client) {
             return Applied::refused(RequestKind::SendMessage, Refusal::NotOwner);
         }
         if let Some(to) = &message.to {
             let Some(user) = self.users.get(to) else {
                 return Applied::refused(RequestKind::SendMessage, Refusal::NotFound);
             };
-            *heard_by = user.devices().iter().map(|it| it.1.holder.principal().clone()).collect();
-            heard_by.sort_unstable();
-            heard_by.dedup();
+            *recipients = user.devices().iter().map(|it| it.1.holder.principal().clone()).collect();
+            recipients.sort_unstable();
+            recipients.dedup();
         }
-        Applied::Sent { revision: self.add_message(said, effects) }
+        Applied::Sent { revision: self.add_message(stored, effects) }
     }
 
     pub(super) fn publish(
@@ -83,15 +89,15 @@ impl Directory {
         sent_at_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Revision {
-        let mut said = Said::new(publication, self.revision().next(), sent_at_ms);
-        said.message.published = Some(true);
-        self.add_message(said, effects)
+        let mut stored = StoredMessage::new(publication, self.revision().next(), sent_at_ms);
+        stored.message.published = Some(true);
+        self.add_message(stored, effects)
     }
 
-    fn add_message(&mut self, said: Said, effects: &mut Vec<Effect>) -> Revision {
-        let said = Arc::new(said);
-        self.users.say(Arc::clone(&said));
-        self.emit(said.into(), effects);
+    fn add_message(&mut self, stored: StoredMessage, effects: &mut Vec<Effect>) -> Revision {
+        let stored = Arc::new(stored);
+        self.users.push_message(Arc::clone(&stored));
+        self.emit(stored.into(), effects);
         self.revision()
     }
 
@@ -102,11 +108,11 @@ impl Directory {
         deleted: Revision,
         effects: &mut Vec<Effect>,
     ) -> Option<Revision> {
-        let said = self.users.messages_mut().delete(&room, deleted)?;
+        let stored = self.users.messages_mut().delete(&room, deleted)?;
         let revision = self.revision().next();
-        self.users.go_on_from(revision);
+        self.users.set_revision(revision);
         let event = Event::Deleted(MessageDeleted::new(room.into(), deleted, revision));
-        self.emit(Change { revision, event, ..said.into() }, effects);
+        self.emit(Change { revision, event, ..stored.into() }, effects);
         Some(revision)
     }
 
@@ -134,8 +140,9 @@ impl Directory {
         effects: &mut Vec<Effect>,
     ) -> Applied {
         let devices = self.users.get(&username).map(|user| user.devices()).unwrap_or_default();
-        let meant = devices.iter().filter(|(it, _)| device.as_ref().is_none_or(|only| it == only));
-        let holders: Vec<_> = meant.map(|(_, it)| it.holder.identity()).collect();
+        let selected =
+            devices.iter().filter(|(it, _)| device.as_ref().is_none_or(|only| it == only));
+        let holders: Vec<_> = selected.map(|(_, it)| it.holder.identity()).collect();
         if holders.is_empty() {
             let (kind, refusal) = (RequestKind::EndSession, Refusal::NotFound);
             return Applied::refused(kind, refusal);
@@ -158,19 +165,19 @@ impl Directory {
         effects: &mut Vec<Effect>,
     ) -> Option<Applied> {
         let user = self.users.get(&username);
-        let standing = user.and_then(|user| user.registration(&device));
-        let appeared = standing.is_none();
+        let existing = user.and_then(|user| user.registration(&device));
+        let appeared = existing.is_none();
         let mut held = false;
-        if let Some(standing) = standing {
-            fresh.presence.connected_at_ms = standing.presence.connected_at_ms;
-            if standing.holder == fresh.holder {
-                if standing.presence == fresh.presence {
-                    let revision = standing.revision;
+        if let Some(existing) = existing {
+            fresh.presence.connected_at_ms = existing.presence.connected_at_ms;
+            if existing.holder == fresh.holder {
+                if existing.presence == fresh.presence {
+                    let revision = existing.revision;
                     return Some(Applied::Connected { username, device, revision });
                 }
                 held = true;
-            } else if standing.holder.principal() == fresh.holder.principal() {
-                let holder = standing.holder.identity();
+            } else if existing.holder.principal() == fresh.holder.principal() {
+                let holder = existing.holder.identity();
                 self.release(&holder.0, &username, &device);
                 let (username, device) = (username.clone(), device.clone());
                 effects.push(Effect::Replaced { holder, username, device });
@@ -180,7 +187,7 @@ impl Directory {
             }
         } else if self.users.registrations() >= self.bounds.registrations
             || user.is_some_and(|user| user.devices().len() >= limits::DEVICES)
-            || self.holds_much(&fresh.holder)
+            || self.is_at_registration_limit(&fresh.holder)
         {
             return None;
         }
@@ -201,7 +208,7 @@ impl Directory {
 
     /// Whether the session or its subject has reached its registration limit. The limits apply only from format 3,
     /// because older servers do not enforce them and all servers must reach the same result.
-    fn holds_much(&self, holder: &Holder) -> bool {
+    fn is_at_registration_limit(&self, holder: &Holder) -> bool {
         let session = self.sessions.get(holder.client());
         let held = session.map_or(0, |session| session.registrations.len());
         self.format() >= Format(3)
@@ -217,10 +224,10 @@ impl Directory {
         effects: &mut Vec<Effect>,
     ) -> Applied {
         let kind = RequestKind::DisconnectUser;
-        let Some(standing) = self.users.registration(&username, &device) else {
+        let Some(existing) = self.users.registration(&username, &device) else {
             return self.refuse(kind, Refusal::NotFound, (username, device));
         };
-        if standing.holder.client() != client {
+        if existing.holder.client() != client {
             return self.refuse(kind, Refusal::NotOwner, (username, device));
         }
         self.release(client, &username, &device);

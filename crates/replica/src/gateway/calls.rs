@@ -25,7 +25,7 @@ impl Gateway {
     /// Whether this gateway delivers webhooks, which only the coordinator does.
     #[must_use]
     pub const fn sends_webhooks(&self) -> bool {
-        self.keeper.is_on() && !self.differs && !self.has_stopped
+        self.coordinator.is_active() && !self.has_diverged && !self.has_stopped
     }
 
     pub(super) fn flush_calls(&mut self) {

@@ -27,9 +27,9 @@ impl Gateway {
             ClientInput::Write { link, request, write, issued_at_s } => {
                 self.write(link, request, write, issued_at_s);
             }
-            ClientInput::Read { read } => self.reads.push(read, self.now + self.config.patience),
+            ClientInput::Read { read } => self.reads.push(read, self.now + self.config.timeout),
             ClientInput::Suspect { link } => self.suspect(link),
-            ClientInput::Unlinked { link } => self.unlinked(link),
+            ClientInput::Unlinked { link } => self.handle_disconnected(link),
         }
     }
 
@@ -41,7 +41,7 @@ impl Gateway {
     fn write(&mut self, link: LinkId, request: RequestId, write: Write, issued_at_s: Option<u64>) {
         let Some(known) = self.links.get(link) else { return };
         if let LinkSession::Live(generation) = known.session {
-            let client = known.who.0.clone();
+            let client = known.identity.0.clone();
             self.submit(&client, PendingWrite::new(link, generation, request, write, issued_at_s));
         } else {
             self.await_session(link, Request::Write(request, write, issued_at_s));
@@ -53,13 +53,13 @@ impl Gateway {
         let id = request.id();
         let Some(known) = self.links.get_mut(link) else { return };
         // A `Hello` always attaches again, because its response must reflect all earlier writes.
-        let asks =
-            matches!(request, Request::Open(_)) || !matches!(known.session, LinkSession::Asked(_));
-        if (asks && self.queue.is_full()) || known.push_waiting(request).is_err() {
+        let needs_attach = matches!(request, Request::Open(_))
+            || !matches!(known.session, LinkSession::Requested(_));
+        if (needs_attach && self.queue.is_full()) || known.push_waiting(request).is_err() {
             return self.refuse(link, id, Refused::Overloaded);
         }
-        self.unanswered.push_back((self.now + self.config.patience, link, id));
-        if asks {
+        self.unanswered.push_back((self.now + self.config.timeout, link, id));
+        if needs_attach {
             self.attach(link);
         }
     }
@@ -67,8 +67,8 @@ impl Gateway {
     /// Requests a session for a connection. A departed gateway sends the request after it rejoins.
     pub(super) fn attach(&mut self, link: LinkId) {
         let Some(known) = self.links.get(link) else { return };
-        let ((client, principal), had) = (known.who.clone(), known.session.generation());
-        self.links.set_session(link, LinkSession::Asked(had));
+        let ((client, principal), had) = (known.identity.clone(), known.session.generation());
+        self.links.set_session(link, LinkSession::Requested(had));
         if self.me.is_some() {
             self.queue.push(Step::Attach { client, principal }, Waiter::Session(link));
         }
@@ -80,33 +80,34 @@ impl Gateway {
         let Some(known) = self.links.get(link) else { return };
         if self.me.is_some() && self.state.directory.format() >= Format(4) && !self.queue.is_full()
         {
-            self.queue.push(Step::Suspect(known.who.clone()), Waiter::Nobody);
+            self.queue.push(Step::Suspect(known.identity.clone()), Waiter::None);
         }
     }
 
-    pub(super) fn check_standby(&mut self, who: Option<&Identity>) {
-        self.outputs.extend(self.links.check_standby(who).into_iter().map(Output::Client));
+    pub(super) fn check_standby(&mut self, identity: Option<&Identity>) {
+        self.outputs.extend(self.links.check_standby(identity).into_iter().map(Output::Client));
     }
 
-    fn unlinked(&mut self, link: LinkId) {
-        let asked = self.links.get(link).is_some_and(|it| it.session != LinkSession::Without);
-        let Some((who, is_last)) = self.links.remove(link) else { return };
-        if !asked {
+    fn handle_disconnected(&mut self, link: LinkId) {
+        let attach_requested =
+            self.links.get(link).is_some_and(|it| it.session != LinkSession::Without);
+        let Some((identity, is_last)) = self.links.remove(link) else { return };
+        if !attach_requested {
             return;
         }
         // Attach the client's remaining connections, so that the last one to close sends `Detach`.
-        for link in self.links.with(&who, LinkSession::Without) {
+        for link in self.links.with(&identity, LinkSession::Without) {
             self.attach(link);
         }
         if is_last && self.me.is_some() {
-            let (client, principal) = who;
-            self.queue.push(Step::Detach { client, principal }, Waiter::Nobody);
+            let (client, principal) = identity;
+            self.queue.push(Step::Detach { client, principal }, Waiter::None);
         }
     }
 
     pub(super) fn submit(&mut self, client: &ClientId, pending: PendingWrite) {
         let PendingWrite { link, request, .. } = pending;
-        if pending.write.since() > self.state.directory.format() {
+        if pending.write.min_format() > self.state.directory.format() {
             return self.refuse(link, request, Refused::Unsupported);
         }
         if self.queue.is_full() {
@@ -116,7 +117,7 @@ impl Gateway {
         if let Command::Write { write, .. } = &mut command {
             write.set_date(self.date_ms, self.state.directory.format());
         }
-        let waiter = Waiter::Write(link, request, self.now + self.config.patience);
+        let waiter = Waiter::Write(link, request, self.now + self.config.timeout);
         self.queue.push(Step::Command(command), waiter);
     }
 
@@ -125,27 +126,27 @@ impl Gateway {
     }
 
     /// Fails the requests whose deadline has passed.
-    pub(super) fn end_waiting(&mut self) {
+    pub(super) fn expire_requests(&mut self) {
         while let Some((_, link, request)) = self.unanswered.pop_front_if(|it| it.0 <= self.now) {
             let waits = self.links.get_mut(link).and_then(|known| known.take_waiting(request));
             if waits.is_some() {
                 self.refuse(link, request, Refused::NoQuorum);
             }
         }
-        let [not_done, unknown] = self.queue.end_waiting(self.now);
+        let [not_done, unknown] = self.queue.take_expired(self.now);
         for (link, request) in not_done {
             self.refuse(link, request, Refused::NoQuorum);
         }
         for (link, request) in unknown {
             self.refuse(link, request, Refused::OutcomeUnknown);
         }
-        for read in self.reads.end_waiting(self.now) {
+        for read in self.reads.take_expired(self.now) {
             self.outputs.push_back(Output::Client(ClientOutput::Unreadable { read }));
         }
     }
 
-    /// Whether `who` has a live session with no connection on any current gateway.
-    pub(super) fn is_alone(&self, who: &Identity) -> bool {
-        self.has_session(&who.0, &who.1) && !self.state.is_attached(&who.0)
+    /// Whether `identity` has a live session with no connection on any current gateway.
+    pub(super) fn is_unattached(&self, identity: &Identity) -> bool {
+        self.has_session(&identity.0, &identity.1) && !self.state.is_attached(&identity.0)
     }
 }

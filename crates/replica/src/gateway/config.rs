@@ -12,10 +12,10 @@ pub struct Config {
     pub grace: Duration,
     /// How many of everything there may be.
     pub bounds: Bounds,
-    /// How much of what is said is kept.
+    /// The message retention limits.
     pub messages: MessageBounds,
     /// How long a request waits for the log store before it fails.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// How long the log store may be silent before clients are disconnected, and how long an append may take before
     /// this gateway gives up its lease.
     pub cutoff: Duration,
@@ -32,8 +32,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// The default of `patience`.
-    pub const PATIENCE: Duration = Duration::from_secs(1);
+    /// The default of `timeout`.
+    pub const TIMEOUT: Duration = Duration::from_secs(1);
     /// The default for `cutoff`, longer than an etcd leader election.
     pub const CUTOFF: Duration = Duration::from_secs(5);
     /// The default for `trimmed_after`.

@@ -16,7 +16,7 @@ pub enum Entry {
         /// The gateway's node id.
         node: NodeId,
         /// The gateway's format, URLs and version.
-        about: About,
+        about: GatewayInfo,
     },
     /// A gateway departed. Its later batches are ignored.
     Gone {
@@ -27,12 +27,12 @@ pub enum Entry {
     Batch(Vec<u8>),
     /// The current gateways and their join positions. It replaces compacted joins and departures when no batch was
     /// lost with them.
-    There(Vec<(NodeId, Position, About)>),
+    Members(Vec<(NodeId, Position, GatewayInfo)>),
 }
 
 /// The information that a gateway publishes when it joins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct About {
+pub struct GatewayInfo {
     /// The newest format that the gateway supports.
     pub format: Format,
     /// The URLs at which clients reach the gateway.
@@ -58,7 +58,7 @@ pub struct Head {
     /// The batch's number among this gateway's batches, starting at 1. The log may contain duplicates.
     pub number: u64,
     /// The position up to which the sending gateway has saved its state.
-    pub kept: Position,
+    pub saved_position: Position,
 }
 
 /// A step of a batch. The variant order is part of the stored format, so add new variants at the end.
@@ -91,7 +91,7 @@ pub enum Step {
         attached_at: Index,
     },
     /// The checksum of the coordinator's state at this applied index.
-    Sum(Index, u64),
+    Checksum(Index, u64),
     /// This client's active connection is silent or closing. The state does not change (G7).
     Suspect(#[serde(with = "OnlySince::<4>")] (ClientId, Principal)),
 }
@@ -105,12 +105,12 @@ impl Batch {
         steps: impl Iterator<Item = &'a Step>,
         max_bytes: usize,
     ) -> (Vec<u8>, usize) {
-        let sayable = "the log says what its format can";
-        let bytes = Format::FIRST.write(&format, Vec::new()).expect(sayable);
-        let (mut bytes, mut count) = (format.write(head, bytes).expect(sayable), 0);
+        let encodable = "the log says what its format can";
+        let bytes = Format::FIRST.write(&format, Vec::new()).expect(encodable);
+        let (mut bytes, mut count) = (format.write(head, bytes).expect(encodable), 0);
         for step in steps {
             let before = bytes.len();
-            bytes = format.write(step, bytes).expect(sayable);
+            bytes = format.write(step, bytes).expect(encodable);
             if bytes.len() > max_bytes && count > 0 {
                 bytes.truncate(before);
                 break;

@@ -25,12 +25,12 @@ impl Gateway {
     /// Whether the driver must save the state at once, and report it with [`Input::Kept`](super::Input::Kept).
     #[must_use]
     pub fn must_save(&self) -> bool {
-        self.kept < self.save_point
+        self.saved_position < self.save_point
     }
 
     /// Starts an erasure if one is due.
     pub(super) fn start_erasure(&mut self) {
-        let erasure = &mut self.keeper.erasure;
+        let erasure = &mut self.coordinator.erasure;
         // A running snapshot may predate the messages that armed the deadline.
         if !erasure.wants_snapshot && erasure.deadline.due().is_some_and(|due| due <= self.now) {
             erasure.deadline.clear();
@@ -40,17 +40,17 @@ impl Gateway {
 
     /// Continues after step 1. The marker is lost only with this gateway's lease, and so with its role.
     pub(super) fn append_marker(&mut self) {
-        if std::mem::take(&mut self.keeper.erasure.wants_snapshot) {
-            self.queue.push(Step::Command(Command::Begin), Waiter::Nobody);
+        if std::mem::take(&mut self.coordinator.erasure.wants_snapshot) {
+            self.queue.push(Step::Command(Command::Begin), Waiter::None);
         }
     }
 
     /// Notes a command of the batch at position `at` before it is applied.
     pub(super) fn observe(&mut self, at: Position, command: &Command) {
         if *command == Command::Begin {
-            (self.save_point, self.keeper.erasure.marker) = (at, at);
-        } else if self.keeper.is_on() {
-            self.keeper.erasure.deadline.observe(self.now, &self.state.directory, command);
+            (self.save_point, self.coordinator.erasure.marker) = (at, at);
+        } else if self.coordinator.is_active() {
+            self.coordinator.erasure.deadline.observe(self.now, &self.state.directory, command);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rollcall_shared::id::RequestId;
 use rollcall_shared::time::Instant;
 
-use super::KEPT_EVERY;
+use super::REPORT_SAVED_EVERY;
 use super::entry::{Batch, Head, Step};
 use crate::command::CallId;
 use crate::consensus::ids::Position;
@@ -18,7 +18,7 @@ use crate::{Format, LinkId};
 pub(super) enum Waiter {
     /// The step has no waiter, or its request has timed out.
     #[default]
-    Nobody,
+    None,
     /// A connection that waits for its session.
     Session(LinkId),
     /// A client's write request, with its deadline.
@@ -32,12 +32,12 @@ pub(super) enum Waiter {
 pub(super) struct Queue {
     waiting: VecDeque<(Step, Waiter)>,
     /// The numbers and waiters of batches that were sent but not yet read back.
-    given: VecDeque<(u64, Vec<Waiter>)>,
+    sent: VecDeque<(u64, Vec<Waiter>)>,
     last: u64,
     /// The running time since the last batch was sent, or `None` once the log store has confirmed it.
     busy_for: Option<Duration>,
     /// The saved position that this gateway last reported.
-    told: Position,
+    reported: Position,
 }
 
 impl Queue {
@@ -50,22 +50,22 @@ impl Queue {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.given.is_empty()
+        self.waiting.is_empty() && self.sent.is_empty()
     }
 
     /// The saved position that this gateway reported last.
     pub(super) const fn reported(&self) -> Position {
-        self.told
+        self.reported
     }
 
     /// Whether the queue is full, so that client requests are rejected as overloaded.
     pub(super) fn is_full(&self) -> bool {
-        self.waiting.len() >= MOST_WAITING
+        self.waiting.len() >= MAX_WAITING
     }
 
     /// Whether the coordinator must hold back its own steps to leave space for clients.
     pub(super) fn is_half_full(&self) -> bool {
-        self.waiting.len() >= MOST_WAITING / 2
+        self.waiting.len() >= MAX_WAITING / 2
     }
 
     /// The next batch and its number, if something waits or much more is kept than was said, and the log has the one before.
@@ -74,21 +74,21 @@ impl Queue {
         &mut self,
         format: Format,
         gateway: Position,
-        kept: Position,
+        saved_position: Position,
         is_urgent: bool,
     ) -> Option<(u64, Vec<u8>)> {
-        let few = if is_urgent { 1 } else { KEPT_EVERY };
-        let is_due = kept.0 >= self.told.0.saturating_add(few);
+        let few = if is_urgent { 1 } else { REPORT_SAVED_EVERY };
+        let is_due = saved_position.0 >= self.reported.0.saturating_add(few);
         if self.busy_for.is_some() || self.waiting.is_empty() && !is_due {
             return None;
         }
         self.last += 1;
-        (self.busy_for, self.told) = (Some(Duration::ZERO), kept);
-        let head = Head { gateway, number: self.last, kept };
+        (self.busy_for, self.reported) = (Some(Duration::ZERO), saved_position);
+        let head = Head { gateway, number: self.last, saved_position };
         let steps = self.waiting.iter().map(|(step, _)| step);
         let (bytes, count) = Batch::encode(format, &head, steps, BATCH_BYTES);
         let waiters = self.waiting.drain(..count).map(|(_, waiter)| waiter).collect();
-        self.given.push_back((self.last, waiters));
+        self.sent.push_back((self.last, waiters));
         Some((self.last, bytes))
     }
 
@@ -100,7 +100,7 @@ impl Queue {
     }
 
     /// Adds `ran` of running time, and returns how long the current batch has been unconfirmed.
-    pub(super) fn has_waited(&mut self, ran: Duration) -> Duration {
+    pub(super) fn advance_wait(&mut self, ran: Duration) -> Duration {
         self.busy_for.as_mut().map_or(Duration::ZERO, |busy_for| {
             *busy_for += ran;
             *busy_for
@@ -108,22 +108,22 @@ impl Queue {
     }
 
     /// Handles a batch read back from the log, and returns the waiters of its steps in order.
-    pub(super) fn came_back(&mut self, number: u64) -> Vec<Waiter> {
+    pub(super) fn read_back(&mut self, number: u64) -> Vec<Waiter> {
         // The batch is in the log, whether or not the append was confirmed.
         self.appended(number);
-        let first = self.given.pop_front_if(|(first, _)| *first == number);
+        let first = self.sent.pop_front_if(|(first, _)| *first == number);
         first.map(|(_, waiters)| waiters).unwrap_or_default()
     }
 
     /// Removes the writes that timed out. The first list has unsent writes, which will never be applied; the second
     /// has sent writes, whose outcome is unknown.
-    pub(super) fn end_waiting(&mut self, now: Instant) -> [Vec<(LinkId, RequestId)>; 2] {
+    pub(super) fn take_expired(&mut self, now: Instant) -> [Vec<(LinkId, RequestId)>; 2] {
         self.take(|due| due <= now)
     }
 
     /// Discards all steps after this gateway has departed, and returns the waiting writes. Batches that were sent
     /// but not read back will never be applied.
-    pub(super) fn begin_anew(&mut self) -> Vec<(LinkId, RequestId)> {
+    pub(super) fn reset(&mut self) -> Vec<(LinkId, RequestId)> {
         let waiting = self.take(|_| true).concat();
         // Keep the batch counter, because confirmations of earlier batches may still arrive.
         *self = Self { last: self.last, ..Self::default() };
@@ -132,10 +132,9 @@ impl Queue {
 
     /// Drops the sent batches up to number `through`, which will not be read back (for example after a snapshot
     /// install), and returns their waiters.
-    pub(super) fn passed_over(&mut self, through: u64) -> Vec<Waiter> {
+    pub(super) fn skip_through(&mut self, through: u64) -> Vec<Waiter> {
         let mut waiting = Vec::new();
-        while let Some((number, waiters)) = self.given.pop_front_if(|(first, _)| *first <= through)
-        {
+        while let Some((number, waiters)) = self.sent.pop_front_if(|(first, _)| *first <= through) {
             self.appended(number);
             waiting.extend(waiters);
         }
@@ -151,12 +150,12 @@ impl Queue {
             }
             _ => true,
         });
-        for waiter in self.given.iter_mut().flat_map(|(_, waiters)| waiters) {
+        for waiter in self.sent.iter_mut().flat_map(|(_, waiters)| waiters) {
             if let Waiter::Write(link, request, due) = *waiter
                 && is_over(due)
             {
                 unknown.push((link, request));
-                *waiter = Waiter::Nobody;
+                *waiter = Waiter::None;
             }
         }
         [not_done, unknown]
@@ -164,6 +163,6 @@ impl Queue {
 }
 
 /// The maximum number of queued steps.
-const MOST_WAITING: usize = 65_536;
+const MAX_WAITING: usize = 65_536;
 /// The maximum size of a batch in bytes, safely below etcd's default request limit.
 const BATCH_BYTES: usize = 1 << 20;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rollcall_shared::id::{ClientId, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
-use super::entry::{About, Batch, Entry, Head, Step, Unreadable};
+use super::entry::{Batch, Entry, GatewayInfo, Head, Step, Unreadable};
 use crate::Format;
 use crate::command::{Command, Generation, Opened};
 use crate::consensus::ids::{Index, Position};
@@ -30,11 +30,11 @@ pub struct Member {
     /// The log position at which the gateway joined.
     pub joined: Position,
     /// The information that the gateway published when it joined.
-    pub about: About,
+    pub about: GatewayInfo,
     /// The number of the gateway's last batch.
     pub batch: u64,
     /// The position up to which the gateway has saved its state. The log must retain later entries.
-    pub kept: Position,
+    pub saved_position: Position,
 }
 
 impl State {
@@ -47,13 +47,13 @@ impl State {
 
     /// Whether the gateway that joined at this position is still a member.
     #[must_use]
-    pub fn is_there(&self, gateway: Position) -> bool {
+    pub fn is_member(&self, gateway: Position) -> bool {
         self.gateways.values().any(|member| member.joined == gateway)
     }
 
     /// The coordinator, which is the current gateway that joined first.
     #[must_use]
-    pub fn keeper(&self) -> Option<(NodeId, &Member)> {
+    pub fn coordinator(&self) -> Option<(NodeId, &Member)> {
         let first = self.gateways.iter().min_by_key(|(_, member)| member.joined);
         first.map(|(node, member)| (*node, member))
     }
@@ -65,7 +65,7 @@ impl State {
 
     /// Whether any current gateway has a connection of this client.
     pub(crate) fn is_attached(&self, client: &ClientId) -> bool {
-        self.directory.attached(client).iter().any(|gateway| self.is_there(*gateway))
+        self.directory.attached(client).iter().any(|gateway| self.is_member(*gateway))
     }
 
     /// Whether the entry was already applied. Departures and member lists can share a position, and are safe to
@@ -85,21 +85,21 @@ impl State {
         match entry {
             Entry::Joined { node, about } => {
                 // The gateway reports its saved position in its first batch.
-                let member = Member { joined: at, about, batch: 0, kept: Position(0) };
+                let member = Member { joined: at, about, batch: 0, saved_position: Position(0) };
                 self.gateways.insert(node, member);
             }
             Entry::Gone { node } => _ = self.gateways.remove(&node),
-            Entry::There(there) => {
-                let is_same = |node, at| there.iter().any(|it| (it.0, it.1) == (node, at));
+            Entry::Members(members) => {
+                let is_same = |node, at| members.iter().any(|it| (it.0, it.1) == (node, at));
                 self.gateways.retain(|node, member| is_same(*node, member.joined));
-                for (node, joined, about) in there {
-                    let member = Member { joined, about, batch: 0, kept: Position(0) };
+                for (node, joined, about) in members {
+                    let member = Member { joined, about, batch: 0, saved_position: Position(0) };
                     self.gateways.entry(node).or_insert(member);
                 }
             }
             Entry::Batch(bytes) => {
                 let batch = Batch::decode(&bytes)?;
-                if self.heeds(&batch.head) {
+                if self.accept_batch(&batch.head) {
                     return Ok(Some(batch));
                 }
             }
@@ -130,7 +130,7 @@ impl State {
                 Step::Expire { client, generation, attached_at } => {
                     self.expire(client, generation, attached_at, effects);
                 }
-                Step::Sum(..) | Step::Suspect(_) => {}
+                Step::Checksum(..) | Step::Suspect(_) => {}
             }
         }
         self.finish(at);
@@ -139,13 +139,13 @@ impl State {
 
     /// Records a batch's header and returns whether the batch takes effect: its gateway is a member and it is not a
     /// duplicate.
-    fn heeds(&mut self, head: &Head) -> bool {
-        let Head { gateway, number, kept } = *head;
+    fn accept_batch(&mut self, head: &Head) -> bool {
+        let Head { gateway, number, saved_position: kept } = *head;
         let sender = self.gateways.values_mut().find(|member| member.joined == gateway);
-        let Some(member) = sender else { return planted(Fault::GoneIsHeard) };
+        let Some(member) = sender else { return planted(Fault::DepartedBatchApplied) };
         let is_new = number > member.batch || planted(Fault::BatchTwice);
         member.batch = member.batch.max(number);
-        member.kept = member.kept.max(kept);
+        member.saved_position = member.saved_position.max(kept);
         is_new
     }
 
@@ -156,17 +156,19 @@ impl State {
 
     /// A cheap checksum that detects diverged states. Counters suffice, because every change takes a revision and a
     /// refused write takes none.
-    pub(crate) fn sum(&self) -> u64 {
+    pub(crate) fn checksum(&self) -> u64 {
         let Self { directory, gateways, .. } = self;
         let numbers = [
             directory.revision().0,
             directory.next_number(),
             directory.live_sessions() as u64,
             directory.users().registrations() as u64,
-            directory.users().messages().said(),
+            directory.users().messages().total_bytes(),
             gateways.len() as u64,
         ];
-        numbers.iter().fold(0, |sum: u64, number| sum.wrapping_mul(0x0100_0000_01b3) ^ number)
+        numbers
+            .iter()
+            .fold(0, |checksum: u64, number| checksum.wrapping_mul(0x0100_0000_01b3) ^ number)
     }
 
     /// Applies a command at the next index.
@@ -209,7 +211,7 @@ impl State {
 
     fn set_attached(&mut self, client: &ClientId, gateway: Position, is_attached: bool) {
         let Self { gateways, directory, .. } = self;
-        let is_there = |other| gateways.values().any(|member| member.joined == other);
-        directory.set_attached(client, gateway, is_attached, is_there);
+        let is_member = |other| gateways.values().any(|member| member.joined == other);
+        directory.set_attached(client, gateway, is_attached, is_member);
     }
 }

@@ -7,8 +7,8 @@ mod standby;
 use rollcall_shared::id::{ClientId, NodeId, Username};
 use rollcall_shared::wire::Presence;
 
-use super::entry::About;
-use super::sums::SUM_EVERY;
+use super::checksums::CHECKSUM_EVERY;
+use super::entry::GatewayInfo;
 use super::*;
 use crate::Format;
 use crate::command::{Applied, Command, Principal, Write, Written};
@@ -33,12 +33,12 @@ struct Reader {
     /// Whether the gateway is running rather than paused.
     runs: bool,
     /// Whether the gateway receives log entries.
-    hears: bool,
+    can_read: bool,
     /// Whether the log accepts the gateway's appends and joins.
-    is_heard: bool,
+    can_write: bool,
     /// Appends and joins that the log has not accepted yet.
-    unheard: VecDeque<Output>,
-    told: Vec<ClientOutput>,
+    blocked: VecDeque<Output>,
+    outputs: Vec<ClientOutput>,
 }
 
 const GRACE: Duration = Duration::from_secs(10);
@@ -46,7 +46,7 @@ const ERASE_WITHIN: Duration = Duration::from_secs(200);
 
 impl Reader {
     fn poll(&mut self) -> Option<Output> {
-        let waits = self.unheard.pop_front_if(|_| self.is_heard);
+        let waits = self.blocked.pop_front_if(|_| self.can_write);
         waits.or_else(|| self.gateway.poll_output())
     }
 }
@@ -69,7 +69,7 @@ impl World {
             grace: GRACE,
             bounds: Bounds::default(),
             messages: MessageBounds::default(),
-            patience: Config::PATIENCE,
+            timeout: Config::TIMEOUT,
             cutoff: Config::CUTOFF,
             trimmed_after: Duration::from_secs(1),
             trimmed_after_bytes: Config::TRIMMED_AFTER_BYTES,
@@ -77,23 +77,23 @@ impl World {
             apply_at_once: 3,
         };
         let gateway = Gateway::new(self.now, config, self.begins_with.clone());
-        let (node, told, read) = (NodeId(node), Vec::new(), 0);
+        let (node, outputs, read) = (NodeId(node), Vec::new(), 0);
         let joined = Input::Joined(self.enter(node));
         self.gateways.push(Reader {
             gateway,
             node,
             read,
             runs: true,
-            hears: true,
-            is_heard: true,
-            unheard: VecDeque::new(),
-            told,
+            can_read: true,
+            can_write: true,
+            blocked: VecDeque::new(),
+            outputs,
         });
-        self.tell(self.gateways.len(), joined);
+        self.deliver(self.gateways.len(), joined);
         self.run();
     }
 
-    fn tell(&mut self, gateway: usize, input: Input) {
+    fn deliver(&mut self, gateway: usize, input: Input) {
         self.gateways[gateway - 1].gateway.handle(self.now, input);
     }
 
@@ -105,7 +105,7 @@ impl World {
     }
 
     fn enter(&mut self, node: NodeId) -> Position {
-        let about = About { format: Format::NEWEST, ..About::default() };
+        let about = GatewayInfo { format: Format::NEWEST, ..GatewayInfo::default() };
         self.write(Entry::Joined { node, about })
     }
 
@@ -131,11 +131,11 @@ impl World {
 
     fn step(&mut self, at: usize) -> bool {
         let mut is_active = false;
-        while self.gateways[at].hears
-            && let Some((place, entry)) = self.log.get(self.gateways[at].read).cloned()
+        while self.gateways[at].can_read
+            && let Some((position, entry)) = self.log.get(self.gateways[at].read).cloned()
         {
             self.gateways[at].read += 1;
-            self.gateways[at].gateway.handle(self.now, Input::Entry(place, entry));
+            self.gateways[at].gateway.handle(self.now, Input::Entry(position, entry));
         }
         if self.gateways[at].gateway.poll_timeout().is_some_and(|due| due <= self.now) {
             self.gateways[at].gateway.handle_timeout(self.now);
@@ -145,18 +145,18 @@ impl World {
             let node = self.gateways[at].node;
             let answer = match output {
                 Output::Client(output) => {
-                    self.gateways[at].told.push(output);
+                    self.gateways[at].outputs.push(output);
                     continue;
                 }
-                Output::Append(..) | Output::Join if !self.gateways[at].is_heard => {
-                    self.gateways[at].unheard.push_back(output);
+                Output::Append(..) | Output::Join if !self.gateways[at].can_write => {
+                    self.gateways[at].blocked.push_back(output);
                     continue;
                 }
                 Output::Append(number, bytes) => {
                     self.write(Entry::Batch(bytes));
                     Input::Appended(number)
                 }
-                Output::AskReadPoint(ticket) => {
+                Output::RequestReadPoint(ticket) => {
                     let point = self.log.last().map_or(Position(1), |last| last.0);
                     Input::ReadPoint { ticket, point }
                 }
@@ -166,15 +166,17 @@ impl World {
                     continue;
                 }
                 Output::Changed(_) | Output::Installed { .. } => continue,
-                Output::Differs | Output::Load if self.gateways[at].gateway.differs => continue,
-                other @ (Output::Stop(_) | Output::Load | Output::Differs) => panic!("{other:?}"),
+                Output::Diverged | Output::Load if self.gateways[at].gateway.has_diverged => {
+                    continue;
+                }
+                other @ (Output::Stop(_) | Output::Load | Output::Diverged) => panic!("{other:?}"),
             };
             self.gateways[at].gateway.handle(self.now, answer);
         }
         is_active || self.gateways[at].gateway.is_behind()
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
             self.now = (self.now + Duration::from_millis(50)).min(end);
@@ -182,18 +184,18 @@ impl World {
         }
     }
 
-    fn want(&mut self, gateway: usize, input: ClientInput) -> Vec<ClientOutput> {
+    fn client_input(&mut self, gateway: usize, input: ClientInput) -> Vec<ClientOutput> {
         let reader = &mut self.gateways[gateway - 1];
-        reader.told.clear();
+        reader.outputs.clear();
         reader.gateway.handle(self.now, Input::Client(input));
         self.run();
-        self.gateways[gateway - 1].told.clone()
+        self.gateways[gateway - 1].outputs.clone()
     }
 
     fn link(&mut self, gateway: usize, link: u64, client: &str) {
         let client = ClientId::new(client).unwrap();
         let principal = Principal::Client(client.clone());
-        self.want(gateway, ClientInput::Linked { link: LinkId(link), client, principal });
+        self.client_input(gateway, ClientInput::Linked { link: LinkId(link), client, principal });
     }
 
     fn connect(&mut self, gateway: usize, link: u64, request: u64, name: &str) -> Written {
@@ -201,9 +203,9 @@ impl World {
         let write =
             Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
         let (link, request) = (LinkId(link), RequestId(request));
-        let told =
-            self.want(gateway, ClientInput::Write { link, request, write, issued_at_s: None });
-        match &told[..] {
+        let outputs = self
+            .client_input(gateway, ClientInput::Write { link, request, write, issued_at_s: None });
+        match &outputs[..] {
             [ClientOutput::Written { written, .. }] => written.clone(),
             other => panic!("{other:?}"),
         }
@@ -229,8 +231,8 @@ fn write_reaches_all_gateways_and_is_applied_once() {
     assert_eq!(world.connect(2, 7, 1, "ann"), first);
     assert_eq!(world.users(), 1);
     let read = ReadId(5);
-    let told = world.want(3, ClientInput::Read { read });
-    assert!(matches!(told[..], [ClientOutput::Readable { read: ReadId(5) }]), "{told:?}");
+    let outputs = world.client_input(3, ClientInput::Read { read });
+    assert!(matches!(outputs[..], [ClientOutput::Readable { read: ReadId(5) }]), "{outputs:?}");
 }
 
 #[test]
@@ -238,19 +240,19 @@ fn session_expires_one_grace_period_after_its_last_connection() {
     let mut world = World::new(2);
     for gateway in [1, 2] {
         world.link(gateway, gateway as u64, "ann");
-        world.want(
+        world.client_input(
             gateway,
             ClientInput::Open { link: LinkId(gateway as u64), request: RequestId(1) },
         );
     }
     world.connect(1, 1, 2, "ann");
-    world.want(1, ClientInput::Unlinked { link: LinkId(1) });
-    world.pass(2 * GRACE);
+    world.client_input(1, ClientInput::Unlinked { link: LinkId(1) });
+    world.advance(2 * GRACE);
     assert_eq!(world.users(), 1, "the other gateway has a link");
-    world.want(2, ClientInput::Unlinked { link: LinkId(2) });
-    world.pass(GRACE - Duration::from_millis(100));
+    world.client_input(2, ClientInput::Unlinked { link: LinkId(2) });
+    world.advance(GRACE - Duration::from_millis(100));
     assert_eq!(world.users(), 1);
-    world.pass(Duration::from_millis(300));
+    world.advance(Duration::from_millis(300));
     assert_eq!(world.users(), 0);
 }
 
@@ -274,15 +276,15 @@ fn departed_gateway_is_ignored_and_its_sessions_expire() {
     world.run();
     assert_eq!(world.users(), 2);
     assert_eq!(world.gateways[1].gateway.state().directory.next_number(), 1);
-    world.pass(GRACE + Duration::from_secs(1));
+    world.advance(GRACE + Duration::from_secs(1));
     assert_eq!(world.users(), 1);
     // After resuming, the gateway reads its departure and tells its client that the session has ended.
-    world.gateways[0].told.clear();
+    world.gateways[0].outputs.clear();
     world.gateways[0].runs = true;
-    world.pass(Duration::from_secs(1));
-    let told = &world.gateways[0].told;
+    world.advance(Duration::from_secs(1));
+    let outputs = &world.gateways[0].outputs;
     let ended = |it: &ClientOutput| matches!(it, ClientOutput::SessionEnded { link: LinkId(1) });
-    assert!(told.iter().any(ended), "{told:?}");
+    assert!(outputs.iter().any(ended), "{outputs:?}");
     assert_eq!(world.users(), 1);
 }
 
@@ -292,7 +294,7 @@ fn sessions_survive_a_prompt_rejoin() {
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
     world.write(Entry::Gone { node: NodeId(1) });
-    world.pass(2 * GRACE);
+    world.advance(2 * GRACE);
     assert_eq!(world.users(), 1);
     assert!(world.gateways[0].gateway.joined().is_some());
     let next = world.connect(1, 1, 2, "bob");
@@ -304,12 +306,12 @@ fn snapshot_install_mid_batch_answers_all_waiters() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
-    world.gateways[0].hears = false;
-    world.gateways[0].told.clear();
+    world.gateways[0].can_read = false;
+    world.gateways[0].outputs.clear();
     for request in 2..=6 {
         let write = Write::Sequence { count: 1 };
         let request = RequestId(request);
-        world.tell(
+        world.deliver(
             1,
             Input::Client(ClientInput::Write {
                 link: LinkId(1),
@@ -319,23 +321,23 @@ fn snapshot_install_mid_batch_answers_all_waiters() {
             }),
         );
     }
-    world.tell(1, Input::Client(ClientInput::Read { read: ReadId(1) }));
+    world.deliver(1, Input::Client(ClientInput::Read { read: ReadId(1) }));
     world.run();
     // The gateway applies three of the five writes, then installs a snapshot that contains all five.
-    let (place, entry) = world.log.last().cloned().unwrap();
-    world.tell(1, Input::Entry(place, entry));
+    let (position, entry) = world.log.last().cloned().unwrap();
+    world.deliver(1, Input::Entry(position, entry));
     while let Some(output) = world.gateways[0].gateway.poll_output() {
         if let Output::Client(output) = output {
-            world.gateways[0].told.push(output);
+            world.gateways[0].outputs.push(output);
         }
     }
     assert!(!world.gateways[0].gateway.is_between_entries());
     world.install(1, 2);
     world.run();
-    let told = &world.gateways[0].told;
+    let outputs = &world.gateways[0].outputs;
     let is_read = |it: &ClientOutput| matches!(it, ClientOutput::Readable { read: ReadId(1) });
-    assert!(told.iter().any(is_read), "{told:?}");
-    let mut answered: Vec<_> = told.iter().filter_map(answered).collect();
+    assert!(outputs.iter().any(is_read), "{outputs:?}");
+    let mut answered: Vec<_> = outputs.iter().filter_map(answered).collect();
     answered.sort_unstable();
     let unknown = Some(Refused::OutcomeUnknown);
     assert_eq!(answered, [(2, None), (3, None), (4, None), (5, unknown), (6, unknown)]);
@@ -355,23 +357,23 @@ fn write_that_a_snapshot_may_contain_has_an_unknown_outcome() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
-    world.gateways[0].hears = false;
+    world.gateways[0].can_read = false;
     let (link, request, write) = (LinkId(1), RequestId(2), Write::Sequence { count: 1 });
-    world.want(1, ClientInput::Write { link, request, write, issued_at_s: None });
+    world.client_input(1, ClientInput::Write { link, request, write, issued_at_s: None });
     world.write(Entry::Gone { node: NodeId(1) });
     world.run();
     assert_eq!(world.gateways[1].gateway.state().directory.next_number(), 2);
     world.install(1, 2);
     world.run();
-    let told: Vec<_> = world.gateways[0].told.iter().filter_map(answered).collect();
-    assert_eq!(told, [(2, Some(Refused::OutcomeUnknown))]);
+    let outputs: Vec<_> = world.gateways[0].outputs.iter().filter_map(answered).collect();
+    assert_eq!(outputs, [(2, Some(Refused::OutcomeUnknown))]);
 }
 
 #[test]
 fn install_rejects_an_older_snapshot() {
     let mut world = World::new(2);
     world.link(1, 1, "ann");
-    world.gateways[1].hears = false;
+    world.gateways[1].can_read = false;
     world.connect(1, 1, 1, "ann");
     let before = world.gateways[0].gateway.state().clone();
     let older = world.gateways[1].gateway.state().clone();
@@ -385,31 +387,31 @@ fn coordinator_expires_unattached_sessions_after_an_install() {
     let mut world = World::new(2);
     world.link(2, 1, "ann");
     world.connect(2, 1, 1, "ann");
-    world.gateways[0].hears = false;
-    world.want(2, ClientInput::Unlinked { link: LinkId(1) });
+    world.gateways[0].can_read = false;
+    world.client_input(2, ClientInput::Unlinked { link: LinkId(1) });
     world.install(1, 2);
-    world.gateways[0].hears = true;
-    world.pass(GRACE + Duration::from_secs(1));
+    world.gateways[0].can_read = true;
+    world.advance(GRACE + Duration::from_secs(1));
     assert_eq!(world.users(), 0);
 }
 
 #[test]
 fn gateway_rejoins_if_it_departs_before_its_join_is_confirmed() {
     let mut world = World::new(2);
-    let place = world.enter(NodeId(1));
+    let position = world.enter(NodeId(1));
     world.write(Entry::Gone { node: NodeId(1) });
-    world.gateways[0].hears = false;
+    world.gateways[0].can_read = false;
     world.run();
     let unread = world.log[world.gateways[0].read..].to_vec();
-    for (place, entry) in unread {
-        world.tell(1, Input::Entry(place, entry));
+    for (position, entry) in unread {
+        world.deliver(1, Input::Entry(position, entry));
         while let Some(output) = world.gateways[0].gateway.poll_output() {
             assert!(!matches!(output, Output::Append(..)), "{output:?}");
         }
     }
     world.gateways[0].read = world.log.len();
-    world.gateways[0].hears = true;
-    world.tell(1, Input::Joined(place));
+    world.gateways[0].can_read = true;
+    world.deliver(1, Input::Joined(position));
     world.run();
     world.link(1, 1, "ann");
     assert!(matches!(world.connect(1, 1, 1, "ann"), Written::Applied(_)));
@@ -420,16 +422,16 @@ fn brief_reconnect_restarts_grace_despite_a_lagging_coordinator() {
     let mut world = World::new(2);
     world.link(2, 1, "ann");
     world.connect(2, 1, 1, "ann");
-    world.want(2, ClientInput::Unlinked { link: LinkId(1) });
-    world.pass(GRACE - Duration::from_millis(100));
-    world.gateways[0].hears = false;
+    world.client_input(2, ClientInput::Unlinked { link: LinkId(1) });
+    world.advance(GRACE - Duration::from_millis(100));
+    world.gateways[0].can_read = false;
     world.link(2, 2, "ann");
-    world.want(2, ClientInput::Unlinked { link: LinkId(2) });
-    world.pass(Duration::from_millis(400));
-    world.gateways[0].hears = true;
-    world.pass(GRACE - Duration::from_secs(1));
+    world.client_input(2, ClientInput::Unlinked { link: LinkId(2) });
+    world.advance(Duration::from_millis(400));
+    world.gateways[0].can_read = true;
+    world.advance(GRACE - Duration::from_secs(1));
     assert_eq!(world.users(), 1);
-    world.pass(Duration::from_secs(2));
+    world.advance(Duration::from_secs(2));
     assert_eq!(world.users(), 0);
 }
 
@@ -438,12 +440,12 @@ fn sessions_expire_while_the_coordinator_keeps_lagging() {
     let mut world = World::new(2);
     world.link(2, 1, "ann");
     world.connect(2, 1, 1, "ann");
-    world.want(2, ClientInput::Unlinked { link: LinkId(1) });
+    world.client_input(2, ClientInput::Unlinked { link: LinkId(1) });
     for _ in 0..10 {
-        world.gateways[0].hears = false;
+        world.gateways[0].can_read = false;
         world.write(Entry::Gone { node: NodeId(9) });
-        world.pass(Duration::from_millis(1_400));
-        world.gateways[0].hears = true;
+        world.advance(Duration::from_millis(1_400));
+        world.gateways[0].can_read = true;
         world.run();
     }
     assert_eq!(world.users(), 0);
@@ -455,11 +457,11 @@ fn log_is_trimmed_only_up_to_what_all_gateways_saved() {
     (0..20).for_each(|_| _ = world.write(Entry::Gone { node: NodeId(9) }));
     world.join(2);
     world.write(Entry::Gone { node: NodeId(1) });
-    world.pass(Duration::from_secs(3));
+    world.advance(Duration::from_secs(3));
     assert_eq!(world.trimmed, Position(0));
     for gateway in [1, 2] {
-        world.tell(gateway, Input::Kept(Position(3_000 + gateway as u64)));
-        world.pass(Duration::from_secs(3));
+        world.deliver(gateway, Input::Saved(Position(3_000 + gateway as u64)));
+        world.advance(Duration::from_secs(3));
     }
     assert_eq!(world.trimmed, Position(3_001));
 }
@@ -472,10 +474,10 @@ fn large_log_is_trimmed_despite_a_gateway_that_never_saved() {
         (config.trimmed_after, config.trimmed_after_bytes) = (Duration::from_secs(3_600), 300);
     }
     world.link(1, 1, "ann");
-    world.tell(1, Input::Kept(Position(3_000)));
+    world.deliver(1, Input::Saved(Position(3_000)));
     for request in 1..=30 {
         world.connect(1, 1, request, "ann");
-        world.pass(Duration::from_secs(1));
+        world.advance(Duration::from_secs(1));
     }
     assert_eq!(world.trimmed, Position(3_000));
 }
@@ -487,7 +489,7 @@ fn redelivered_entries_are_not_applied_again() {
     world.connect(1, 1, 1, "ann");
     // Deliver the entries again, as when an earlier log reader keeps running briefly.
     for (at, entry) in world.log.clone() {
-        world.tell(2, Input::Entry(at, entry));
+        world.deliver(2, Input::Entry(at, entry));
     }
     world.run();
     assert_eq!(world.users(), 1);
@@ -496,24 +498,24 @@ fn redelivered_entries_are_not_applied_again() {
 #[test]
 fn gateway_keeps_its_lease_while_waiting_for_a_snapshot() {
     let mut world = World::new(2);
-    world.gateways[1].hears = false;
-    world.gateways[1].gateway.hearing.loads(world.now);
+    world.gateways[1].can_read = false;
+    world.gateways[1].gateway.log_contact.start_loading(world.now);
     world.gateways[1].gateway.config.trimmed_after = Config::TRIMMED_AFTER;
     world.link(1, 1, "ann");
     let before = world.gateways[1].gateway.joined();
     world.connect(1, 1, 1, "ann");
-    world.pass(Duration::from_secs(20));
+    world.advance(Duration::from_secs(20));
     assert_eq!(world.gateways[1].gateway.joined(), before);
 }
 
 #[test]
 fn gateway_reports_a_saved_position_once() {
     let mut world = World::new(1);
-    world.gateways[0].hears = false;
-    world.pass(Duration::from_secs(1));
+    world.gateways[0].can_read = false;
+    world.advance(Duration::from_secs(1));
     let before = world.log.len();
-    world.tell(1, Input::Kept(Position(5_000)));
-    world.pass(Duration::from_secs(1));
+    world.deliver(1, Input::Saved(Position(5_000)));
+    world.advance(Duration::from_secs(1));
     assert_eq!(world.log.len(), before + 1);
 }
 
@@ -522,20 +524,20 @@ fn queue_is_dropped_when_the_log_accepts_no_batches() {
     let mut world = World::new(1);
     world.link(1, 1, "ann");
     world.connect(1, 1, 1, "ann");
-    world.gateways[0].is_heard = false;
+    world.gateways[0].can_write = false;
     for round in 1..=30 {
         for link in 0..100 {
             let link = LinkId(round * 1_000 + link);
             let client = ClientId::new("ann").unwrap();
             let principal = Principal::Client(client.clone());
-            world.tell(1, Input::Client(ClientInput::Linked { link, client, principal }));
-            world.tell(1, Input::Client(ClientInput::Unlinked { link }));
+            world.deliver(1, Input::Client(ClientInput::Linked { link, client, principal }));
+            world.deliver(1, Input::Client(ClientInput::Unlinked { link }));
         }
-        world.pass(Duration::from_secs(1));
+        world.advance(Duration::from_secs(1));
     }
     let before = world.log.len();
-    world.gateways[0].is_heard = true;
-    world.pass(Duration::from_secs(10));
+    world.gateways[0].can_write = true;
+    world.advance(Duration::from_secs(10));
     let steps = world.log[before..].iter().map(|(_, entry)| match entry {
         Entry::Batch(bytes) => Batch::decode(bytes).unwrap().steps.len(),
         _ => 0,
@@ -559,7 +561,7 @@ fn attachments_from_an_old_log_keep_no_restored_session_alive() {
     // The first gateway joins at the same position as the first gateway of the old log.
     let mut world = World::of(state, 1);
     assert_eq!(world.users(), 1);
-    world.pass(GRACE + Duration::from_secs(1));
+    world.advance(GRACE + Duration::from_secs(1));
     assert_eq!(world.users(), 0);
 }
 
@@ -570,27 +572,27 @@ fn diverged_gateway_answers_no_reads_until_it_installs_a_snapshot() {
     // Simulate a bug that would make this gateway issue different sequence numbers.
     let directory = &mut world.gateways[1].gateway.state.directory;
     *directory = directory.clone().with_numbers_from(1_000_000);
-    for request in 1..=SUM_EVERY + 1 {
+    for request in 1..=CHECKSUM_EVERY + 1 {
         let (link, request) = (LinkId(1), RequestId(request));
         let write = Write::Sequence { count: 1 };
-        world.want(1, ClientInput::Write { link, request, write, issued_at_s: None });
+        world.client_input(1, ClientInput::Write { link, request, write, issued_at_s: None });
     }
-    assert!(world.gateways[1].gateway.differs && !world.gateways[0].gateway.differs);
+    assert!(world.gateways[1].gateway.has_diverged && !world.gateways[0].gateway.has_diverged);
     let read = ReadId(5);
-    let told = world.want(2, ClientInput::Read { read });
-    assert!(told.is_empty(), "it says nothing from such a state: {told:?}");
+    let outputs = world.client_input(2, ClientInput::Read { read });
+    assert!(outputs.is_empty(), "it says nothing from such a state: {outputs:?}");
     world.install(2, 1);
-    let told = world.want(2, ClientInput::Read { read: ReadId(6) });
+    let outputs = world.client_input(2, ClientInput::Read { read: ReadId(6) });
     let readable = |it: &ClientOutput| matches!(it, ClientOutput::Readable { read: ReadId(6) });
-    assert!(told.iter().any(readable), "{told:?}");
+    assert!(outputs.iter().any(readable), "{outputs:?}");
 }
 
 #[test]
 fn a_lookup_that_cannot_catch_up_is_refused_within_two_seconds() {
     let (mut world, read) = (World::new(1), ReadId(1));
-    world.gateways[0].hears = false;
+    world.gateways[0].can_read = false;
     world.join(2);
-    assert!(world.want(1, ClientInput::Read { read }).is_empty());
-    world.pass(Duration::from_secs(2));
-    assert!(matches!(world.gateways[0].told[..], [ClientOutput::Unreadable { .. }]));
+    assert!(world.client_input(1, ClientInput::Read { read }).is_empty());
+    world.advance(Duration::from_secs(2));
+    assert!(matches!(world.gateways[0].outputs[..], [ClientOutput::Unreadable { .. }]));
 }

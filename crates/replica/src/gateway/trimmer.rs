@@ -22,7 +22,7 @@ pub struct Trimmer {
     /// Whether the running task is the first step of an erasure (G17).
     is_erasing: bool,
     /// The total log bytes read when the last snapshot began.
-    told_then: u64,
+    bytes_read_at_snapshot: u64,
     inspect_at: Instant,
     retry_at: Instant,
     failures: u32,
@@ -69,17 +69,17 @@ impl Trimmer {
 
     /// The next task, if one is due.
     pub fn poll(&mut self, gateway: &Gateway) -> Option<Task> {
-        let is_current = gateway.now.since(gateway.heard()) < gateway.config.cutoff;
-        let is_usable = is_current && gateway.is_between_entries() && !gateway.differs;
+        let is_current = gateway.now.since(gateway.current_as_of()) < gateway.config.cutoff;
+        let is_usable = is_current && gateway.is_between_entries() && !gateway.has_diverged;
         let is_idle = self.running.is_none() && gateway.now >= self.retry_at;
-        if !(gateway.keeper.is_on() && is_usable && is_idle) {
+        if !(gateway.coordinator.is_active() && is_usable && is_idle) {
             return None;
         }
         self.running = self.next(gateway);
         self.is_erasing =
-            self.running == Some(Task::Snapshot) && gateway.keeper.erasure.wants_snapshot;
+            self.running == Some(Task::Snapshot) && gateway.coordinator.erasure.wants_snapshot;
         if self.running == Some(Task::Snapshot) {
-            self.told_then = gateway.told;
+            self.bytes_read_at_snapshot = gateway.bytes_read;
         }
         self.running
     }
@@ -88,7 +88,7 @@ impl Trimmer {
         if gateway.now >= self.inspect_at {
             return Some(Task::Inspect);
         }
-        let erasure = &gateway.keeper.erasure;
+        let erasure = &gateway.coordinator.erasure;
         let Some(stored) = self.stored.filter(|_| !erasure.wants_snapshot) else {
             return Some(Task::Snapshot);
         };
@@ -103,7 +103,7 @@ impl Trimmer {
         }
         // A large state is not rewritten to free a short log.
         let worthwhile = (stored.bytes / 2).min(gateway.config.trimmed_after_bytes);
-        (gateway.told - self.told_then >= worthwhile).then_some(Task::Snapshot)
+        (gateway.bytes_read - self.bytes_read_at_snapshot >= worthwhile).then_some(Task::Snapshot)
     }
 
     /// Handles the result of the running task.

@@ -18,14 +18,14 @@ impl Replica {
     /// Applies committed entries in order until this round's budget is used up.
     pub(super) fn apply_some(&mut self) {
         let mut state = None;
-        while self.is_behind() && self.room > 0 {
+        while self.is_behind() && self.apply_budget > 0 {
             let next = self.applied.next();
             let entry =
                 self.consensus.entry(next).expect("committed entries are held till applied");
             let op = entry.op.clone();
             let is_point = self.compactor.count(next, entry);
-            let takes = if matches!(op, Op::Command(Command::Load(_))) { LOAD } else { 1 };
-            self.room = self.room.saturating_sub(takes);
+            let cost = if matches!(op, Op::Command(Command::Load(_))) { LOAD_COST } else { 1 };
+            self.apply_budget = self.apply_budget.saturating_sub(cost);
             self.applied = next;
             match op {
                 Op::Init(init) => {
@@ -54,22 +54,22 @@ impl Replica {
     fn apply(&mut self, index: Index, command: Command) {
         match command {
             Command::Open { client, principal } => {
-                let who = (client.clone(), principal.clone());
+                let identity = (client.clone(), principal.clone());
                 let outcome = self.change(index, Command::Open { client, principal });
                 let Outcome::Opened(opened) = outcome else { return };
-                self.opened(index, &who, opened);
+                self.opened(index, &identity, opened);
                 // The client's other connections also keep the session alive (R29).
-                if self.live_generation(&who).is_some() {
-                    for link in self.links.with(&who, LinkSession::Without) {
-                        self.ask_for_session(link);
+                if self.live_generation(&identity).is_some() {
+                    for link in self.links.with(&identity, LinkSession::Without) {
+                        self.request_session(link);
                     }
                 }
             }
             Command::Write { ref client, generation, request, ref write, .. } => {
-                let (who, kind) = (client.clone(), write.kind());
+                let (identity, kind) = (client.clone(), write.kind());
                 let outcome = self.change(index, command);
                 let Outcome::Written(written) = outcome else { return };
-                self.answer_write(&who, generation, request, kind, &written);
+                self.answer_write(&identity, generation, request, kind, &written);
             }
             Command::Call(_) => {
                 if let Outcome::Called(id, result) = self.change(index, command) {
@@ -81,13 +81,13 @@ impl Replica {
             | Command::Bounds(_)
             | Command::Grace(_)
             | Command::Format(_)
-            | Command::KeepMessages(_)
-            | Command::ForgetMessages(_) => {
+            | Command::SetMessageRetention(_)
+            | Command::EvictMessages(_) => {
                 self.change(index, command);
             }
             Command::Members(members) => {
                 self.change(index, Command::Members(members.clone()));
-                self.consensus.go_over(self.now, index, members);
+                self.consensus.switch_members(self.now, index, members);
             }
             Command::Load(piece) => {
                 if self.change(index, Command::Load(piece)) == Outcome::Loaded(true) {
@@ -97,11 +97,11 @@ impl Replica {
             }
             Command::Expire { client, generation } => {
                 let owner = self.directory.live_session(&client).map(|(_, owner)| owner.clone());
-                let who = owner.map(|owner| (client.clone(), owner));
+                let identity = owner.map(|owner| (client.clone(), owner));
                 let outcome = self.change(index, Command::Expire { client, generation });
-                let (Outcome::Expired(true), Some(who)) = (outcome, who) else { return };
+                let (Outcome::Expired(true), Some(identity)) = (outcome, identity) else { return };
                 // Only a partitioned server can still have connections of an expired session (R34).
-                for link in self.links.with(&who, LinkSession::Live(generation)) {
+                for link in self.links.with(&identity, LinkSession::Live(generation)) {
                     self.outputs.push_back(Output::Client(ClientOutput::SessionEnded { link }));
                 }
             }
@@ -120,12 +120,12 @@ impl Replica {
     ) {
         // These results are not stored, so a duplicate later in the log may still be applied.
         let is_temporary = matches!(written, Written::Full | Written::Early | Written::Revoked);
-        let is_known = !is_temporary || self.writes.copies(client, request) <= 1;
+        let is_known = !is_temporary || self.writes.attempts(client, request) <= 1;
         let of_session = is_temporary || *written == Written::NotCurrent;
-        let is_meant = |pending: &PendingWrite| {
+        let is_match = |pending: &PendingWrite| {
             pending.write.kind() == kind && (!of_session || pending.generation == generation)
         };
-        for link in self.writes.take(client, request, is_meant) {
+        for link in self.writes.take(client, request, is_match) {
             self.outputs.push_back(Output::Client(if is_known {
                 ClientOutput::Written { link, request, written: written.clone() }
             } else {
@@ -137,7 +137,7 @@ impl Replica {
     fn change(&mut self, index: Index, command: Command) -> Outcome {
         let outcome = self.directory.apply(index, command, &mut self.effects);
         for effect in self.effects.drain(..) {
-            self.outputs.extend(self.links.hear(&effect).into_iter().map(Output::Client));
+            self.outputs.extend(self.links.notifications(&effect).into_iter().map(Output::Client));
             if let Effect::Changed(change) = effect {
                 self.outputs.push_back(Output::Changed(change));
             }
@@ -159,16 +159,16 @@ impl Replica {
         self.release_reads();
         self.compare_links();
         // Resubmit pending writes: those that the snapshot contains get their stored result from the retry.
-        self.pass_on_again();
+        self.forward_all();
     }
 
     /// Updates client connections for the entries that a snapshot skipped: attaches those whose session was opened,
     /// and closes those whose session ended.
     fn compare_links(&mut self) {
         let last = self.directory.generation_at(self.applied);
-        let (opened, ended) = self.links.compare(|who| self.live_generation(who), last);
+        let (opened, ended) = self.links.compare(|identity| self.live_generation(identity), last);
         for link in opened {
-            self.ask_for_session(link);
+            self.request_session(link);
         }
         self.outputs.extend(
             ended.into_iter().map(|link| Output::Client(ClientOutput::SessionEnded { link })),
@@ -177,4 +177,4 @@ impl Replica {
 }
 
 /// The cost of applying one backup chunk, in ordinary entries.
-const LOAD: u64 = 64;
+const LOAD_COST: u64 = 64;

@@ -16,17 +16,17 @@ use crate::sessions::writes::PendingWrite;
 use crate::{Format, NoSession};
 
 impl Replica {
-    pub(super) fn handle_linked(&mut self, link: LinkId, who: Identity) {
-        let live = self.live_generation(&who).is_some();
-        self.links.insert(link, who);
+    pub(super) fn handle_connected(&mut self, link: LinkId, identity: Identity) {
+        let live = self.live_generation(&identity).is_some();
+        self.links.insert(link, identity);
         if live {
-            self.ask_for_session(link);
+            self.request_session(link);
         }
     }
 
     pub(super) fn handle_open(&mut self, link: LinkId, request: RequestId) {
         if self.await_session(link, Request::Open(request)) {
-            self.ask_for_session(link);
+            self.request_session(link);
         }
     }
 
@@ -39,9 +39,9 @@ impl Replica {
     ) {
         write.limit_to(self.directory.format());
         let Some(known) = self.links.get(link) else { return };
-        let (client, session) = (known.who.0.clone(), known.session);
-        if write.since() > self.directory.format() {
-            let is_old = write.since() >= Format(4) && self.directory.applied() > Index(0);
+        let (client, session) = (known.identity.0.clone(), known.session);
+        if write.min_format() > self.directory.format() {
+            let is_old = write.min_format() >= Format(4) && self.directory.applied() > Index(0);
             let why = if is_old { Refused::Unsupported } else { Refused::NoQuorum };
             return self.refuse_write(link, request, why);
         }
@@ -51,7 +51,7 @@ impl Replica {
         } else if self.await_session(link, Request::Write(request, write, issued_at_s))
             && session == LinkSession::Without
         {
-            self.ask_for_session(link);
+            self.request_session(link);
         }
     }
 
@@ -69,37 +69,37 @@ impl Replica {
         refused.is_none()
     }
 
-    pub(super) fn handle_unlinked(&mut self, link: LinkId) {
-        let Some((who, last)) = self.links.remove(link) else { return };
-        self.writes.forget_link(&who.0, link);
+    pub(super) fn handle_disconnected(&mut self, link: LinkId) {
+        let Some((identity, last)) = self.links.remove(link) else { return };
+        self.writes.remove_link(&identity.0, link);
         if !last {
             return;
         }
         if self.leading.is_some() {
-            self.detach(self.consensus.me(), &who);
+            self.detach(self.consensus.me(), &identity);
         } else {
-            let (client, principal) = who;
-            self.tell_leader(SessionBody::Detach { client, principal });
+            let (client, principal) = identity;
+            self.send_to_leader(SessionBody::Detach { client, principal });
         }
     }
 
     /// Requests a connection's session from the leader, if there is one. The request is repeated to each new
     /// leader.
-    pub(super) fn ask_for_session(&mut self, link: LinkId) {
+    pub(super) fn request_session(&mut self, link: LinkId) {
         let Some(known) = self.links.get(link) else { return };
-        let (who, had) = (known.who.clone(), known.session.generation());
-        self.links.set_session(link, LinkSession::Asked(had));
+        let (identity, had) = (known.identity.clone(), known.session.generation());
+        self.links.set_session(link, LinkSession::Requested(had));
         if self.leading.is_some() {
-            self.attach(self.consensus.me(), None, link, who);
+            self.attach(self.consensus.me(), None, link, identity);
         } else {
-            let (client, principal) = who;
-            self.tell_leader(SessionBody::Attach(vec![Attach { link, client, principal }]));
+            let (client, principal) = identity;
+            self.send_to_leader(SessionBody::Attach(vec![Attach { link, client, principal }]));
         }
     }
 
     /// Sends a message to the leader, on the peer connection over which this server reported its clients. Returns
     /// the leader's epoch if it was sent.
-    pub(super) fn tell_leader(&mut self, body: SessionBody) -> Option<Epoch> {
+    pub(super) fn send_to_leader(&mut self, body: SessionBody) -> Option<Epoch> {
         let Following { leader, link, epoch, .. } = self.following?;
         let counted = match body {
             SessionBody::Write { .. } => Some(&mut self.relayed.writes),
@@ -121,7 +121,7 @@ impl Replica {
         mut session: Result<Session, NoSession>,
     ) {
         let Some(known) = self.links.get(link) else { return };
-        let client = known.who.0.clone();
+        let client = known.identity.0.clone();
         if let Ok(session) = &mut session {
             // This server may have applied more requests since the leader responded.
             let next_id = self.directory.next_id(&client).unwrap_or_default();
@@ -140,7 +140,7 @@ impl Replica {
         if self.writes.is_full(&client) {
             return self.refuse_write(link, request, Refused::Overloaded);
         }
-        match self.pass_on(&client, &mut pending) {
+        match self.forward(&client, &mut pending) {
             Ok(()) => {
                 if planted(Fault::NumberAtArrival)
                     && let Write::Sequence { count } = pending.write
@@ -161,7 +161,7 @@ impl Replica {
     }
 
     /// Proposes a write if this server leads, or forwards it to the leader if there is one.
-    fn pass_on(&mut self, client: &ClientId, pending: &mut PendingWrite) -> Result<(), Refused> {
+    fn forward(&mut self, client: &ClientId, pending: &mut PendingWrite) -> Result<(), Refused> {
         let epoch = if let Some(leading) = &self.leading {
             let epoch = leading.epoch();
             match self.propose_write(pending.command(client.clone(), self.consensus.format())) {
@@ -173,27 +173,33 @@ impl Replica {
             let PendingWrite { generation, request, ref write, .. } = *pending;
             let (client, write) = (client.clone(), write.clone());
             let issued_at_s = pending.issued_at_s(self.directory.format());
-            self.tell_leader(SessionBody::Write { client, generation, request, write, issued_at_s })
+            self.send_to_leader(SessionBody::Write {
+                client,
+                generation,
+                request,
+                write,
+                issued_at_s,
+            })
         };
         if let Some(epoch) = epoch {
-            pending.passed_on(epoch);
+            pending.mark_forwarded(epoch);
         }
         Ok(())
     }
 
     /// Resubmits all pending writes and calls, because the leader changed or may have missed them. Request ids
     /// deduplicate those already applied (R23).
-    pub(super) fn pass_on_again(&mut self) {
-        self.pass_on_where(|_| true);
+    pub(super) fn forward_all(&mut self) {
+        self.forward_where(|_| true);
         self.caller.retry_all(self.now);
     }
 
     /// Resubmits the pending writes that `which` selects. A write rejected as overloaded waits for the next
     /// resubmission.
-    pub(super) fn pass_on_where(&mut self, which: impl Fn(&PendingWrite) -> bool) {
+    pub(super) fn forward_where(&mut self, which: impl Fn(&PendingWrite) -> bool) {
         let mut writes = std::mem::take(&mut self.writes);
         for (client, pending) in writes.each().filter(|(_, pending)| which(pending)) {
-            let _ = self.pass_on(client, pending);
+            let _ = self.forward(client, pending);
         }
         self.writes = writes;
     }
@@ -213,21 +219,21 @@ impl Replica {
         let messages = report.chunks(MAX_ATTACHES).map(attach).collect();
         self.consensus.report(leader, link, messages);
         self.check_standby(None);
-        self.pass_on_again();
+        self.forward_all();
     }
 
     pub(super) fn handle_from_leader(&mut self, following: Following, body: SessionBody) {
         match body {
             SessionBody::Attached { link, session } => {
                 // The response proves contact at or after the time of the report.
-                self.heard = self.heard.max(following.since);
+                self.last_contact = self.last_contact.max(following.since);
                 self.handle_attached(link, session);
             }
-            SessionBody::CheckStandby(who) => self.check_standby(who.as_ref()),
+            SessionBody::CheckStandby(identity) => self.check_standby(identity.as_ref()),
             SessionBody::CallOverloaded(id) => self.caller.handle_overloaded(id),
             SessionBody::Overloaded { client, request } => {
-                let copies = self.writes.copies(&client, request);
-                let why = if copies > 1 { Refused::OutcomeUnknown } else { Refused::Overloaded };
+                let attempts = self.writes.attempts(&client, request);
+                let why = if attempts > 1 { Refused::OutcomeUnknown } else { Refused::Overloaded };
                 for link in self.writes.take(&client, request, |_| true) {
                     self.refuse(link, request, why);
                 }
@@ -271,18 +277,18 @@ impl Replica {
     pub(super) fn wait_for(&mut self, waiter: Waiter) {
         // Round deadlines up so that nearby ones coincide. Most requests finish long before, and a busy server
         // should not wake up for each.
-        let at = (self.now + self.patience).as_micros().next_multiple_of(DUE_TOGETHER);
+        let at = (self.now + self.timeout).as_micros().next_multiple_of(DEADLINE_GRANULARITY_US);
         self.deadlines.push_back((Instant::from_micros(at), waiter));
     }
 
     /// Fails the requests and reads whose deadline has passed (R22).
-    pub(super) fn end_waiting(&mut self) {
+    pub(super) fn expire_requests(&mut self) {
         while let Some(&(at, waiter)) = self.deadlines.front()
             && at <= self.now
         {
             self.deadlines.pop_front();
             match waiter {
-                Waiter::Request(link, request) => self.end_request(link, request),
+                Waiter::Request(link, request) => self.fail_request(link, request),
                 Waiter::Read(read) => {
                     if let Some(point) = self.reads.remove(&read) {
                         self.consensus.forget_read(read);
@@ -294,16 +300,16 @@ impl Replica {
         }
     }
 
-    pub(super) fn end_request(&mut self, link: LinkId, request: RequestId) {
+    pub(super) fn fail_request(&mut self, link: LinkId, request: RequestId) {
         let Some(known) = self.links.get_mut(link) else { return };
-        let client = known.who.0.clone();
+        let client = known.identity.0.clone();
         match known.take_waiting(request) {
             Some(Request::Open(_)) => self.refuse(link, request, Refused::NoQuorum),
             Some(Request::Write(..)) => self.refuse_write(link, request, Refused::NoQuorum),
             None => {
-                let copies = self.writes.copies(&client, request);
+                let attempts = self.writes.attempts(&client, request);
                 if self.writes.take_one(&client, link, request) {
-                    let unknown = copies > 0;
+                    let unknown = attempts > 0;
                     let why = if unknown { Refused::OutcomeUnknown } else { Refused::NoQuorum };
                     self.refuse(link, request, why);
                 }
@@ -318,9 +324,9 @@ impl Replica {
     /// Refuses a write that was not forwarded from this connection. The outcome is unknown if a leader may have the
     /// same request from another of the client's connections.
     fn refuse_write(&mut self, link: LinkId, request: RequestId, why: Refused) {
-        let client = self.links.get(link).map(|known| &known.who.0);
-        let copies = client.map_or(0, |client| self.writes.copies(client, request));
-        self.refuse(link, request, if copies > 0 { Refused::OutcomeUnknown } else { why });
+        let client = self.links.get(link).map(|known| &known.identity.0);
+        let attempts = client.map_or(0, |client| self.writes.attempts(client, request));
+        self.refuse(link, request, if attempts > 0 { Refused::OutcomeUnknown } else { why });
     }
 
     /// Tells clients to move to another server, once per outage, after `cutoff` without contact with a leader
@@ -330,12 +336,12 @@ impl Replica {
         let alone = config.members.ids().eq([config.me]);
         let timings = &config.timings;
         // After a pause, first allow time to receive the messages sent meanwhile.
-        let listened = self.now.since(self.consensus.woke()) >= timings.echoes();
+        let listened = self.now.since(self.consensus.woke()) >= timings.echo_window();
         let cutoff = timings.cutoff;
-        self.heard = self.heard.max(self.consensus.confirmed(self.now));
-        let silent = self.now.since(self.heard) >= cutoff && listened;
-        if silent && !alone && self.cut_off != Some(self.heard) {
-            self.cut_off = Some(self.heard);
+        self.last_contact = self.last_contact.max(self.consensus.confirmed(self.now));
+        let silent = self.now.since(self.last_contact) >= cutoff && listened;
+        if silent && !alone && self.cut_off != Some(self.last_contact) {
+            self.cut_off = Some(self.last_contact);
             self.outputs.push_back(Output::Client(ClientOutput::CutOff));
         }
     }
@@ -348,4 +354,4 @@ impl Replica {
 }
 
 /// Request deadlines are rounded up to a multiple of this many microseconds.
-const DUE_TOGETHER: u64 = 25_000;
+const DEADLINE_GRANULARITY_US: u64 = 25_000;

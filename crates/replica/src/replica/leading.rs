@@ -11,7 +11,7 @@ use crate::command::{Command, Opened, Token};
 use crate::consensus::Rejected;
 use crate::consensus::ids::{Epoch, Index, PeerLink};
 use crate::sessions::Identity;
-use crate::sessions::attached::{Attached, Owed, Waits};
+use crate::sessions::attached::{Attached, PendingAttach, Waits};
 use crate::sessions::message::{Attach, Session, SessionBody, SessionMessage};
 use crate::{Format, NoSession};
 
@@ -22,14 +22,14 @@ impl Replica {
         let config = self.consensus.config();
         // After a membership change, a removed server may still have clients because it does not know yet.
         let alone = config.members.count() == 1 && config.members.number() == 0;
-        let unheard = if alone { Duration::ZERO } else { config.timings.cutoff_wait };
-        let waits = Waits { grace: config.timings.grace, unheard };
+        let cutoff_wait = if alone { Duration::ZERO } else { config.timings.cutoff_wait };
+        let waits = Waits { grace: config.timings.grace, cutoff_wait };
         self.leading = Some(Attached::new(epoch, waits));
         for Attach { link, client, principal } in self.links.report() {
             self.attach(self.consensus.me(), None, link, (client, principal));
         }
         self.check_standby(None);
-        self.pass_on_again();
+        self.forward_all();
     }
 
     /// Acts on this leader becoming settled once it has applied all that was committed then, because the actions
@@ -67,13 +67,13 @@ impl Replica {
         if self.directory.applied() == Index(0) {
             let _ = self.consensus.propose(self.now, Command::Begin);
         }
-        self.go_over_to_newer_format();
-        self.pass_on_where(|pending| !pending.was_passed_on(epoch));
+        self.upgrade_format();
+        self.forward_where(|pending| !pending.was_forwarded(epoch));
     }
 
     /// Advances the log's format once all servers are connected and support a newer one (R38). Proposing it
     /// repeatedly until it is applied is harmless.
-    pub(super) fn go_over_to_newer_format(&mut self) {
+    pub(super) fn upgrade_format(&mut self) {
         let newest =
             self.consensus.common_format().filter(|newest| *newest > self.directory.format());
         if let Some(newest) = newest.filter(|_| self.may_decide()) {
@@ -83,19 +83,19 @@ impl Replica {
 
     /// Proposes the due retention and expiry commands. They go through the log so that all servers retain the same
     /// messages.
-    pub(super) fn tend_messages(&mut self) {
-        let is_due = self.now >= self.tends_from && self.directory.format() >= Format(3);
+    pub(super) fn maintain_retention(&mut self) {
+        let is_due = self.now >= self.next_maintenance && self.directory.format() >= Format(3);
         if !is_due || self.is_behind() || !self.may_decide() {
             return;
         }
-        self.tends_from = self.now + TENDING;
+        self.next_maintenance = self.now + MAINTENANCE_INTERVAL;
         for command in self.directory.housekeeping(self.messages, self.date_ms) {
             let _ = self.consensus.propose(self.now, command);
         }
     }
 
     /// When the next message or record expires.
-    pub(super) fn next_aged(&self) -> Option<Instant> {
+    pub(super) fn next_expiry(&self) -> Option<Instant> {
         let oldest = self.users().messages().oldest_ms();
         let message = oldest.map(|sent_at| sent_at.saturating_add(self.messages.age_ms));
         let until = message.into_iter().chain(self.directory.next_expiry_ms()).min()?;
@@ -113,7 +113,7 @@ impl Replica {
         }
         let open = self.writes.each().map(|(_, pending)| (pending.link, pending.request));
         for (link, request) in open.collect::<Vec<_>>() {
-            self.end_request(link, request);
+            self.fail_request(link, request);
         }
     }
 
@@ -123,20 +123,20 @@ impl Replica {
         self.following = self.following.filter(|it| (it.leader, it.link) != (node, link));
         self.suspect_clients_of(node);
         let Some(mut leading) = self.leading.take() else { return };
-        for who in leading.server_lost(self.now, node) {
-            if self.live_generation(&who).is_some() {
-                leading.start_timer(self.now, who);
+        for identity in leading.server_lost(self.now, node) {
+            if self.live_generation(&identity).is_some() {
+                leading.start_timer(self.now, identity);
             }
         }
         self.leading = Some(leading);
     }
 
     /// Records that the client's last connection to server `node` has closed.
-    pub(super) fn detach(&mut self, node: NodeId, who: &Identity) {
-        let live = self.live_generation(who).is_some();
-        let all_told = self.consensus.hears_everyone();
+    pub(super) fn detach(&mut self, node: NodeId, identity: &Identity) {
+        let live = self.live_generation(identity).is_some();
+        let all_reported = self.consensus.all_members_acked();
         if let Some(leading) = &mut self.leading {
-            leading.detach(self.now, node, who, live, all_told);
+            leading.detach(self.now, node, identity, live, all_reported);
         }
     }
 
@@ -147,7 +147,7 @@ impl Replica {
                     self.attach(node, Some(on), link, (client, principal));
                 }
             }
-            SessionBody::Suspect(who) => self.suspect_client(&who),
+            SessionBody::Suspect(identity) => self.suspect_client(&identity),
             SessionBody::Detach { client, principal } => {
                 self.detach(node, &(client, principal));
             }
@@ -194,33 +194,33 @@ impl Replica {
         node: NodeId,
         on: Option<PeerLink>,
         link: LinkId,
-        who: Identity,
+        identity: Identity,
     ) {
         let after = self.consensus.last();
         if let Some(leading) = &mut self.leading {
-            leading.attach(Owed { node, on, link, who, after });
+            leading.attach(PendingAttach { node, on, link, identity, after });
         }
     }
 
     /// Answers the session requests whose preceding entries are applied, if the leader may serve clients (R30).
     /// Returns whether it handled any.
-    pub(super) fn answer_owed(&mut self) -> bool {
+    pub(super) fn answer_pending_attaches(&mut self) -> bool {
         let mut done = false;
         while self.may_decide() {
             let Some(leading) = &mut self.leading else { break };
-            let Some(owed) = leading.poll_owed(self.applied) else { break };
-            if self.live_generation(&owed.who).is_some() {
-                let session = self.session_of(&owed.who);
-                self.answer_attach(&owed, session);
+            let Some(pending) = leading.poll_pending(self.applied) else { break };
+            if self.live_generation(&pending.identity).is_some() {
+                let session = self.session_of(&pending.identity);
+                self.answer_attach(&pending, session);
             } else {
-                let (client, principal) = owed.who.clone();
+                let (client, principal) = pending.identity.clone();
                 let opened = self.consensus.propose(self.now, Command::Open { client, principal });
                 let Some(leading) = &mut self.leading else { break };
                 let Ok(index) = opened else {
-                    leading.owe_again(owed);
+                    leading.requeue(pending);
                     break;
                 };
-                leading.opening(index, owed);
+                leading.opening(index, pending);
             }
             done = true;
         }
@@ -234,31 +234,31 @@ impl Replica {
         settled && self.consensus.holds_lease(self.now)
     }
 
-    fn session_of(&self, who: &Identity) -> Result<Session, NoSession> {
-        let generation = self.live_generation(who).ok_or(NoSession::Forbidden)?;
+    fn session_of(&self, identity: &Identity) -> Result<Session, NoSession> {
+        let generation = self.live_generation(identity).ok_or(NoSession::Forbidden)?;
         let number = self.directory.session_number(generation);
-        let next_id = self.directory.next_id(&who.0).unwrap_or_default();
+        let next_id = self.directory.next_id(&identity.0).unwrap_or_default();
         Ok(Session { generation, number, next_id })
     }
 
-    fn answer_attach(&mut self, owed: &Owed, session: Result<Session, NoSession>) {
-        let link = owed.link;
-        let Some(on) = owed.on else { return self.handle_attached(link, session) };
+    fn answer_attach(&mut self, pending: &PendingAttach, session: Result<Session, NoSession>) {
+        let link = pending.link;
+        let Some(on) = pending.on else { return self.handle_attached(link, session) };
         if let Some(leading) = &self.leading {
             let epoch = leading.epoch();
             let message = SessionMessage { epoch, body: SessionBody::Attached { link, session } };
-            self.consensus.send_session(self.now, owed.node, on, message);
+            self.consensus.send_session(self.now, pending.node, on, message);
         }
     }
 
     /// Handles the result of the `Open` command at `index`.
-    pub(super) fn opened(&mut self, index: Index, who: &Identity, opened: Opened) {
+    pub(super) fn opened(&mut self, index: Index, identity: &Identity, opened: Opened) {
         let live = matches!(opened, Opened::Live { .. });
         let Some(leading) = &mut self.leading else { return };
-        if live && !leading.is_attached(who) {
-            leading.start_timer(self.now, who.clone());
+        if live && !leading.is_attached(identity) {
+            leading.start_timer(self.now, identity.clone());
         }
-        let Some(owed) = leading.opened(index) else { return };
+        let Some(pending) = leading.opened(index) else { return };
         let session = match opened {
             Opened::Live { generation, next_id } => {
                 let number = self.directory.session_number(generation);
@@ -267,7 +267,7 @@ impl Replica {
             Opened::Forbidden => Err(NoSession::Forbidden),
             Opened::Full => Err(NoSession::Full),
         };
-        self.answer_attach(&owed, session);
+        self.answer_attach(&pending, session);
     }
 
     /// Expires the sessions whose timer has fired (R33), in limited batches so that a mass expiry delays nothing
@@ -280,8 +280,8 @@ impl Replica {
         if self.may_decide() && !self.is_behind() {
             for _ in 0..MAX_EXPIRED {
                 let Some(leading) = &mut self.leading else { return };
-                let Some(who) = leading.timers_mut().poll(self.now) else { return };
-                if !self.expire(&who) {
+                let Some(identity) = leading.timers_mut().poll(self.now) else { return };
+                if !self.expire(&identity) {
                     break;
                 }
             }
@@ -291,18 +291,18 @@ impl Replica {
 
     /// Proposes the expiry of a session if it is live. If the proposal is rejected, sets the timer again and
     /// returns false.
-    fn expire(&mut self, who: &Identity) -> bool {
-        let Some(generation) = self.live_generation(who) else { return true };
-        let expire = Command::Expire { client: who.0.clone(), generation };
+    fn expire(&mut self, identity: &Identity) -> bool {
+        let Some(generation) = self.live_generation(identity) else { return true };
+        let expire = Command::Expire { client: identity.0.clone(), generation };
         let taken = self.consensus.propose(self.now, expire).is_ok();
         if let (false, Some(leading)) = (taken, &mut self.leading) {
-            leading.timers_mut().set(self.now, who.clone());
+            leading.timers_mut().set(self.now, identity.clone());
         }
         taken
     }
 }
 
 /// How often the leader checks message retention.
-const TENDING: Duration = Duration::from_secs(1);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of sessions expired per heartbeat.
 const MAX_EXPIRED: usize = 1_000;

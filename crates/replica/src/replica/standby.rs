@@ -13,19 +13,19 @@ impl Replica {
     /// Reports a silent connection to the leader. Without a leader the report is dropped, since every server checks
     /// all connections under the next one.
     pub(super) fn handle_suspect(&mut self, link: LinkId) {
-        let Some(who) = self.links.get(link).map(|it| it.who.clone()) else { return };
+        let Some(identity) = self.links.get(link).map(|it| it.identity.clone()) else { return };
         if self.leading.is_some() {
-            self.suspect_client(&who);
+            self.suspect_client(&identity);
         } else if let Some(following) = self.following
             && self.consensus.link_with_format(following.leader, SINCE).is_some()
         {
-            self.tell_leader(SessionBody::Suspect(who));
+            self.send_to_leader(SessionBody::Suspect(identity));
         }
     }
 
-    pub(super) fn suspect_client(&mut self, who: &Identity) {
+    pub(super) fn suspect_client(&mut self, identity: &Identity) {
         let Some(leading) = &self.leading else { return };
-        self.send_checks(leading.servers_of(who), Some(who));
+        self.send_checks(leading.servers_of(identity), Some(identity));
     }
 
     /// Requests checks on the servers that share clients with a lost server, which cannot report its own
@@ -35,21 +35,21 @@ impl Replica {
         self.send_checks(leading.servers_sharing_clients(node), None);
     }
 
-    fn send_checks(&mut self, servers: BTreeSet<NodeId>, who: Option<&Identity>) {
+    fn send_checks(&mut self, servers: BTreeSet<NodeId>, identity: Option<&Identity>) {
         let Some(leading) = &self.leading else { return };
         let epoch = leading.epoch();
         for node in servers {
             if node == self.consensus.me() {
-                self.check_standby(who);
+                self.check_standby(identity);
             } else if let Some(link) = self.consensus.link_with_format(node, SINCE) {
-                let body = SessionBody::CheckStandby(who.cloned());
+                let body = SessionBody::CheckStandby(identity.cloned());
                 self.consensus.send_session(self.now, node, link, SessionMessage { epoch, body });
             }
         }
     }
 
-    pub(super) fn check_standby(&mut self, who: Option<&Identity>) {
-        self.outputs.extend(self.links.check_standby(who).into_iter().map(Output::Client));
+    pub(super) fn check_standby(&mut self, identity: Option<&Identity>) {
+        self.outputs.extend(self.links.check_standby(identity).into_iter().map(Output::Client));
     }
 }
 

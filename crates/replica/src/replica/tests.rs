@@ -6,14 +6,14 @@ mod alone;
 mod attaching;
 mod cluster;
 mod compaction;
-mod copies;
 mod cut_off;
-mod cuts;
 mod members;
 mod order;
+mod partial_partitions;
+mod published;
 mod restored;
+mod retries;
 mod revoked;
-mod shown;
 mod standby;
 mod steps;
 
@@ -28,11 +28,11 @@ use crate::{ClientInput, ClientOutput, Format, Input, LinkId, Output, Replica};
 
 /// The grace period in milliseconds, followed by its extension after a server is lost; see `Timings::default`.
 const GRACE: u64 = 10_000;
-const UNHEARD: u64 = 3_000;
+const CUTOFF_WAIT: u64 = 3_000;
 
 fn connect(world: &mut World, id: u32, link: LinkId, request: u64, name: &str) {
     let write = registration(name, "d");
-    world.tell(
+    world.deliver(
         id,
         Input::Client(ClientInput::Write {
             link,
@@ -55,7 +55,7 @@ fn registration(name: &str, device: &str) -> Write {
 
 fn sequence(world: &mut World, id: u32, link: LinkId, request: u64) {
     let write = Write::Sequence { count: 1 };
-    world.tell(
+    world.deliver(
         id,
         Input::Client(ClientInput::Write {
             link,
@@ -67,11 +67,11 @@ fn sequence(world: &mut World, id: u32, link: LinkId, request: u64) {
 }
 
 fn open(world: &mut World, id: u32, link: LinkId, request: u64) {
-    world.tell(id, Input::Client(ClientInput::Open { link, request: RequestId(request) }));
+    world.deliver(id, Input::Client(ClientInput::Open { link, request: RequestId(request) }));
 }
 
 /// Takes the outputs for connection `to` since the last call, as short texts.
-fn told(world: &mut World, id: u32, to: LinkId) -> Vec<String> {
+fn received(world: &mut World, id: u32, to: LinkId) -> Vec<String> {
     let mut texts = Vec::new();
     world.server(id).outputs.retain(|output| match text(output) {
         Some((link, text)) if link == to => {
@@ -111,7 +111,7 @@ fn online(world: &World, id: u32) -> usize {
 }
 
 /// Passes an input to server `id` without polling its outputs.
-fn tell_only(world: &mut World, id: u32, input: Input) {
+fn handle_only(world: &mut World, id: u32, input: Input) {
     let now = world.now;
     world.server(id).replica.as_mut().unwrap().handle(now, input);
 }
@@ -126,7 +126,7 @@ fn poll(world: &mut World, id: u32) {
                 server.disk.apply(&record);
                 server.lsn += 1;
                 let through = Lsn(server.lsn);
-                tell_only(world, id, Input::Stored { through });
+                handle_only(world, id, Input::Stored { through });
             }
             other => world.server(id).outputs.push(other),
         }
@@ -134,13 +134,13 @@ fn poll(world: &mut World, id: u32) {
 }
 
 /// Delivers the in-flight messages from one server to another, without polling the receiver.
-fn carry(world: &mut World, from: u32, to: u32) {
+fn deliver_frames(world: &mut World, from: u32, to: u32) {
     let wires = std::mem::take(&mut world.wires);
     for (one, other, link, frame) in wires {
         if (one, other) != (from, to) {
             world.wires.push_back((one, other, link, frame));
         } else if world.server(to).links.get(&from) == Some(&link) {
-            tell_only(world, to, Input::Received { peer: NodeId(from), link, frame });
+            handle_only(world, to, Input::Received { peer: NodeId(from), link, frame });
         }
     }
 }
@@ -152,7 +152,11 @@ fn relink(world: &mut World, a: u32, b: u32) -> PeerLink {
     let link = PeerLink(world.next_link);
     for (one, other) in [(a, b), (b, a)] {
         world.server(one).links.insert(other, link);
-        tell_only(world, one, Input::PeerUp { peer: NodeId(other), link, format: Format::NEWEST });
+        handle_only(
+            world,
+            one,
+            Input::PeerUp { peer: NodeId(other), link, format: Format::NEWEST },
+        );
     }
     link
 }

@@ -21,7 +21,7 @@ pub(crate) struct Waits {
     /// How long a session outlives its last connection.
     pub(crate) grace: Duration,
     /// The extra delay while another server may have unreported connections. Zero for a single server.
-    pub(crate) unheard: Duration,
+    pub(crate) cutoff_wait: Duration,
 }
 
 /// A leader's session attachments and timers in one epoch.
@@ -34,13 +34,13 @@ pub(crate) struct Attached {
     quiet_since: Option<Instant>,
     servers: BTreeMap<Identity, BTreeSet<NodeId>>,
     timers: Timers,
-    owed: VecDeque<Owed>,
-    opening: BTreeMap<Index, Owed>,
+    pending: VecDeque<PendingAttach>,
+    opening: BTreeMap<Index, PendingAttach>,
 }
 
 /// A client connection that waits for its session (R30).
 #[derive(Clone, Debug)]
-pub(crate) struct Owed {
+pub(crate) struct PendingAttach {
     /// The server that has the client connection.
     pub(crate) node: NodeId,
     /// The peer connection on which the request arrived, or `None` for the leader's own client. The response must
@@ -49,7 +49,7 @@ pub(crate) struct Owed {
     /// The client connection's id on that server.
     pub(crate) link: LinkId,
     /// The connection's client id and principal.
-    pub(crate) who: Identity,
+    pub(crate) identity: Identity,
     /// The leader's last log index when the request arrived, which must be applied before responding.
     pub(crate) after: Index,
 }
@@ -62,7 +62,7 @@ impl Attached {
             quiet_since: None,
             servers: BTreeMap::new(),
             timers: Timers::default(),
-            owed: VecDeque::new(),
+            pending: VecDeque::new(),
             opening: BTreeMap::new(),
         }
     }
@@ -72,12 +72,12 @@ impl Attached {
     }
 
     /// Attaches a client to the requesting server, stops its expiry timer and queues the response.
-    pub(crate) fn attach(&mut self, owed: Owed) {
+    pub(crate) fn attach(&mut self, pending: PendingAttach) {
         if !planted(Fault::ExpiryOfAttached) {
-            self.timers.stop(&owed.who);
+            self.timers.stop(&pending.identity);
         }
-        self.servers.entry(owed.who.clone()).or_default().insert(owed.node);
-        self.owed.push_back(owed);
+        self.servers.entry(pending.identity.clone()).or_default().insert(pending.node);
+        self.pending.push_back(pending);
     }
 
     /// Records that the client's last connection to `node` has closed, and cancels its pending responses there. If
@@ -86,21 +86,22 @@ impl Attached {
         &mut self,
         now: Instant,
         node: NodeId,
-        who: &Identity,
+        identity: &Identity,
         live: bool,
-        all_told: bool,
+        all_reported: bool,
     ) {
-        let cancelled = |owed: &Owed| owed.node == node && owed.who == *who;
-        self.owed.retain(|owed| !cancelled(owed));
-        self.opening.retain(|_, owed| !cancelled(owed));
-        let Some(servers) = self.servers.get_mut(who) else { return };
+        let cancelled =
+            |pending: &PendingAttach| pending.node == node && pending.identity == *identity;
+        self.pending.retain(|pending| !cancelled(pending));
+        self.opening.retain(|_, pending| !cancelled(pending));
+        let Some(servers) = self.servers.get_mut(identity) else { return };
         servers.remove(&node);
         if servers.is_empty() {
-            self.servers.remove(who);
-            if live && all_told {
-                self.timers.set(now + self.waits.grace, who.clone());
+            self.servers.remove(identity);
+            if live && all_reported {
+                self.timers.set(now + self.waits.grace, identity.clone());
             } else if live {
-                self.start_timer(now, who.clone());
+                self.start_timer(now, identity.clone());
             }
         }
     }
@@ -111,30 +112,30 @@ impl Attached {
         if self.quiet_since.is_some() {
             self.quiet_since = Some(now);
         }
-        self.owed.retain(|owed| owed.node != node);
-        self.opening.retain(|_, owed| owed.node != node);
-        let mut alone = Vec::new();
-        self.servers.retain(|who, servers| {
+        self.pending.retain(|pending| pending.node != node);
+        self.opening.retain(|_, pending| pending.node != node);
+        let mut unattached = Vec::new();
+        self.servers.retain(|identity, servers| {
             if servers.remove(&node) && servers.is_empty() {
-                alone.push(who.clone());
+                unattached.push(identity.clone());
             }
             !servers.is_empty()
         });
-        alone
+        unattached
     }
 
     /// Starts a timer for every live, unattached session when the leader settles (R32).
     pub(crate) fn settled(&mut self, now: Instant, live: impl Iterator<Item = Identity>) {
         self.quiet_since = Some(now);
-        for who in live {
-            if !self.is_attached(&who) {
-                self.start_timer(now, who);
+        for identity in live {
+            if !self.is_attached(&identity) {
+                self.start_timer(now, identity);
             }
         }
     }
 
-    pub(crate) fn servers_of(&self, who: &Identity) -> BTreeSet<NodeId> {
-        self.servers.get(who).cloned().unwrap_or_default()
+    pub(crate) fn servers_of(&self, identity: &Identity) -> BTreeSet<NodeId> {
+        self.servers.get(identity).cloned().unwrap_or_default()
     }
 
     /// The other servers that have a client in common with `node`.
@@ -143,15 +144,16 @@ impl Attached {
         shared.flatten().copied().filter(|other| *other != node).collect()
     }
 
-    pub(crate) fn is_attached(&self, who: &Identity) -> bool {
-        self.servers.contains_key(who)
+    pub(crate) fn is_attached(&self, identity: &Identity) -> bool {
+        self.servers.contains_key(identity)
     }
 
     /// Starts or restarts the expiry timer of a live, unattached session.
-    pub(crate) fn start_timer(&mut self, now: Instant, who: Identity) {
-        let quiet = self.quiet_since.is_some_and(|since| now.since(since) >= self.waits.unheard);
-        let unheard = if quiet { Duration::ZERO } else { self.waits.unheard };
-        self.timers.set(now + self.waits.grace + unheard, who);
+    pub(crate) fn start_timer(&mut self, now: Instant, identity: Identity) {
+        let quiet =
+            self.quiet_since.is_some_and(|since| now.since(since) >= self.waits.cutoff_wait);
+        let cutoff_wait = if quiet { Duration::ZERO } else { self.waits.cutoff_wait };
+        self.timers.set(now + self.waits.grace + cutoff_wait, identity);
     }
 
     /// The expiry timers of unattached sessions.
@@ -164,24 +166,24 @@ impl Attached {
     }
 
     /// The next session request that can be answered from the state at index `applied`.
-    pub(crate) fn poll_owed(&mut self, applied: Index) -> Option<Owed> {
+    pub(crate) fn poll_pending(&mut self, applied: Index) -> Option<PendingAttach> {
         // A leader's log only grows, so the queue is sorted by `after`.
-        self.owed.pop_front_if(|owed| owed.after <= applied)
+        self.pending.pop_front_if(|pending| pending.after <= applied)
     }
 
     /// Records that the entry at `index` opens a session for a waiting connection.
-    pub(crate) fn opening(&mut self, index: Index, owed: Owed) {
-        self.opening.insert(index, owed);
+    pub(crate) fn opening(&mut self, index: Index, pending: PendingAttach) {
+        self.opening.insert(index, pending);
     }
 
     /// Takes the connection that waits for the `Open` entry at `index`, if it is still waiting.
-    pub(crate) fn opened(&mut self, index: Index) -> Option<Owed> {
+    pub(crate) fn opened(&mut self, index: Index) -> Option<PendingAttach> {
         self.opening.remove(&index)
     }
 
     /// Puts a session request that could not be handled back at the front of the queue.
-    pub(crate) fn owe_again(&mut self, owed: Owed) {
-        self.owed.push_front(owed);
+    pub(crate) fn requeue(&mut self, pending: PendingAttach) {
+        self.pending.push_front(pending);
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct Links {
 /// A client connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Link {
-    pub(crate) who: Identity,
+    pub(crate) identity: Identity,
     pub(crate) session: LinkSession,
     /// Requests that wait for the session, in order.
     pub(crate) waiting: VecDeque<Request>,
@@ -34,7 +34,7 @@ pub(crate) enum LinkSession {
     /// The connection has not needed a session yet.
     Without,
     /// The connection has requested a session. Holds its previous generation, if any.
-    Asked(Option<Generation>),
+    Requested(Option<Generation>),
     /// The connection has a live session of this generation.
     Live(Generation),
 }
@@ -53,7 +53,7 @@ impl LinkSession {
     pub(crate) const fn generation(self) -> Option<Generation> {
         match self {
             Self::Without => None,
-            Self::Asked(had) => had,
+            Self::Requested(had) => had,
             Self::Live(generation) => Some(generation),
         }
     }
@@ -90,25 +90,25 @@ impl Links {
     ///
     /// # Panics
     /// If the connection was already added, which is a bug in the driver.
-    pub(crate) fn insert(&mut self, link: LinkId, who: Identity) {
-        self.by_identity.entry(who.clone()).or_default().insert(link);
+    pub(crate) fn insert(&mut self, link: LinkId, identity: Identity) {
+        self.by_identity.entry(identity.clone()).or_default().insert(link);
         let (session, waiting) = (LinkSession::Without, VecDeque::new());
-        let before = self.links.insert(link, Link { who, session, waiting });
+        let before = self.links.insert(link, Link { identity, session, waiting });
         assert!(before.is_none(), "a link says once whose it is");
     }
 
     /// Removes a closed connection. Returns its identity, and whether it was that identity's last connection.
     pub(crate) fn remove(&mut self, link: LinkId) -> Option<(Identity, bool)> {
-        let Link { who, .. } = self.links.remove(&link)?;
+        let Link { identity, .. } = self.links.remove(&link)?;
         let mut last = false;
-        if let Some(links) = self.by_identity.get_mut(&who) {
+        if let Some(links) = self.by_identity.get_mut(&identity) {
             links.remove(&link);
             last = links.is_empty();
         }
         if last {
-            self.by_identity.remove(&who);
+            self.by_identity.remove(&identity);
         }
-        Some((who, last))
+        Some((identity, last))
     }
 
     pub(crate) fn get(&self, link: LinkId) -> Option<&Link> {
@@ -170,16 +170,16 @@ impl Links {
     }
 
     /// Marks every live connection as requesting its session again, after this gateway has departed.
-    pub(crate) fn ask_anew(&mut self) {
+    pub(crate) fn reset_sessions(&mut self) {
         for link in self.links.values_mut() {
             if let LinkSession::Live(generation) = link.session {
-                link.session = LinkSession::Asked(Some(generation));
+                link.session = LinkSession::Requested(Some(generation));
             }
         }
     }
 
     /// The notifications that a command's effect causes for this server's clients.
-    pub(crate) fn hear(&self, effect: &Effect) -> Vec<ClientOutput> {
+    pub(crate) fn notifications(&self, effect: &Effect) -> Vec<ClientOutput> {
         match effect {
             Effect::Changed(_) => Vec::new(),
             Effect::Revoked(subject) => {
@@ -208,7 +208,7 @@ impl Links {
     ) -> (Vec<LinkId>, Vec<LinkId>) {
         let (mut opened, mut ended) = (Vec::new(), Vec::new());
         for (id, link) in self.each() {
-            let live = live(&link.who);
+            let live = live(&link.identity);
             match link.session {
                 LinkSession::Without if live.is_some() => opened.push(id),
                 // A generation above `last` was opened after the snapshot, so it has not ended.
@@ -220,24 +220,24 @@ impl Links {
     }
 
     /// The client's connections that are in the given session state.
-    pub(crate) fn with(&self, who: &Identity, session: LinkSession) -> Vec<LinkId> {
+    pub(crate) fn with(&self, identity: &Identity, session: LinkSession) -> Vec<LinkId> {
         let has = |link: &LinkId| self.links.get(link).is_some_and(|it| it.session == session);
-        self.of(who).filter(has).collect()
+        self.of(identity).filter(has).collect()
     }
 
     /// The outputs that check the standby connections of one client, or of all clients (R31a).
-    pub(crate) fn check_standby(&self, who: Option<&Identity>) -> Vec<ClientOutput> {
+    pub(crate) fn check_standby(&self, identity: Option<&Identity>) -> Vec<ClientOutput> {
         let check = |link| ClientOutput::CheckStandby { link };
-        match who {
-            Some(who) => self.of(who).map(Some).map(check).collect(),
+        match identity {
+            Some(identity) => self.of(identity).map(Some).map(check).collect(),
             None if self.links.is_empty() => Vec::new(),
             None => vec![check(None)],
         }
     }
 
     /// The connections of one client.
-    pub(crate) fn of(&self, who: &Identity) -> impl Iterator<Item = LinkId> {
-        self.by_identity.get(who).into_iter().flatten().copied()
+    pub(crate) fn of(&self, identity: &Identity) -> impl Iterator<Item = LinkId> {
+        self.by_identity.get(identity).into_iter().flatten().copied()
     }
 
     /// All connections with their ids.
@@ -248,10 +248,8 @@ impl Links {
     /// All connections that need a session, as reported to the leader on a new peer connection or in a new epoch.
     pub(crate) fn report(&self) -> Vec<Attach> {
         let needs = self.links.iter().filter(|(_, link)| link.session != LinkSession::Without);
-        let attach = |(&link, Link { who: (client, principal), .. }): (&LinkId, &Link)| Attach {
-            link,
-            client: client.clone(),
-            principal: principal.clone(),
+        let attach = |(&link, Link { identity: (client, principal), .. }): (&LinkId, &Link)| {
+            Attach { link, client: client.clone(), principal: principal.clone() }
         };
         needs.map(attach).collect()
     }

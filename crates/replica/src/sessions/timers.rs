@@ -15,20 +15,20 @@ pub(crate) struct Timers {
 
 impl Timers {
     /// Sets a session's deadline to `at`, replacing any earlier timer.
-    pub(crate) fn set(&mut self, at: Instant, who: Identity) {
-        self.stop(&who);
-        self.deadlines.insert(who.clone(), at);
-        self.by_time.insert((at, who));
+    pub(crate) fn set(&mut self, at: Instant, identity: Identity) {
+        self.stop(&identity);
+        self.deadlines.insert(identity.clone(), at);
+        self.by_time.insert((at, identity));
     }
 
-    pub(crate) fn stop(&mut self, who: &Identity) {
-        if let Some((who, deadline)) = self.deadlines.remove_entry(who) {
-            self.by_time.remove(&(deadline, who));
+    pub(crate) fn stop(&mut self, identity: &Identity) {
+        if let Some((identity, deadline)) = self.deadlines.remove_entry(identity) {
+            self.by_time.remove(&(deadline, identity));
         }
     }
 
-    pub(crate) fn has(&self, who: &Identity) -> bool {
-        self.deadlines.contains_key(who)
+    pub(crate) fn has(&self, identity: &Identity) -> bool {
+        self.deadlines.contains_key(identity)
     }
 
     /// The earliest deadline.
@@ -39,8 +39,8 @@ impl Timers {
     /// Removes and returns a session whose deadline has passed at `now`.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<Identity> {
         self.next().filter(|deadline| *deadline <= now)?;
-        let (_, who) = self.by_time.pop_first()?;
-        self.deadlines.remove(&who);
-        Some(who)
+        let (_, identity) = self.by_time.pop_first()?;
+        self.deadlines.remove(&identity);
+        Some(identity)
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct PendingWrite {
     pub(crate) write: Write,
     issued_at_s: Option<u64>,
     /// How many times a leader may have received the write.
-    copies: u32,
+    attempts: u32,
     /// The epoch of the last leader to which the write was forwarded.
     epoch: Option<Epoch>,
 }
@@ -45,17 +45,17 @@ impl PendingWrite {
         write: Write,
         issued_at_s: Option<u64>,
     ) -> Self {
-        Self { link, generation, request, write, issued_at_s, copies: 0, epoch: None }
+        Self { link, generation, request, write, issued_at_s, attempts: 0, epoch: None }
     }
 
     /// Records that the write was forwarded to the leader of `epoch`.
-    pub(crate) const fn passed_on(&mut self, epoch: Epoch) {
-        self.copies += 1;
+    pub(crate) const fn mark_forwarded(&mut self, epoch: Epoch) {
+        self.attempts += 1;
         self.epoch = Some(epoch);
     }
 
     /// Whether the write was forwarded to the leader of `epoch`.
-    pub(crate) fn was_passed_on(&self, epoch: Epoch) -> bool {
+    pub(crate) fn was_forwarded(&self, epoch: Epoch) -> bool {
         self.epoch == Some(epoch)
     }
 
@@ -84,9 +84,9 @@ impl Writes {
     }
 
     /// How many attempts of this request leaders may have received, over all of the client's connections.
-    pub(crate) fn copies(&self, client: &ClientId, request: RequestId) -> u32 {
+    pub(crate) fn attempts(&self, client: &ClientId, request: RequestId) -> u32 {
         let writes = self.0.get(client).into_iter().flatten();
-        writes.filter(|write| write.request == request).map(|write| write.copies).sum()
+        writes.filter(|write| write.request == request).map(|write| write.attempts).sum()
     }
 
     /// Removes the pending writes with this request id that the predicate accepts, and returns their connections.
@@ -94,24 +94,24 @@ impl Writes {
         &mut self,
         client: &ClientId,
         request: RequestId,
-        is_meant: impl Fn(&PendingWrite) -> bool,
+        is_match: impl Fn(&PendingWrite) -> bool,
     ) -> Vec<LinkId> {
         let Entry::Occupied(mut of_client) = self.0.entry(client.clone()) else {
             return Vec::new();
         };
         let writes = of_client.get_mut();
-        let is_meant = |write: &PendingWrite| write.request == request && is_meant(write);
+        let is_match = |write: &PendingWrite| write.request == request && is_match(write);
         let mut links = Vec::new();
         // Fast path: the match is nearly always the oldest write.
-        while let Some(write) = writes.pop_front_if(|write| is_meant(write)) {
+        while let Some(write) = writes.pop_front_if(|write| is_match(write)) {
             links.push(write.link);
         }
         writes.retain(|write| {
-            let meant = is_meant(write);
-            if meant {
+            let matched = is_match(write);
+            if matched {
                 links.push(write.link);
             }
-            !meant
+            !matched
         });
         if writes.is_empty() {
             of_client.remove();
@@ -125,24 +125,24 @@ impl Writes {
         let same = |write: &PendingWrite| write.link == link && write.request == request;
         let taken = writes.iter().position(same).and_then(|at| writes.remove(at));
         if let Some(gone) = &taken {
-            leave_copies(writes, gone);
+            inherit_attempts(writes, gone);
         }
-        self.forget_if_none(client);
+        self.remove_if_empty(client);
         taken.is_some()
     }
 
     /// Removes the pending writes of a closed connection.
-    pub(crate) fn forget_link(&mut self, client: &ClientId, link: LinkId) {
+    pub(crate) fn remove_link(&mut self, client: &ClientId, link: LinkId) {
         let Some(writes) = self.0.get_mut(client) else { return };
         let (gone, stay): (Vec<_>, Vec<_>) = writes.drain(..).partition(|write| write.link == link);
         *writes = stay.into();
         for gone in &gone {
-            leave_copies(writes, gone);
+            inherit_attempts(writes, gone);
         }
-        self.forget_if_none(client);
+        self.remove_if_empty(client);
     }
 
-    fn forget_if_none(&mut self, client: &ClientId) {
+    fn remove_if_empty(&mut self, client: &ClientId) {
         if self.0.get(client).is_some_and(VecDeque::is_empty) {
             self.0.remove(client);
         }
@@ -158,8 +158,8 @@ impl Writes {
 
 /// Adds the attempts of a removed write to the same request on other connections, since those attempts may still be
 /// applied.
-fn leave_copies(others: &mut VecDeque<PendingWrite>, gone: &PendingWrite) {
+fn inherit_attempts(others: &mut VecDeque<PendingWrite>, gone: &PendingWrite) {
     for other in others.iter_mut().filter(|other| other.request == gone.request) {
-        other.copies += gone.copies;
+        other.attempts += gone.attempts;
     }
 }

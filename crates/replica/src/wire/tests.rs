@@ -21,7 +21,7 @@ use crate::sessions::message::{Attach, MAX_ATTACHES, SessionBody, SessionMessage
 /// The maximum number of entries that `consensus` puts into one message.
 const ENTRIES: usize = 256;
 /// The number of entries that `consensus` retains for lagging servers.
-const KEPT: u64 = 65_536;
+const RETAINED: u64 = 65_536;
 const EPOCH: Epoch = Epoch(u64::MAX);
 
 fn longest<T: std::str::FromStr<Err: std::fmt::Debug>>(bytes: usize) -> T {
@@ -75,7 +75,7 @@ fn no_message_is_too_long_for_a_frame() {
     };
     let body = SessionBody::Attach(vec![attach; MAX_ATTACHES]);
     // The worst-case outline: the longest log, with every entry in its own epoch and very large indexes.
-    let held = MAX_UNCOMMITTED + KEPT + Config::SNAPSHOT_EVERY;
+    let held = MAX_UNCOMMITTED + RETAINED + Config::SNAPSHOT_EVERY;
     let runs = (0..held).map(|at| (EPOCH, Index((1 << 53) + at))).collect();
     let outline = Outline { base: (Index(0), Epoch(0)), runs, last };
     let messages = [

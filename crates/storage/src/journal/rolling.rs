@@ -4,12 +4,12 @@ use rollcall_replica::consensus::ids::Index;
 
 use super::Journal;
 use super::start::began_with_backup;
-use crate::fault::Failed;
+use crate::error::Failed;
 use crate::folder::Folder;
 use crate::frame::Preamble;
 use crate::names;
 use crate::record::{Line, SegmentHead, State};
-use crate::recovery::Kept;
+use crate::recovery::RetainedSegment;
 use crate::segment::{self, Size};
 
 impl<F: Folder> Journal<F> {
@@ -36,7 +36,7 @@ impl<F: Folder> Journal<F> {
                 made => made?,
             };
         std::mem::replace(&mut self.segment, segment).seal()?;
-        self.segments.push_back(Kept { number, last, bytes: self.segment.used() });
+        self.segments.push_back(RetainedSegment { number, last, bytes: self.segment.used() });
         Ok(())
     }
 
@@ -64,7 +64,7 @@ impl<F: Folder> Journal<F> {
             self.snapshots.required = index;
             self.retry_snapshot();
             if let Some(base) = self.snapshots.base {
-                self.forget(base);
+                self.mark_obsolete(base);
             }
             if began_with_backup(&self.stored) {
                 self.obsolete.push(names::RESTORED.to_owned());

@@ -9,12 +9,12 @@ use rollcall_replica::consensus::journal::Stored;
 use rollcall_shared::id::NodeId;
 
 use super::{Journal, Settings, Snapshots};
-use crate::fault::{Failed, OpenError};
+use crate::error::{Failed, OpenError};
 use crate::folder::Folder;
 use crate::frame::Preamble;
 use crate::names;
 use crate::record::{Line, SegmentHead, SnapshotRef, State};
-use crate::recovery::{Cut, Found, Kept, Recovered, recover};
+use crate::recovery::{Cut, Found, Recovered, RetainedSegment, recover};
 use crate::salts::Salts;
 use crate::segment::{self, Size};
 
@@ -30,7 +30,7 @@ impl<F: Folder> Journal<F> {
         seed: u64,
     ) -> Result<(Self, Stored, Option<Cut>), OpenError> {
         let recovered = recover(&folder, node)?;
-        Ok(Self::go_on(folder, recovered, settings, seed)?)
+        Ok(Self::resume(folder, recovered, settings, seed)?)
     }
 
     /// Goes on with what [`recover`] has found in the same folder. `seed` is random. On a full disk, this needs space
@@ -38,7 +38,7 @@ impl<F: Folder> Journal<F> {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn go_on(
+    pub fn resume(
         folder: F,
         recovered: Recovered,
         settings: Settings,
@@ -57,37 +57,37 @@ impl<F: Folder> Journal<F> {
         let smallest = Size { bytes: small.bytes.min(settings.segment_bytes / 16), reserve: 0 };
         let regular = Size::with_reserve(settings.segment_bytes, settings.segment_bytes);
         let mut left = if is_oversized { 0 } else { settings.rewrite_bytes };
-        let mut anew = VecDeque::new();
+        let mut rewritten = VecDeque::new();
         while let Some(last) = found.pop_back_if(|last| last.end.offset <= left) {
             left -= last.end.offset;
-            anew.push_front(last);
+            rewritten.push_front(last);
         }
-        let mut make = |found: &VecDeque<Found>, anew: &VecDeque<Found>, size| {
-            let newest = anew.back().or_else(|| found.back());
+        let mut make = |found: &VecDeque<Found>, rewritten: &VecDeque<Found>, size| {
+            let newest = rewritten.back().or_else(|| found.back());
             let number = newest.map_or(1, |newest| newest.end.number + 1);
             // Entries that have since been truncated from the log may have required a newer format.
-            let before = anew.back().map(|found| found.format).unwrap_or_default();
+            let before = rewritten.back().map(|found| found.format).unwrap_or_default();
             let format = stored.log.format().max(before).for_files();
-            let (state, group) = beginning(&stored, !found.is_empty(), anew, format);
+            let (state, group) = initial_contents(&stored, !found.is_empty(), rewritten, format);
             let (node, last, previous) = (stored.node, state.last, found.back().map(|it| it.end));
             let head = SegmentHead { node, number, bytes: 0, previous, state, snapshot: base };
             let preamble = Preamble { format, salt: salts.next() };
             let segment = segment::make(&folder, None, size, preamble, head, &group, 0)?;
-            let kept = Kept { number, last, bytes: segment.used() };
+            let kept = RetainedSegment { number, last, bytes: segment.used() };
             Ok::<_, Failed>((segment, kept))
         };
-        let mut made = make(&found, &anew, if is_small { small } else { regular });
+        let mut made = make(&found, &rewritten, if is_small { small } else { regular });
         let is_short_of_space = made.as_ref().is_err_and(Failed::is_full);
         if is_short_of_space {
-            found.append(&mut anew);
+            found.append(&mut rewritten);
             remove_leftovers(&folder, &stored, found.iter().map(|it| it.end.number), base)?;
-            made = make(&found, &anew, smallest);
+            made = make(&found, &rewritten, smallest);
         }
         let (segment, kept) = made?;
         if let Some(found) = found.back() {
             segment::seal(&folder, found)?;
         }
-        let segments: VecDeque<_> = found.iter().map(Found::kept).chain([kept]).collect();
+        let segments: VecDeque<_> = found.iter().map(Found::to_retained).chain([kept]).collect();
         remove_leftovers(&folder, &stored, segments.iter().map(|it| it.number), base)?;
         let files = base.iter().map(|base| base.number).collect();
         let journal = Self {
@@ -101,7 +101,7 @@ impl<F: Folder> Journal<F> {
             segments,
             spare: None,
             group: Vec::new(),
-            given: Lsn(0),
+            appended: Lsn(0),
             written: Lsn(0),
             durable: Lsn(0),
             unsynced: false,
@@ -146,12 +146,12 @@ pub(super) fn began_with_backup(stored: &Stored) -> bool {
     }
 }
 
-/// The initial state and first group of the segment created on opening. `anew` holds the segments that the group
+/// The initial state and first group of the segment created on opening. `rewritten` holds the segments that the group
 /// replaces, and `kept` says whether earlier segments remain.
-fn beginning(
+fn initial_contents(
     stored: &Stored,
     kept: bool,
-    anew: &VecDeque<Found>,
+    rewritten: &VecDeque<Found>,
     format: Format,
 ) -> (State, Vec<u8>) {
     let (mut state, mut group) = (State::of(stored), Vec::new());
@@ -162,9 +162,10 @@ fn beginning(
         if !entries.is_empty() {
             Line::Append { first, entries }.push(format, &mut group);
         }
-    } else if let Some(first) = anew.front() {
+    } else if let Some(first) = rewritten.front() {
         state = first.head.state.clone();
-        anew.iter()
+        rewritten
+            .iter()
             .flat_map(|found| &found.lines)
             .for_each(|(_, line)| line.push(format, &mut group));
     }

@@ -5,7 +5,7 @@ mod damage;
 mod faults;
 mod folders;
 mod growth;
-mod lives;
+mod restarts;
 mod space;
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use super::*;
 use rollcall_replica::consensus::ids::Index;
 use rollcall_shared::id::NodeId;
 
-use crate::fault::OpenError;
+use crate::error::OpenError;
 use crate::memory::{Memory, MemoryFile};
 use crate::recovery::{Cut, Recovered, recover};
 use crate::testing::{NODE, Random, Server, difference, prefix};
@@ -29,14 +29,14 @@ struct Run {
     settings: Settings,
     /// The state recovered at the last start, the records appended since, and how many of those are durable.
     start: Stored,
-    given: Vec<Record>,
+    appended: Vec<Record>,
     durable: usize,
     /// The index of the newest snapshot that is known to be the journal's durable base.
-    noted: Index,
+    snapshot_index: Index,
 }
 
 /// The journal and its background work, from one start to the next.
-struct Life {
+struct Process {
     journal: Journal<Memory>,
     writer: Option<SnapshotWriter<Memory>>,
     written: Option<Written>,
@@ -52,9 +52,9 @@ impl Run {
             salts: Random::new(seed << 1),
             settings,
             start: Stored::empty(NODE),
-            given: Vec::new(),
+            appended: Vec::new(),
             durable: 0,
-            noted: Index(0),
+            snapshot_index: Index(0),
         }
     }
 
@@ -70,96 +70,99 @@ impl Run {
     }
 
     /// Opens the journal and checks the recovered state against the records appended before.
-    fn open(&mut self) -> Result<Life, OpenError> {
+    fn open(&mut self) -> Result<Process, OpenError> {
         let (journal, stored, _) = open(&self.folder, self.settings, self.salts.seed())?;
         self.check(&stored);
         self.server.restart(stored.clone());
-        (self.start, self.given, self.durable) = (stored, Vec::new(), 0);
-        Ok(Life { journal, writer: None, written: None, spare: None })
+        (self.start, self.appended, self.durable) = (stored, Vec::new(), 0);
+        Ok(Process { journal, writer: None, written: None, spare: None })
     }
 
     /// Asserts that the recovered state results from a prefix of the appended records that includes all durable
     /// ones.
     fn check(&self, found: &Stored) {
-        let Self { server, start, given, durable, noted, .. } = self;
-        let checked = prefix(found, start, given, *durable, &server.snapshots);
+        let Self { server, start, appended, durable, snapshot_index: noted, .. } = self;
+        let checked = prefix(found, start, appended, *durable, &server.snapshots);
         checked.unwrap_or_else(|why| panic!("{why}"));
         assert!(found.log.snapshot_index() >= *noted, "an older snapshot than {noted}");
     }
 
     /// Appends the server's next record to the journal.
-    fn give(&mut self, life: &mut Life) -> Result<(), Failed> {
+    fn append(&mut self, process: &mut Process) -> Result<(), Failed> {
         let record = self.server.record();
-        self.given.push(record.clone());
-        life.journal.append(record)
+        self.appended.push(record.clone());
+        process.journal.append(record)
     }
 
-    fn sync(&mut self, life: &mut Life) -> Result<(), Failed> {
-        let durable = life.journal.sync()?;
-        assert_eq!(durable, life.journal.durable());
+    fn sync(&mut self, process: &mut Process) -> Result<(), Failed> {
+        let durable = process.journal.sync()?;
+        assert_eq!(durable, process.journal.durable());
         self.durable = usize::try_from(durable.0).unwrap();
-        if let Some(base) = life.journal.snapshots.base {
-            self.noted = base.index;
+        if let Some(base) = process.journal.snapshots.base {
+            self.snapshot_index = base.index;
         }
         Ok(())
     }
 
     /// Performs one random journal operation.
-    fn step(&mut self, life: &mut Life) -> Result<(), Failed> {
+    fn step(&mut self, process: &mut Process) -> Result<(), Failed> {
         match self.random.below(24) {
-            0..12 => self.give(life)?,
-            12..17 if life.journal.unsynced => self.sync(life)?,
+            0..12 => self.append(process)?,
+            12..17 if process.journal.unsynced => self.sync(process)?,
             12..17 => {
-                life.journal.write()?;
+                process.journal.write()?;
                 if self.random.one_in(2) {
-                    self.sync(life)?;
+                    self.sync(process)?;
                 }
             }
-            17 => life.journal.mark()?,
-            18..21 => self.step_snapshot(life)?,
-            21 => match life.spare.take() {
-                Some(spare) => life.journal.offer_spare(spare),
-                None if life.journal.wants_spare() => {
-                    life.spare = Some(Journal::make_spare(&self.folder, self.settings, || {})?);
+            17 => process.journal.mark()?,
+            18..21 => self.step_snapshot(process)?,
+            21 => match process.spare.take() {
+                Some(spare) => process.journal.offer_spare(spare),
+                None if process.journal.wants_spare() => {
+                    process.spare = Some(Journal::make_spare(&self.folder, self.settings, || {})?);
                 }
                 None => {}
             },
             _ => {
-                let (now, later) =
-                    life.journal.take_obsolete().into_iter().partition(|_| self.random.one_in(2));
+                let (now, later) = process
+                    .journal
+                    .take_obsolete()
+                    .into_iter()
+                    .partition(|_| self.random.one_in(2));
                 let _: &Vec<String> = &now;
                 for name in now {
                     self.folder.remove(&name).map_err(Failed::new("remove", name))?;
                 }
-                life.journal.keep_obsolete(later);
+                process.journal.keep_obsolete(later);
             }
         }
         Ok(())
     }
 
-    fn step_snapshot(&mut self, life: &mut Life) -> Result<(), Failed> {
-        if let Some(written) = life.written.take() {
-            life.journal.snapshot_written(written);
-        } else if let Some(mut writer) = life.writer.take() {
+    fn step_snapshot(&mut self, process: &mut Process) -> Result<(), Failed> {
+        if let Some(written) = process.written.take() {
+            process.journal.snapshot_written(written);
+        } else if let Some(mut writer) = process.writer.take() {
             if self.random.one_in(20) {
-                writer.give_up()?;
-                life.journal.snapshot_given_up();
+                writer.abandon()?;
+                process.journal.snapshot_abandoned();
                 return Ok(());
             }
-            life.written = writer.step()?;
-            life.writer = Some(writer).filter(|_| life.written.is_none());
-        } else if let Some(job) = life.journal.poll_snapshot() {
-            life.writer = Some(SnapshotWriter::new(self.folder.clone(), job)?);
+            process.written = writer.step()?;
+            process.writer = Some(writer).filter(|_| process.written.is_none());
+        } else if let Some(job) = process.journal.poll_snapshot() {
+            process.writer = Some(SnapshotWriter::new(self.folder.clone(), job)?);
         }
         Ok(())
     }
 
     /// Makes all records durable and writes the durability marker.
-    fn finish(&mut self, life: &mut Life) -> Result<(), Failed> {
-        self.sync(life)?;
-        life.journal.write()?;
-        self.sync(life)?;
-        life.journal.mark()
+    fn finish(&mut self, process: &mut Process) -> Result<(), Failed> {
+        self.sync(process)?;
+        process.journal.write()?;
+        self.sync(process)?;
+        process.journal.mark()
     }
 
     /// Simulates a power failure, which loses all, none or some of the unsynced data.

@@ -10,7 +10,7 @@ use crate::runtime::clock;
 
 /// A point-in-time copy of the replicated state.
 #[derive(Debug)]
-pub(crate) struct Copied {
+pub(crate) struct StateSnapshot {
     /// The cluster incarnation, once known.
     pub(crate) cluster: Option<ClusterId>,
     /// The last log entry applied to this copy.
@@ -19,13 +19,15 @@ pub(crate) struct Copied {
 }
 
 /// Takes a backup of the node's current state. Returns `None` until the server belongs to a cluster.
-pub(super) async fn take(copies: &mpsc::Sender<oneshot::Sender<Copied>>) -> Option<Backup> {
-    let (to, copied) = oneshot::channel();
+pub(super) async fn take(
+    snapshot_requests: &mpsc::Sender<oneshot::Sender<StateSnapshot>>,
+) -> Option<Backup> {
+    let (to, snapshot) = oneshot::channel();
     // Sending or receiving fails only if the server is stopping.
-    let _ = copies.send(to).await;
-    let Copied { cluster, applied, directory } = copied.await.ok()?;
-    let no_salt = |fault| tracing::error!("system random number generator failed: {fault}");
-    let salt = getrandom::u64().map_err(no_salt).ok()?;
+    let _ = snapshot_requests.send(to).await;
+    let StateSnapshot { cluster, applied, directory } = snapshot.await.ok()?;
+    let log_error = |error| tracing::error!("system random number generator failed: {error}");
+    let salt = getrandom::u64().map_err(log_error).ok()?;
     let head = Head::of(cluster?, applied, &directory, clock::unix_millis());
     Some(Box::new(backup::encode(salt, &head, directory)))
 }

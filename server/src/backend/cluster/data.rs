@@ -129,7 +129,7 @@ fn move_aside(folder: &DiskFolder, path: &Path, reason: &str) -> Result<PathBuf,
     let failed = |why| DataError::Io(path.to_owned(), why);
     let names = folder.names().map_err(failed)?;
     let refused = |why: Failed| DataError::Refused(path.to_owned(), why.into());
-    backup::give_up(folder).map_err(refused)?;
+    backup::mark_readmitted(folder).map_err(refused)?;
     let aside = path.join(format!("{reason}-{}", clock::unix_millis()));
     fs::DirBuilder::new().mode(0o700).create(&aside).map_err(failed)?;
     for name in backup::in_order_of_removal(&names) {
@@ -182,7 +182,7 @@ impl Unfinished {
             .to_owned();
         name.push(".unfinished-");
         // The temporary file is readable only by its owner, because it contains secret client ids.
-        let file = tempfile::Builder::new().prefix(&name).tempfile_in(folder_of(target))?;
+        let file = tempfile::Builder::new().prefix(&name).tempfile_in(parent_dir(target))?;
         Ok(Self { file, target: target.to_owned() })
     }
 
@@ -197,7 +197,7 @@ impl Unfinished {
         let Self { file, target } = self;
         let io = |why| DataError::Io(target.clone(), why);
         file.persist(&target).map_err(|why| io(why.error))?;
-        fs::File::open(folder_of(&target)).and_then(|it| it.sync_all()).map_err(io)?;
+        fs::File::open(parent_dir(&target)).and_then(|it| it.sync_all()).map_err(io)?;
         Ok(Taken { head, users: directory.users().len(), bytes })
     }
 }
@@ -212,7 +212,7 @@ impl Write for Unfinished {
     }
 }
 
-fn folder_of(file: &Path) -> &Path {
+fn parent_dir(file: &Path) -> &Path {
     file.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
@@ -242,8 +242,11 @@ pub fn restore(
     head.next_number = match next_number {
         Some(number) if number >= directory.next_number() => number,
         Some(_) => return Err(DataError::Back(directory.next_number())),
-        None => ahead(directory.next_number(), clock::unix_millis().saturating_sub(head.taken_at))
-            .ok_or(DataError::NumbersEnd)?,
+        None => safe_next_number(
+            directory.next_number(),
+            clock::unix_millis().saturating_sub(head.taken_at),
+        )
+        .ok_or(DataError::NumbersEnd)?,
     };
     let locked = lock_folder(folder).map_err(DataError::Folder)?;
     let io = |why| DataError::Io(folder.to_owned(), why);
@@ -259,9 +262,9 @@ pub fn restore(
 }
 
 /// A safe next sequence number, given that `next` was the next one `age` milliseconds ago. `None` on overflow.
-pub(crate) fn ahead(next: u64, age: u64) -> Option<u64> {
+pub(crate) fn safe_next_number(next: u64, age: u64) -> Option<u64> {
     let since = age.checked_mul(NUMBERS_PER_MILLISECOND)?;
-    let number = next.checked_add(NUMBERS_AHEAD)?.checked_add(since)?;
+    let number = next.checked_add(MIN_SEQUENCE_GAP)?.checked_add(since)?;
     (number <= NUMBERS_END).then_some(number)
 }
 
@@ -269,7 +272,7 @@ pub(crate) fn ahead(next: u64, age: u64) -> Option<u64> {
 /// taking 10,000 per request.
 const NUMBERS_PER_MILLISECOND: u64 = 1_000_000;
 /// The minimum gap in the sequence after a restore, to allow for clock errors.
-const NUMBERS_AHEAD: u64 = 1_000_000_000;
+const MIN_SEQUENCE_GAP: u64 = 1_000_000_000;
 /// The highest sequence number. Larger integers are not exact in JavaScript.
 pub const NUMBERS_END: u64 = (1 << 53) - 1;
 
@@ -286,9 +289,9 @@ mod tests {
 
     #[test]
     fn the_sequence_resumes_with_a_margin_for_elapsed_time() {
-        assert_eq!(ahead(8, 0), Some(1_000_000_008));
-        assert_eq!(ahead(8, 3_600_000), Some(3_601_000_000_008));
-        assert_eq!(ahead(NUMBERS_END, 0), None);
-        assert_eq!(ahead(1, u64::MAX), None);
+        assert_eq!(safe_next_number(8, 0), Some(1_000_000_008));
+        assert_eq!(safe_next_number(8, 3_600_000), Some(3_601_000_000_008));
+        assert_eq!(safe_next_number(NUMBERS_END, 0), None);
+        assert_eq!(safe_next_number(1, u64::MAX), None);
     }
 }

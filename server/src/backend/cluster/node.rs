@@ -20,11 +20,11 @@ use rollcall_shared::id::NodeId;
 use rollcall_shared::time::Instant;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::backend::cluster::backup::Copied;
+use crate::backend::cluster::backup::StateSnapshot;
 use crate::backend::cluster::peers::{FromPeer, Outbox, ToPeer};
 use crate::backend::cluster::published::Published;
 use crate::backend::cluster::storage::{Storage, StorageFailed};
-use crate::backend::{BATCHES, Batch, CallPort, Over, Shards, State, ToShard};
+use crate::backend::{BATCHES, Batch, CallPort, Shards, State, StopResult, ToShard};
 use crate::error::RunError;
 use crate::runtime::clock;
 use crate::runtime::timer::Timer;
@@ -40,18 +40,18 @@ pub(crate) struct Inbox {
     /// Closes during shutdown, once all clients have been notified and their requests answered.
     pub(crate) clients: mpsc::Receiver<Infallible>,
     /// Requests for a copy of the state.
-    pub(crate) copies: mpsc::Receiver<oneshot::Sender<Copied>>,
+    pub(crate) snapshot_requests: mpsc::Receiver<oneshot::Sender<StateSnapshot>>,
     /// Requests for a leadership transfer.
-    pub(crate) successions: mpsc::Receiver<oneshot::Sender<()>>,
+    pub(crate) handovers: mpsc::Receiver<oneshot::Sender<()>>,
     /// Requests for a membership change.
-    pub(crate) changes: mpsc::Receiver<AskedChange>,
+    pub(crate) changes: mpsc::Receiver<MemberChangeRequest>,
 }
 
 /// A membership change and the channel for its result. `Ok(true)` means that the change is already in effect.
-pub(crate) type AskedChange = (MemberChange, oneshot::Sender<Result<bool, Unchanged>>);
+pub(crate) type MemberChangeRequest = (MemberChange, oneshot::Sender<Result<bool, Unchanged>>);
 
 /// Capacity of each channel for operator requests to the node.
-pub(crate) const COPIES: usize = 4;
+pub(crate) const OPERATOR_REQUESTS: usize = 4;
 
 /// The replica with its storage, shards and peer connections.
 pub(crate) struct Node {
@@ -66,16 +66,16 @@ pub(crate) struct Node {
     /// Client inputs that have been received but not yet fed to the replica.
     waiting: VecDeque<ClientInput>,
     /// Whether a peer connection was dropped since the last round.
-    gave_up: bool,
+    dropped_link: bool,
     /// Whether the storage has failed. It is not polled after that.
     storage_failed: bool,
     /// The replica's counts of forwarded requests at the last round, for computing metric increments.
     relayed: Relayed,
     stalls: Stalls,
     /// Callers waiting for a leadership transfer to succeed or fail.
-    successions: Vec<oneshot::Sender<()>>,
+    handovers: Vec<oneshot::Sender<()>>,
     /// Reports why the node stopped. `None` once it has.
-    over: Option<oneshot::Sender<Over>>,
+    stopped: Option<oneshot::Sender<StopResult>>,
 }
 
 /// The node's end of a peer connection.
@@ -89,13 +89,13 @@ enum Event {
     Peers(Vec<FromPeer>),
     Batches(Vec<Batch>),
     Stored(Result<Lsn, StorageFailed>),
-    ClientsToldToGo,
-    Copy(oneshot::Sender<Copied>),
+    ClientsDrained,
+    Snapshot(oneshot::Sender<StateSnapshot>),
     HandOver(oneshot::Sender<()>),
-    Change(AskedChange),
+    Change(MemberChangeRequest),
     /// A timer fired, a call arrived, or a shard's queue has space again.
     Nothing,
-    Over,
+    ShardsExited,
 }
 
 impl Node {
@@ -105,7 +105,7 @@ impl Node {
         storage: Box<dyn Storage>,
         shards: Vec<ToShard>,
         calls: CallPort,
-        over: oneshot::Sender<Over>,
+        stopped: oneshot::Sender<StopResult>,
     ) -> Self {
         Self {
             state: published.state(),
@@ -116,12 +116,12 @@ impl Node {
             calls,
             peers: BTreeMap::new(),
             waiting: VecDeque::new(),
-            gave_up: false,
+            dropped_link: false,
             storage_failed: false,
             relayed: Relayed::default(),
             stalls: Stalls::new(clock::now()),
-            successions: Vec::new(),
-            over: Some(over),
+            handovers: Vec::new(),
+            stopped: Some(stopped),
         }
     }
 
@@ -142,16 +142,16 @@ impl Node {
                 Event::Peers(events) => self.feed_peers(events),
                 Event::Batches(batches) => self.waiting.extend(batches.into_iter().flatten()),
                 Event::Stored(stored) => self.feed_stored(stored),
-                Event::ClientsToldToGo => {
+                Event::ClientsDrained => {
                     clients_gone = true;
                     self.replica.handle(clock::now(), Input::Shutdown);
                 }
-                Event::Copy(to) => {
+                Event::Snapshot(to) => {
                     // The requester may have stopped waiting.
-                    let _ = to.send(self.copy());
+                    let _ = to.send(self.snapshot());
                 }
                 Event::HandOver(to) => {
-                    self.successions.push(to);
+                    self.handovers.push(to);
                     self.replica.handle(clock::now(), Input::HandOver);
                 }
                 Event::Change((change, to)) => {
@@ -163,27 +163,28 @@ impl Node {
                     let _ = to.send(done);
                 }
                 Event::Nothing => {}
-                Event::Over => return,
+                Event::ShardsExited => return,
             }
-            let more = std::iter::from_fn(|| inbox.peers.try_recv().ok()).take(FROM_PEERS);
+            let more =
+                std::iter::from_fn(|| inbox.peers.try_recv().ok()).take(PEER_EVENTS_PER_ROUND);
             self.feed_peers(more.collect());
             if self.is_overdue() {
                 self.replica.handle_timeout(clock::now());
             }
-            if self.waiting.len() > FEW {
+            if self.waiting.len() > FEW_CLIENT_INPUTS {
                 // Send pending output to peers before starting on a large amount of client work.
                 self.finish_rounds(0);
                 tokio::task::yield_now().await;
             }
             let inputs = self.feed_clients(&mut inbox.shards);
             self.finish_rounds(inputs);
-            if !self.successions.is_empty() && self.has_handed_over() {
+            if !self.handovers.is_empty() && self.has_handed_over() {
                 // The requester may have stopped waiting.
-                for to in self.successions.drain(..) {
+                for to in self.handovers.drain(..) {
                     let _ = to.send(());
                 }
             }
-            if self.over.is_none() {
+            if self.stopped.is_none() {
                 inbox.peers.close();
             }
         }
@@ -203,8 +204,8 @@ impl Node {
         let (mut peers, mut batches) = (Vec::new(), Vec::new());
         tokio::select! {
             biased;
-            _ = inbox.clients.recv(), if !clients_gone => Event::ClientsToldToGo,
-            count = inbox.peers.recv_many(&mut peers, FROM_PEERS), if !inbox.peers.is_closed() => {
+            _ = inbox.clients.recv(), if !clients_gone => Event::ClientsDrained,
+            count = inbox.peers.recv_many(&mut peers, PEER_EVENTS_PER_ROUND), if !inbox.peers.is_closed() => {
                 if count == 0 { Event::Nothing } else { Event::Peers(peers) }
             }
             stored = std::future::poll_fn(|task| storage.poll_stored(task)),
@@ -213,14 +214,14 @@ impl Node {
                 Event::Batches(batches)
             }
             count = inbox.shards.recv_many(&mut batches, BATCHES), if !behind => {
-                if count == 0 { Event::Over } else { Event::Batches(batches) }
+                if count == 0 { Event::ShardsExited } else { Event::Batches(batches) }
             }
-            Some(to) = inbox.copies.recv() => Event::Copy(to),
-            Some(to) = inbox.successions.recv() => Event::HandOver(to),
-            Some(asked) = inbox.changes.recv() => Event::Change(asked),
+            Some(to) = inbox.snapshot_requests.recv() => Event::Snapshot(to),
+            Some(to) = inbox.handovers.recv() => Event::HandOver(to),
+            Some(request) = inbox.changes.recv() => Event::Change(request),
             () = calls.ready(), if !behind => Event::Nothing,
-            () = shards.room(), if behind => Event::Nothing,
-            () = timer.rings(), if deadline.is_some() => Event::Nothing,
+            () = shards.wait_for_space(), if behind => Event::Nothing,
+            () = timer.expiry(), if deadline.is_some() => Event::Nothing,
         }
     }
 
@@ -246,13 +247,13 @@ impl Node {
         if self.shards.is_behind() {
             return 0;
         }
-        while self.waiting.len() < OF_CLIENTS {
+        while self.waiting.len() < CLIENT_INPUTS_PER_ROUND {
             let Ok(batch) = shards.try_recv() else { break };
             self.waiting.extend(batch);
         }
         let now = clock::now();
         self.calls.feed(|id, call, token| self.replica.call(now, id, call, token));
-        let count = self.waiting.len().min(OF_CLIENTS);
+        let count = self.waiting.len().min(CLIENT_INPUTS_PER_ROUND);
         for input in self.waiting.drain(..count) {
             self.replica.handle(now, Input::Client(input));
         }
@@ -288,8 +289,8 @@ impl Node {
         }
     }
 
-    fn copy(&self) -> Copied {
-        Copied {
+    fn snapshot(&self) -> StateSnapshot {
+        StateSnapshot {
             cluster: self.replica.consensus().cluster(),
             applied: self.replica.applied(),
             directory: self.replica.directory().clone(),
@@ -313,7 +314,7 @@ impl Node {
     fn finish_rounds(&mut self, inputs: usize) {
         self.finish_round(inputs);
         // Dropping a peer connection can produce more output.
-        while std::mem::take(&mut self.gave_up) {
+        while std::mem::take(&mut self.dropped_link) {
             self.finish_round(0);
         }
     }
@@ -321,7 +322,7 @@ impl Node {
     /// Collects the replica's output, publishes the state, and only then sends anything. No lookup on any shard is
     /// therefore older than what a client or peer has received (R19).
     fn finish_round(&mut self, inputs: usize) {
-        let mut round = Round::new(self.shards.due());
+        let mut round = Round::new(self.shards.new_round());
         loop {
             while let Some(output) = self.replica.poll_output() {
                 match output {
@@ -344,7 +345,7 @@ impl Node {
             self.published.set_members(&members);
         }
         let now = clock::now();
-        let changed = round.due.lead_from(&self.state, self.replica.users());
+        let changed = round.to_shards.next_state(&self.state, self.replica.users());
         if let Some(changed) = &changed {
             self.state = Arc::clone(changed);
         }
@@ -356,10 +357,10 @@ impl Node {
         self.deliver(round);
         self.calls.publish(
             self.replica.directory(),
-            self.over.is_some() && self.replica.sends_webhooks(),
+            self.stopped.is_some() && self.replica.sends_webhooks(),
         );
         self.calls.complete(|| self.replica.poll_called());
-        if self.over.is_none() {
+        if self.stopped.is_none() {
             self.calls.close();
         }
     }
@@ -378,18 +379,18 @@ impl Node {
 
     /// Queues output on the peer connections. A connection whose queue is full is dropped; the protocol requests
     /// the lost data again on the next one.
-    fn send(&mut self, due: Vec<(NodeId, PeerLink, ToPeer)>) {
-        for (node, link, message) in due {
+    fn send(&mut self, outputs: Vec<(NodeId, PeerLink, ToPeer)>) {
+        for (node, link, message) in outputs {
             let Some(peer) = self.peers.get(&node).filter(|peer| peer.link == link) else {
                 continue;
             };
             let closes = matches!(message, ToPeer::Close(_));
-            let taken = peer.outbox.due.try_send(message).is_ok();
-            if closes || !taken {
+            let is_queued = peer.outbox.queue.try_send(message).is_ok();
+            if closes || !is_queued {
                 self.peers.remove(&node);
             }
-            if !taken {
-                self.gave_up = true;
+            if !is_queued {
+                self.dropped_link = true;
                 self.replica.handle(clock::now(), Input::PeerDown { peer: node, link });
             }
         }
@@ -398,9 +399,9 @@ impl Node {
     fn deliver(&mut self, round: Round) {
         if let Some(why) = round.stop {
             self.peers.clear();
-            if let Some(over) = self.over.take() {
+            if let Some(stopped) = self.stopped.take() {
                 // The receiver may already have exited.
-                let _ = over.send(match why {
+                let _ = stopped.send(match why {
                     StopReason::Shutdown => Ok(()),
                     StopReason::Superseded => Err(RunError::Superseded),
                     StopReason::Removed => Err(RunError::Removed),
@@ -408,20 +409,20 @@ impl Node {
                 });
             }
         }
-        if round.due.cut_off {
+        if round.to_shards.cut_off {
             self.published.context.metrics.was_cut_off();
             tracing::warn!("leader unreachable; closing client connections");
         }
-        self.shards.deliver(&self.state, round.due, round.stop.is_some());
+        self.shards.deliver(&self.state, round.to_shards, round.stop.is_some());
     }
 }
 
 /// Maximum client inputs per round, about 1 to 2 ms of work.
-const OF_CLIENTS: usize = 1_024;
+const CLIENT_INPUTS_PER_ROUND: usize = 1_024;
 /// Up to this many client inputs are handled without first flushing output to peers.
-const FEW: usize = 64;
+const FEW_CLIENT_INPUTS: usize = 64;
 /// Maximum peer events taken from the channel at once.
-const FROM_PEERS: usize = 64;
+const PEER_EVENTS_PER_ROUND: usize = 64;
 
 #[cfg(test)]
 mod tests;

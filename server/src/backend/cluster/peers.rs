@@ -52,18 +52,18 @@ pub(crate) enum FromPeer {
 #[derive(Debug)]
 pub(crate) struct Outbox {
     /// The queue of outgoing messages.
-    pub(crate) due: mpsc::Sender<ToPeer>,
+    pub(crate) queue: mpsc::Sender<ToPeer>,
     /// Signals the drop of the outbox to the connection's task, even while that task is blocked on the peer.
     _held: oneshot::Sender<Infallible>,
 }
 
 /// Creates an outbox with the given capacity, and the receivers for the connection's task.
 pub(crate) fn outbox(
-    room: usize,
+    capacity: usize,
 ) -> (Outbox, mpsc::Receiver<ToPeer>, oneshot::Receiver<Infallible>) {
-    let (to_link, due) = mpsc::channel(room);
-    let (held, given_up) = oneshot::channel();
-    (Outbox { due: to_link, _held: held }, due, given_up)
+    let (to_link, queue) = mpsc::channel(capacity);
+    let (held, outbox_dropped) = oneshot::channel();
+    (Outbox { queue: to_link, _held: held }, queue, outbox_dropped)
 }
 
 /// A command from the node to a peer connection.
@@ -79,13 +79,13 @@ pub(crate) enum ToPeer {
 #[derive(Debug)]
 pub(crate) enum Arrival {
     /// A peer requests permission to connect.
-    AsksToLink {
+    LinkRequest {
         /// The identity that the peer claims.
         from: Introduction,
         /// The server that the peer wants to reach.
         wanted: NodeId,
         /// Receives this server's identity, or the reason for refusing.
-        answer: oneshot::Sender<Result<Introduction, Refusal>>,
+        response: oneshot::Sender<Result<Introduction, Refusal>>,
     },
     /// An admitted peer has completed the WebSocket upgrade.
     Link {
@@ -131,9 +131,9 @@ struct Current {
     process: ProcessId,
     format: Format,
     /// When the last message was received.
-    heard: Cell<Instant>,
+    last_received: Cell<Instant>,
     /// Whether a protocol frame was received. Otherwise the connection's loss is logged only at debug level.
-    spoke: Cell<bool>,
+    has_received_frame: Cell<bool>,
     /// Notified when a newer connection to the same peer replaces this one.
     replaced: Notify,
 }
@@ -146,7 +146,7 @@ pub(crate) async fn run(
     to_node: mpsc::Sender<FromPeer>,
     mut arrivals: mpsc::Receiver<Arrival>,
 ) {
-    let over = to_node.clone();
+    let node_channel = to_node.clone();
     let peers = Rc::new(Peers {
         published,
         suspect,
@@ -160,11 +160,11 @@ pub(crate) async fn run(
     loop {
         for (id, _) in peers.to_dial() {
             if peers.dialled.borrow_mut().insert(id) {
-                tokio::task::spawn_local(dial::keep_linked(Rc::clone(&peers), id));
+                tokio::task::spawn_local(dial::keep_connected(Rc::clone(&peers), id));
             }
         }
         tokio::select! {
-            () = over.closed() => return,
+            () = node_channel.closed() => return,
             () = peers.published.changed.notified() => {}
             Some(arrival) = arrivals.recv() => peers.handle_arrival(arrival),
         }
@@ -199,19 +199,19 @@ impl Peers {
 
     fn handle_arrival(self: &Rc<Self>, arrival: Arrival) {
         match arrival {
-            Arrival::AsksToLink { from, wanted, answer } => {
+            Arrival::LinkRequest { from, wanted, response } => {
                 let admitted = self.policy().admit(&from, wanted, self.linked(from.node));
                 if let Err(refusal) = &admitted {
                     let text = format!("refused a connection from server {}: {refusal}", from.node);
                     self.refused(refusal.kind(), &text);
                 }
                 // The requester may have stopped waiting.
-                let _ = answer.send(admitted.map(|()| self.introduction()));
+                let _ = response.send(admitted.map(|()| self.introduction()));
             }
             Arrival::Link { from, format, stream, ahead, address } => {
                 let peers = Rc::clone(self);
                 tokio::task::spawn_local(async move {
-                    let Ok(stream) = stream.arrive() else { return };
+                    let Ok(stream) = stream.attach() else { return };
                     let stream = Metered::new(stream, ahead);
                     let config = Some(link::config());
                     let socket = WebSocketStream::from_raw_socket(stream, Role::Server, config);
@@ -229,7 +229,7 @@ impl Peers {
     fn linked(&self, node: NodeId) -> Option<Linked> {
         let table = self.table.borrow();
         let current = table.get(&node)?;
-        let silence = clock::now().since(current.heard.get());
+        let silence = clock::now().since(current.last_received.get());
         Some(Linked { process: current.process, silence })
     }
 
@@ -248,8 +248,8 @@ impl Peers {
             link,
             process: other.process,
             format,
-            heard: Cell::new(clock::now()),
-            spoke: Cell::new(false),
+            last_received: Cell::new(clock::now()),
+            has_received_frame: Cell::new(false),
             replaced: Notify::new(),
         });
         if let Some(old) = self.table.borrow_mut().insert(peer, Rc::clone(&current)) {
@@ -257,34 +257,34 @@ impl Peers {
         }
         self.context().metrics.peer_linked(peer);
         tracing::debug!(%peer, %address, "peer connected");
-        let (outbox, due, given_up) = outbox(TO_PEER);
+        let (outbox, queue, outbox_dropped) = outbox(TO_PEER);
         // Sending fails if the node has stopped. That drops the outbox, which closes the connection.
         let _ = self.to_node.send(FromPeer::Up { peer, link, format, outbox }).await;
-        let end = link::drive(self, peer, &current, socket, due, given_up).await;
+        let end = link::drive(self, peer, &current, socket, queue, outbox_dropped).await;
         let is_current = self.table.borrow().get(&peer).is_some_and(|it| it.link == link);
         if is_current {
             self.table.borrow_mut().remove(&peer);
         }
         let _ = self.to_node.send(FromPeer::Down { peer, link }).await;
-        self.tell_end(peer, &current, &end);
+        self.log_close(peer, &current, &end);
         end
     }
 
-    fn tell_end(&self, peer: NodeId, current: &Current, end: &End) {
+    fn log_close(&self, peer: NodeId, current: &Current, end: &End) {
         let draining = self.context().draining.load(std::sync::atomic::Ordering::Relaxed);
         match end {
-            End::Lost(why) if draining || !current.spoke.get() => {
+            End::Lost(why) if draining || !current.has_received_frame.get() => {
                 tracing::debug!(%peer, "peer disconnected: {why}")
             }
             End::Lost(why) => {
-                self.tell_lost(peer, &format!("lost the connection to server {peer}: {why}"))
+                self.log_lost(peer, &format!("lost the connection to server {peer}: {why}"))
             }
             End::Replaced => tracing::debug!(%peer, "peer connection replaced by a newer one"),
             End::Closed(why @ (CloseReason::Joined | CloseReason::Members)) => {
                 tracing::debug!(%peer, "closed the peer connection: {why}")
             }
             End::Closed(why @ CloseReason::Silent) => {
-                self.tell_lost(peer, &format!("closed the connection to server {peer}: {why}"));
+                self.log_lost(peer, &format!("closed the connection to server {peer}: {why}"));
             }
             End::Closed(why @ CloseReason::Violation(violation)) => {
                 let text = format!("refused the connection to server {peer}: {why}");
@@ -300,7 +300,7 @@ impl Peers {
         }
     }
 
-    fn tell_lost(&self, peer: NodeId, text: &str) {
+    fn log_lost(&self, peer: NodeId, text: &str) {
         if self.lost.borrow_mut().insert(peer) {
             tracing::info!(%peer, "{text}");
         } else {
@@ -309,7 +309,7 @@ impl Peers {
     }
 
     /// Logs that a lost peer has reconnected. Called for the first frame on a new connection.
-    fn tell_back(&self, peer: NodeId) {
+    fn log_reconnected(&self, peer: NodeId) {
         if self.lost.borrow_mut().remove(&peer) {
             tracing::info!(%peer, "server {peer} reconnected");
         }

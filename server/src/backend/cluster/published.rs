@@ -35,13 +35,13 @@ pub(crate) struct Published {
     leadership: ArcSwap<Leadership>,
     commit: AtomicU64,
     /// One more than the last epoch with a known leader. Used to count each election once.
-    led: AtomicU64,
+    next_counted_epoch: AtomicU64,
     /// The cluster's member list, which can change at run time.
     servers: ArcSwap<Servers>,
     /// Notified when the member list or the invited server changes.
     pub(super) changed: Notify,
     /// Signals that clients must be sent the server list again.
-    pub(super) news: watch::Sender<()>,
+    pub(super) server_list_changes: watch::Sender<()>,
     /// Whether the error about an ignored restored backup has been logged.
     ignores_restored: AtomicBool,
 }
@@ -52,7 +52,7 @@ pub(super) struct Servers {
     /// A server that is being added, and is dialled so that it can join.
     pub(super) invited: Option<(NodeId, String)>,
     /// All members except this server, by id.
-    others: BTreeMap<NodeId, Arc<Other>>,
+    others: BTreeMap<NodeId, Arc<PeerInfo>>,
 }
 
 impl Servers {
@@ -64,8 +64,9 @@ impl Servers {
     fn new(members: Members, me: NodeId, known: Option<&Self>) -> Self {
         let others = members.servers().iter().filter(|(id, _)| *id != me);
         let other = |(id, url): &(NodeId, String)| {
-            let known = known.and_then(|known| known.others.get(id)).filter(|it| it.at == *url);
-            (*id, known.map_or_else(|| Arc::new(Other::new(url)), Arc::clone))
+            let known =
+                known.and_then(|known| known.others.get(id)).filter(|it| it.peer_url == *url);
+            (*id, known.map_or_else(|| Arc::new(PeerInfo::new(url)), Arc::clone))
         };
         Self { others: others.map(other).collect(), members, invited: None }
     }
@@ -93,9 +94,9 @@ struct Settings {
 }
 
 /// What this server knows about a peer.
-struct Other {
+struct PeerInfo {
     /// The peer's URL for server connections.
-    at: String,
+    peer_url: String,
     /// The peer's client URL, derived from its peer URL. Used until it advertises one.
     url: String,
     /// Whether the peer is connected and responding.
@@ -103,12 +104,12 @@ struct Other {
     /// How many entries the peer has not received, or [`UNKNOWN`] if this server is not the leader.
     lag: AtomicU64,
     /// Reported data about the peer. The lock is held only to copy it.
-    told: Mutex<Told>,
+    reported: Mutex<Reported>,
 }
 
 /// Data about a peer from status reports.
 #[derive(Default)]
-struct Told {
+struct Reported {
     /// The peer's latest status report.
     report: Option<Report>,
     /// The client URLs that the peer advertises.
@@ -120,30 +121,30 @@ struct Told {
 /// Marks a lag as unknown.
 const UNKNOWN: u64 = u64::MAX;
 
-impl Other {
+impl PeerInfo {
     fn new(peer_url: &str) -> Self {
         let url = peer_url.strip_suffix("/peer").map(|base| format!("{base}/ws"));
         Self {
-            at: peer_url.to_owned(),
+            peer_url: peer_url.to_owned(),
             url: url.unwrap_or_default(),
             linked: AtomicBool::new(false),
             lag: AtomicU64::new(UNKNOWN),
-            told: Mutex::default(),
+            reported: Mutex::default(),
         }
     }
 
-    fn told(&self) -> MutexGuard<'_, Told> {
-        self.told.lock().expect("whoever holds it only copies")
+    fn reported(&self) -> MutexGuard<'_, Reported> {
+        self.reported.lock().expect("whoever holds it only copies")
     }
 
     fn report(&self) -> Option<Report> {
-        self.told().report.clone()
+        self.reported().report.clone()
     }
 
     /// The peer's client URLs: those it advertises, else those relayed by others, else one derived from its peer
     /// URL.
     fn urls(&self) -> Vec<String> {
-        let Told { urls, urls_by_others, .. } = &*self.told();
+        let Reported { urls, urls_by_others, .. } = &*self.reported();
         let known = [urls, urls_by_others].into_iter().find(|urls| !urls.is_empty());
         known.cloned().unwrap_or_else(|| vec![self.url.clone()])
     }
@@ -175,13 +176,13 @@ impl Published {
         Self {
             servers: ArcSwap::from_pointee(servers),
             changed: Notify::new(),
-            news: watch::Sender::new(()),
+            server_list_changes: watch::Sender::new(()),
             view: ArcSwap::from_pointee(state),
             context,
             readable_until: AtomicU64::new(0),
             leadership: ArcSwap::from_pointee(Leadership::of(replica)),
             commit: AtomicU64::new(0),
-            led: AtomicU64::new(0),
+            next_counted_epoch: AtomicU64::new(0),
             ignores_restored: AtomicBool::new(false),
         }
     }
@@ -200,7 +201,7 @@ impl Published {
         }
         self.servers.store(Arc::new(servers));
         self.changed.notify_one();
-        self.news.send_replace(());
+        self.server_list_changes.send_replace(());
     }
 
     /// Marks a server as invited so that it is dialled, unless it is already a member.
@@ -247,15 +248,19 @@ impl Published {
             {
                 // Regaining contact with the same leader does not count as an election.
                 let next = known.epoch + 1;
-                if self.led.fetch_max(next, Ordering::Relaxed) < next {
+                if self.next_counted_epoch.fetch_max(next, Ordering::Relaxed) < next {
                     self.context.metrics.elected();
                 }
                 // A single server always leads, which is not worth logging.
                 if !self.servers.load().others.is_empty() {
-                    tracing::info!(epoch = known.epoch, "{}", said(known, self.context.node()));
+                    tracing::info!(
+                        epoch = known.epoch,
+                        "{}",
+                        describe_leader(known, self.context.node())
+                    );
                 }
             } else if known.leader.is_none() && before.leader.is_some() {
-                let why = replica.consensus().doubt().map(|doubt| format!(": {doubt}"));
+                let why = replica.consensus().leader_loss().map(|doubt| format!(": {doubt}"));
                 let why = why.unwrap_or_default();
                 tracing::warn!(epoch = known.epoch, "no leader{why}");
             }
@@ -297,7 +302,7 @@ impl Published {
             version: Some(VERSION.to_owned()),
         };
         for (node, other) in &self.servers.load().others {
-            let mut urls = other.told().urls.clone().into_iter().map(|url| (*node, url));
+            let mut urls = other.reported().urls.clone().into_iter().map(|url| (*node, url));
             report.urls.extend(urls.next());
             report.further.extend(urls);
         }
@@ -327,21 +332,21 @@ impl Published {
                     self.context.throttled_log.warn("urls", &why);
                 }
                 // After a membership change, clients learn a new server's URL once that server has reported it.
-                let is_news = member.told().urls != urls && servers.members.number() > 0;
-                member.told().urls = urls;
-                if is_news {
-                    self.news.send_replace(());
+                let has_changed = member.reported().urls != urls && servers.members.number() > 0;
+                member.reported().urls = urls;
+                if has_changed {
+                    self.server_list_changes.send_replace(());
                 }
             } else if !urls.is_empty() {
-                member.told().urls_by_others = urls;
+                member.reported().urls_by_others = urls;
             }
         }
-        other.told().report = Some(report);
+        other.reported().report = Some(report);
     }
 
     /// Each follower's lag in entries. Empty unless this server is the leader.
     fn lags(&self) -> Vec<(NodeId, u64)> {
-        let known = |(node, other): (&NodeId, &Arc<Other>)| {
+        let known = |(node, other): (&NodeId, &Arc<PeerInfo>)| {
             let lag = other.lag.load(Ordering::Relaxed);
             (lag != UNKNOWN).then_some((*node, lag))
         };
@@ -384,7 +389,7 @@ impl Published {
         let lags = self.known_lags(leader);
         let me = self.context.node();
         let servers = self.servers.load();
-        let other = |(node, other): (&NodeId, &Arc<Other>)| {
+        let other = |(node, other): (&NodeId, &Arc<PeerInfo>)| {
             let is_up = other.linked.load(Ordering::Relaxed);
             let report = other.report().filter(|_| is_up);
             let status = MemberStatus::new(
@@ -419,7 +424,7 @@ impl Published {
             bounds: settings.bounds,
             readable: self.is_readable(),
             behind: Duration::ZERO,
-            linked: members.len(),
+            client_links: members.len(),
             members,
             peer_urls: servers.members.servers().iter().map(|(_, url)| url.clone()).collect(),
         }
@@ -427,7 +432,7 @@ impl Published {
 }
 
 /// A log message that names the leader.
-fn said(leadership: Leadership, me: NodeId) -> String {
+fn describe_leader(leadership: Leadership, me: NodeId) -> String {
     match leadership.leader {
         Some(leader) if leader == me => "this server leads".to_owned(),
         Some(leader) => format!("server {leader} leads"),
@@ -491,17 +496,24 @@ mod tests {
         assert_eq!(urls(), ["ws://127.0.0.1:7102/ws", "ws://127.0.0.1:7103/ws"], "it is guessed");
         // A server's own report takes precedence over URLs relayed by another server.
         published.take_report(NodeId(2), report.clone());
-        let said = ["ws://two.example/ws", "ws://three.example/ws"];
-        assert_eq!(urls(), said);
-        assert_eq!(published.report().urls, [(NodeId(2), said[0].to_owned())], "first hand only");
+        let reported = ["ws://two.example/ws", "ws://three.example/ws"];
+        assert_eq!(urls(), reported);
+        assert_eq!(
+            published.report().urls,
+            [(NodeId(2), reported[0].to_owned())],
+            "first hand only"
+        );
         let bad = Report { urls: vec![(NodeId(3), "nonsense".to_owned())], ..report.clone() };
         published.take_report(NodeId(2), bad);
-        assert_eq!(urls(), said);
+        assert_eq!(urls(), reported);
         // Additional URLs are relayed too, for clients that connected through this server's second URL.
         let further =
             vec![(NodeId(2), "ws://2/ws".to_owned()), (NodeId(3), "ws://3/ws".to_owned())];
         published.take_report(NodeId(2), Report { further: further.clone(), ..report });
-        assert_eq!(urls(), [format!("{} ws://2/ws", said[0]), format!("{} ws://3/ws", said[1])]);
+        assert_eq!(
+            urls(),
+            [format!("{} ws://2/ws", reported[0]), format!("{} ws://3/ws", reported[1])]
+        );
         assert_eq!(published.report().further, further[..1]);
     }
 }

@@ -59,10 +59,10 @@ impl Remains {
 
     /// The other servers and their peer URLs. A URL is empty if neither the log nor the given member list has it.
     #[must_use]
-    pub fn others(&self, told: &[(NodeId, String)]) -> Vec<(NodeId, String)> {
+    pub fn others(&self, configured: &[(NodeId, String)]) -> Vec<(NodeId, String)> {
         let mut members = self.members.clone();
-        if let Ok(told) = Members::of(told.to_vec()) {
-            members.learn(&told);
+        if let Ok(configured) = Members::of(configured.to_vec()) {
+            members.learn(&configured);
         }
         let others = members.servers().iter().filter(|(id, _)| *id != self.stored().node);
         others.rev().cloned().collect()
@@ -71,7 +71,7 @@ impl Remains {
     /// Whether the cluster stays available without the `lost` servers, provided that all others run.
     #[must_use]
     pub fn goes_on_without(&self, lost: &[NodeId]) -> bool {
-        self.stored().goes_on_without(lost)
+        self.stored().has_quorum_without(lost)
     }
 
     /// Saves the state after the whole log as a backup. Uncommitted entries are included, because they may have
@@ -82,7 +82,7 @@ impl Remains {
     pub fn save(self, file: &Path) -> Result<Taken, DataError> {
         let failed = |why| DataError::Io(file.to_owned(), why);
         let (_, index) = self.newest();
-        let next_number = beyond_all(self.directory.next_number());
+        let next_number = next_number_after_rescue(self.directory.next_number());
         let directory = self.directory.with_numbers_from(next_number);
         let head = Backup::of(self.cluster, index, &directory, clock::unix_millis());
         let salt = getrandom::u64().map_err(|why| failed(std::io::Error::other(why)))?;
@@ -101,6 +101,6 @@ impl Remains {
 /// The sequence number to resume from. It is unknown how long the other servers ran without this one, and file
 /// times change when files are copied. So a sixteenth of the remaining numbers is skipped; the first such gap
 /// covers 17 years at a million per second.
-const fn beyond_all(next: u64) -> u64 {
+const fn next_number_after_rescue(next: u64) -> u64 {
     next + NUMBERS_END.saturating_sub(next) / 16
 }

@@ -5,10 +5,10 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 
 use rollcall_log_store::{Evidence, Log};
-use rollcall_replica::gateway::state::State as Agreed;
+use rollcall_replica::gateway::state::State as ReplicatedState;
 use serde::{Deserialize, Serialize};
 
-use super::beginning::Base;
+use super::startup::Base;
 use crate::backend::folder::DiskFolder;
 use crate::runtime::clock;
 
@@ -29,7 +29,7 @@ pub(super) struct Checkpoint {
 
 impl Checkpoint {
     /// A checkpoint derived from a state alone. Data directories of version 0.1 hold no other evidence.
-    pub(super) fn of_state(log: &Log, base: &Base, state: &Agreed) -> Self {
+    pub(super) fn of_state(log: &Log, base: &Base, state: &ReplicatedState) -> Self {
         Self {
             directory: base.directory().0,
             origin: base.origin(),

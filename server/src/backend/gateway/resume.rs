@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use rollcall_log_store::{Event, Log, Records, Request};
 use rollcall_replica::consensus::ids::Position;
-use rollcall_replica::gateway::state::State as Agreed;
+use rollcall_replica::gateway::state::State as ReplicatedState;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::beginning::{self, Base};
 use super::checkpoint::Checkpoint;
 use super::snapshots::{Manifest, last_active_ms};
+use super::startup::{self, Base};
 use super::{EVENTS, REQUESTS, entry_of, rollback};
 use crate::config;
 use crate::data::{self, Restored};
@@ -30,7 +30,7 @@ pub async fn resume_store(
     next_number: Option<u64>,
     force: bool,
 ) -> io::Result<Restored> {
-    let settings = beginning::settings(store, None).map_err(io::Error::other)?;
+    let settings = startup::settings(store, None).map_err(io::Error::other)?;
     let log = rollcall_log_store::open_existing(settings).await.map_err(io::Error::other)?;
     let log = log.ok_or_else(|| {
         io::Error::other(format!(
@@ -67,7 +67,7 @@ pub async fn resume_store(
 async fn successor(
     records: &mut Records,
     base: &Base,
-    state: &Agreed,
+    state: &ReplicatedState,
     requested: Option<u64>,
 ) -> io::Result<(Base, u64)> {
     let mut reports = Vec::<Checkpoint>::new();
@@ -78,7 +78,7 @@ async fn successor(
     let known = reports.iter().map(|report| (report.next_number, report.time_ms)).chain([of_store]);
     let (mut lowest, mut safe) = (0, 0);
     for (number, time_ms) in known {
-        let ahead = data::ahead(number, clock::unix_millis().saturating_sub(time_ms));
+        let ahead = data::safe_next_number(number, clock::unix_millis().saturating_sub(time_ms));
         (lowest, safe) = (lowest.max(number), safe.max(ahead.unwrap_or(u64::MAX)));
     }
     let reported = reports.iter().map(|report| report.directory);
@@ -95,7 +95,7 @@ async fn successor(
 }
 
 /// Applies all batches that the log has after the state.
-async fn catch_up(log: &Log, state: &mut Agreed) -> io::Result<()> {
+async fn catch_up(log: &Log, state: &mut ReplicatedState) -> io::Result<()> {
     let (requests, requested) = mpsc::channel(REQUESTS);
     let (sender, mut events) = mpsc::channel(EVENTS);
     let apply = async move {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use rollcall_log_store::{Log, Records};
 use tokio::time::sleep;
 
-use super::beginning::Base;
 use super::checkpoint::Checkpoint;
+use super::startup::Base;
 
 /// The text of the [`RunError::Log`](crate::RunError::Log) with which a halted gateway stops once it can be restarted.
 pub const STORE_RESUMED: &str = "the store is usable again; restart this gateway";

@@ -8,13 +8,13 @@ use std::io;
 
 use rollcall_log_store::{Evidence, Log, Records};
 use rollcall_replica::consensus::ids::Position;
-use rollcall_replica::gateway::state::State as Agreed;
+use rollcall_replica::gateway::state::State as ReplicatedState;
 use rollcall_replica::gateway::trimmer::{Finished, Stored, Task};
 use rollcall_storage::gateway as stored;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-use super::beginning::Base;
+use super::startup::Base;
 use crate::runtime::clock;
 use crate::telemetry::metrics::StoreMetrics;
 
@@ -37,7 +37,11 @@ impl Manifest {
     }
 
     /// Downloads the snapshot. This fails if a newer one replaces it meanwhile.
-    pub(super) async fn load(&self, records: &mut Records, base: &Base) -> io::Result<Agreed> {
+    pub(super) async fn load(
+        &self,
+        records: &mut Records,
+        base: &Base,
+    ) -> io::Result<ReplicatedState> {
         let mut bytes = Vec::new();
         for name in (0..self.chunks).map(|number| self.chunk(number)) {
             let chunk = records.get(&name).await?;
@@ -54,7 +58,7 @@ impl Manifest {
     pub(super) async fn store(
         records: &mut Records,
         base: &Base,
-        state: Agreed,
+        state: ReplicatedState,
         evidence: Evidence,
     ) -> io::Result<Self> {
         let (salt, position) = (getrandom::u64().map_err(io::Error::other)?, state.position);
@@ -92,7 +96,7 @@ impl Manifest {
 }
 
 /// A task of the coordinator, the state when it was due, and the receiver of its result.
-pub(super) type Job = (Task, Agreed, oneshot::Sender<Finished>);
+pub(super) type Job = (Task, ReplicatedState, oneshot::Sender<Finished>);
 
 /// Runs jobs over one connection until their sender is dropped.
 pub(super) async fn work(
@@ -115,7 +119,7 @@ async fn run(
     task: Task,
     log: &Log,
     base: &Base,
-    state: Agreed,
+    state: ReplicatedState,
     metrics: &StoreMetrics,
 ) -> Finished {
     let (result, action) = match task {
@@ -161,13 +165,13 @@ async fn snapshot(
     records: &mut Records,
     log: &Log,
     base: &Base,
-    state: Agreed,
+    state: ReplicatedState,
 ) -> io::Result<Finished> {
-    let began = clock::now();
+    let started = clock::now();
     let manifest = Manifest::store(records, base, state, log.evidence()).await?;
     manifest.delete_older(records).await?;
     let (position, bytes) = (manifest.position.0, manifest.bytes);
-    let elapsed_ms = clock::now().since(began).as_millis();
+    let elapsed_ms = clock::now().since(started).as_millis();
     tracing::info!(position, bytes, elapsed_ms, "snapshot written to the store");
     Ok(Finished::Stored(manifest.stored()))
 }

@@ -42,7 +42,7 @@ impl Clock {
         let mut suspended = self.suspended.load(Ordering::Relaxed);
         // Small differences are jitter between the readings. Ignoring them keeps the raw clock's rate, and means
         // that threads write here only after a suspension.
-        if seen > suspended.saturating_add(BLUR) {
+        if seen > suspended.saturating_add(JITTER) {
             suspended = self.suspended.fetch_max(seen, Ordering::Relaxed).max(seen);
         }
         Instant::from_micros(u64::try_from(raw + suspended).unwrap_or(0))
@@ -50,7 +50,7 @@ impl Clock {
 }
 
 /// The tolerated jitter, in microseconds: longer than reading two clocks, and shorter than any suspension.
-const BLUR: i64 = 100;
+const JITTER: i64 = 100;
 
 #[cfg(test)]
 mod tests {
@@ -59,13 +59,13 @@ mod tests {
     #[test]
     fn the_clock_ignores_slewing_and_counts_suspended_time() {
         let clock = Clock::new();
-        let show = |boot, monotonic, raw| clock.at(boot, monotonic, raw).as_micros();
-        assert_eq!(show(5_000_000, 5_000_000, 5_000_000), 5_000_000);
+        let time = |boot, monotonic, raw| clock.at(boot, monotonic, raw).as_micros();
+        assert_eq!(time(5_000_000, 5_000_000, 5_000_000), 5_000_000);
         // The slewed clocks run slower by a twelfth.
-        assert_eq!(show(16_000_000, 16_000_000, 17_000_000), 17_000_000);
+        assert_eq!(time(16_000_000, 16_000_000, 17_000_000), 17_000_000);
         // A suspension of 30 s.
-        assert_eq!(show(46_000_010, 16_000_010, 17_000_010), 47_000_010);
+        assert_eq!(time(46_000_010, 16_000_010, 17_000_010), 47_000_010);
         // The thread waited for 2 s between the first two readings.
-        assert_eq!(show(46_000_020, 18_000_020, 19_000_020), 49_000_020);
+        assert_eq!(time(46_000_020, 18_000_020, 19_000_020), 49_000_020);
     }
 }

@@ -3,7 +3,7 @@
 //! Frames differ between links only in the subscription number, so the other fields are encoded once
 //! per server.
 
-use rollcall_replica::history::Kept as _;
+use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{Change, Event};
 use rollcall_shared::id::SubscriptionId;
 use rollcall_shared::json;
@@ -33,7 +33,7 @@ pub(crate) fn encode(event: &Announcement) -> (&'static str, &str) {
         Event::Connected(_) => tag::USER_CONNECTED,
         Event::Updated(_) => tag::USER_UPDATED,
         Event::Disconnected { .. } => tag::USER_DISCONNECTED,
-        Event::Said(_) => tag::MESSAGE,
+        Event::Message(_) => tag::MESSAGE,
         Event::Deleted(_) => tag::MESSAGE_DELETED,
     };
     (tag, event.encoded(body))
@@ -51,7 +51,7 @@ fn body(change: &Change) -> Box<str> {
             let (reason, online) = (*reason, *online);
             json::text(&Gone::new(username, device, reason, revision, online))
         }
-        Event::Said(said) => json::text(&said.message),
+        Event::Message(stored) => json::text(&stored.message),
         Event::Deleted(deletion) => json::text(deletion),
     };
     text[1..].into()

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, RwLock};
 
-use rollcall_replica::Said;
+use rollcall_replica::StoredMessage;
 use rollcall_shared::id::{Revision, SubscriptionId};
 use rollcall_shared::json::Json;
 use rollcall_shared::limits;
@@ -19,7 +19,7 @@ pub(crate) trait Envelope: Send {
 }
 
 /// A partly encoded response.
-pub(crate) struct Answer<E> {
+pub(crate) struct ListingResponse<E> {
     listing: Listing,
     /// The response's leading fields. `None` once the first part is encoded.
     head: Option<Head>,
@@ -33,7 +33,7 @@ pub(crate) struct Answer<E> {
     part_bytes: Option<usize>,
 }
 
-impl<E: Envelope> Parts for Answer<E> {
+impl<E: Envelope> Parts for ListingResponse<E> {
     fn is_large(&self) -> bool {
         self.listing.is_large()
     }
@@ -62,7 +62,7 @@ impl<E: Envelope> Parts for Answer<E> {
     }
 }
 
-impl<E: Envelope> Answer<E> {
+impl<E: Envelope> ListingResponse<E> {
     pub(crate) fn new(listing: Listing, envelope: E, part_bytes: Option<usize>) -> Self {
         let cache = (listing.subscription.is_some() && listing.is_large()).then(|| &*CACHE);
         Self {
@@ -84,7 +84,7 @@ impl<E: Envelope> Answer<E> {
             Some(Head::Subscribed { .. }) => tag::SUBSCRIBED,
             None => tag::USERS,
         };
-        let mut text = String::with_capacity(SHORT);
+        let mut text = String::with_capacity(INITIAL_CAPACITY);
         self.envelope.open(tag, &mut text);
         text.push('{');
         if let Some(Head::Subscribed { recovered, .. }) = head {
@@ -95,17 +95,18 @@ impl<E: Envelope> Answer<E> {
             }
         }
         text.push_str(r#""users":"#);
-        let mut is_whole = self.list_users(&mut text, space);
+        let mut is_complete = self.list_users(&mut text, space);
         if matches!(head, Some(Head::UserAddress)) || self.listing.unknown.len() > 0 {
             text.push_str(r#","unknown":"#);
-            is_whole = list(&mut text, space, is_whole, &mut self.listing.unknown, Json::write);
+            is_complete =
+                list(&mut text, space, is_complete, &mut self.listing.unknown, Json::write);
         }
         if matches!(head, Some(Head::Subscribed { messages_lost: Some(_), .. }))
             || self.listing.messages.len() > 0
         {
             text.push_str(r#","messages":"#);
-            let write = |said: &Arc<Said>, text: &mut String| said.message.write(text);
-            is_whole = list(&mut text, space, is_whole, &mut self.listing.messages, write);
+            let write = |stored: &Arc<StoredMessage>, text: &mut String| stored.message.write(text);
+            is_complete = list(&mut text, space, is_complete, &mut self.listing.messages, write);
         }
         match head {
             Some(Head::UserAddress) => {
@@ -117,13 +118,13 @@ impl<E: Envelope> Answer<E> {
             }
             _ => {}
         }
-        match (is_whole, head) {
+        match (is_complete, head) {
             (false, _) => text.push_str(r#","more":true}"#),
             (true, None) => text.push_str(r#","more":false}"#),
             (true, Some(_)) => text.push('}'),
         }
-        self.envelope.close(is_whole, &mut text);
-        (text, !is_whole)
+        self.envelope.close(is_complete, &mut text);
+        (text, !is_complete)
     }
 
     /// Appends users until the part is full. Returns whether all users have been listed.
@@ -132,11 +133,11 @@ impl<E: Envelope> Answer<E> {
         let mut separator = "";
         let mut addresses = Encoder::new(self.cache.filter(|_| self.encoded_bytes < SHARED_BYTES));
         let next = &mut self.listed;
-        let is_whole = self.listing.take_users(|name, user| {
-            let begun = *next;
+        let is_complete = self.listing.take_users(|name, user| {
+            let first = *next;
             while let Some((device, registration)) = user.devices().get(*next) {
                 let before = text.len();
-                if *next == begun {
+                if *next == first {
                     text.push_str(separator);
                     text.push_str(r#"{"username":"#);
                     name.write(text);
@@ -147,7 +148,7 @@ impl<E: Envelope> Answer<E> {
                 addresses.write(device, registration, text);
                 if !space.accepts(text) {
                     text.truncate(before);
-                    text.push_str(if *next == begun { "" } else { "]}" });
+                    text.push_str(if *next == first { "" } else { "]}" });
                     return false;
                 }
                 *next += 1;
@@ -159,7 +160,7 @@ impl<E: Envelope> Answer<E> {
         });
         addresses.finish();
         text.push(']');
-        is_whole
+        is_complete
     }
 }
 
@@ -182,32 +183,32 @@ impl Space {
 fn list<T>(
     text: &mut String,
     space: &mut Space,
-    mut is_whole: bool,
+    mut is_complete: bool,
     items: &mut std::vec::IntoIter<T>,
     write: impl Fn(&T, &mut String),
 ) -> bool {
     text.push('[');
     let mut separator = "";
-    while is_whole && let Some(item) = items.as_slice().first() {
+    while is_complete && let Some(item) = items.as_slice().first() {
         let before = text.len();
         text.push_str(separator);
         write(item, text);
         if !space.accepts(text) {
             text.truncate(before);
-            is_whole = false;
+            is_complete = false;
         } else {
             separator = ",";
             items.next();
         }
     }
     text.push(']');
-    is_whole && items.len() == 0
+    is_complete && items.len() == 0
 }
 
 /// The size limit for a part's lists, which leaves space for the fields that follow them.
 const PART_BYTES: usize = limits::MESSAGE_BYTES - 1024;
 /// The initial capacity of a part's buffer, enough for a short response.
-const SHORT: usize = 256;
+const INITIAL_CAPACITY: usize = 256;
 
 #[cfg(test)]
 mod tests;

@@ -40,7 +40,7 @@ pub(crate) fn to_string(data: &Data) -> Cow<'_, str> {
 
 /// The event that a cache channel holds.
 pub(crate) fn cached<'a>(users: &'a Users, room: &RoomName, now_ms: u64) -> Option<&'a Message> {
-    let newest_first = users.messages().page(room, None).map(|said| &said.message);
+    let newest_first = users.messages().page(room, None).map(|stored| &stored.message);
     newest_first
         .take_while(|it| now_ms.saturating_sub(it.sent_at_ms) < CACHE_MS)
         .find(|it| it.published == Some(true) && delivered_event(it).is_some())

@@ -85,7 +85,7 @@ pub(super) fn watchlist(names: &[Username], is_online: impl Fn(&Username) -> boo
 /// The frame that all subscribed sockets receive for a change, if it has one.
 pub(super) fn event(change: &Change) -> Option<String> {
     let joined = match &change.event {
-        Event::Said(said) => return message(&said.message),
+        Event::Message(stored) => return message(&stored.message),
         Event::Connected(registration) if change.edges.name => Some(registration),
         Event::Disconnected { .. } if change.edges.name => None,
         _ => return None,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use rollcall_replica::history::Kept as _;
+use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{Change, Event};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{Device, RequestId, SubscriptionId, Username};
@@ -184,7 +184,7 @@ impl Sink for Socket {
 
     fn skips(&self, change: &Change) -> bool {
         match &change.event {
-            Event::Said(said) => said.except.as_ref() == Some(&self.id),
+            Event::Message(stored) => stored.except.as_ref() == Some(&self.id),
             _ => change.device == self.id,
         }
     }

@@ -36,7 +36,7 @@ impl Connection {
     }
 
     /// Advances time by `ms` and returns the resulting actions with their times.
-    fn pass(&mut self, ms: u64) -> Vec<(u64, Action)> {
+    fn advance(&mut self, ms: u64) -> Vec<(u64, Action)> {
         let (end, mut actions) = (self.now + Duration::from_millis(ms), Vec::new());
         loop {
             let action = self.heartbeat.poll(self.now);
@@ -60,7 +60,7 @@ fn a_client_that_sends_heartbeats_is_never_pinged_even_if_they_are_a_second_late
         let mut connection = Connection::new();
         for _ in 0..100 {
             connection.ping(standby);
-            assert_eq!(connection.pass(period + 1100), [], "{standby:?}");
+            assert_eq!(connection.advance(period + 1100), [], "{standby:?}");
         }
     }
 }
@@ -71,7 +71,7 @@ fn only_traffic_in_both_directions_replaces_pings() {
         let mut connection = Connection { answers_pings: true, ..Connection::new() };
         let second = |_| {
             traffic(&mut connection);
-            connection.pass(1000)
+            connection.advance(1000)
         };
         (0..100).flat_map(second).map(|(_, action)| action).collect::<Vec<_>>()
     };
@@ -83,43 +83,43 @@ fn only_traffic_in_both_directions_replaces_pings() {
 #[test]
 fn a_frozen_page_is_pinged_at_the_interval_of_each_role() {
     let frozen = |standby| Connection { answers_pings: true, ..Connection::with_role(standby) };
-    assert_eq!(frozen(false).pass(20_000), [(7000, Ping), (12_000, Ping), (17_000, Ping)]);
-    assert_eq!(frozen(true).pass(80_000), [(27_000, Ping), (52_000, Ping), (77_000, Ping)]);
+    assert_eq!(frozen(false).advance(20_000), [(7000, Ping), (12_000, Ping), (17_000, Ping)]);
+    assert_eq!(frozen(true).advance(80_000), [(27_000, Ping), (52_000, Ping), (77_000, Ping)]);
 }
 
 #[test]
 fn all_connections_of_a_vanished_client_close_after_three_intervals() {
-    assert_eq!(Connection::new().pass(60_000), [(5000, Ping), (10_000, Ping), (15_000, Close)]);
-    let active = Connection::with_role(false).pass(60_000);
+    assert_eq!(Connection::new().advance(60_000), [(5000, Ping), (10_000, Ping), (15_000, Close)]);
+    let active = Connection::with_role(false).advance(60_000);
     assert_eq!(active, [(7000, Ping), (10_000, Report), (12_000, Ping), (15_000, Close)]);
     for vanished_at in (0..25_000).step_by(500) {
         let mut standby = Connection::with_role(true);
-        standby.pass(vanished_at + 10_000);
+        standby.advance(vanished_at + 10_000);
         assert!(standby.heartbeat.handle_check(standby.now));
         let expected = (vanished_at + 15_000).min(35_000);
-        assert_eq!(standby.pass(60_000).last(), Some(&(expected, Close)));
+        assert_eq!(standby.advance(60_000).last(), Some(&(expected, Close)));
     }
 }
 
 #[test]
 fn each_silence_is_reported() {
     let mut active = Connection::with_role(false);
-    assert!(active.pass(11_000).contains(&(10_000, Report)));
+    assert!(active.advance(11_000).contains(&(10_000, Report)));
     active.exchange();
-    assert!(active.pass(11_000).contains(&(21_000, Report)));
+    assert!(active.advance(11_000).contains(&(21_000, Report)));
 }
 
 #[test]
 fn a_checked_connection_cannot_return_to_standby_for_three_intervals() {
     let mut connection = Connection { answers_pings: true, ..Connection::with_role(true) };
-    connection.pass(20_000);
+    connection.advance(20_000);
     connection.heartbeat.handle_check(connection.now);
-    assert_eq!(connection.pass(6000), [(20_500, Ping), (25_500, Ping)]);
+    assert_eq!(connection.advance(6000), [(20_500, Ping), (25_500, Ping)]);
     connection.ping(Some(true));
-    assert_eq!(connection.pass(9000), [(33_000, Ping)]);
+    assert_eq!(connection.advance(9000), [(33_000, Ping)]);
     connection.ping(Some(true));
     connection.ping(None);
-    assert_eq!(connection.pass(26_000), []);
+    assert_eq!(connection.advance(26_000), []);
 }
 
 #[test]

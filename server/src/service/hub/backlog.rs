@@ -7,7 +7,7 @@ use crate::backend::{State, Step};
 
 /// The steps and states that a shard has received but not yet processed.
 #[derive(Default)]
-pub(super) struct Work {
+pub(super) struct Backlog {
     items: VecDeque<Item>,
     /// The total weight of the queued steps.
     weight: usize,
@@ -20,13 +20,13 @@ enum Item {
     State(Arc<State>),
 }
 
-impl Work {
+impl Backlog {
     pub(super) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
     /// Discards all queued steps and states. Used when there are no subscribers.
-    pub(super) fn forget_steps(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.items.clear();
         self.weight = 0;
     }
@@ -91,25 +91,27 @@ mod tests {
 
     #[test]
     fn steps_are_popped_in_order_before_their_state() {
-        let mut work = Work::default();
+        let mut work = Backlog::default();
         work.push(installed(2), state(2), 10);
         work.push(Vec::new(), state(2), 10);
         work.push(installed(1), state(3), 10);
-        let mut said = Vec::new();
+        let mut popped = Vec::new();
         while !work.is_empty() {
             match work.pop_step() {
-                Some(Step::Installed(revision)) => said.push(format!("step {revision}")),
+                Some(Step::Installed(revision)) => popped.push(format!("step {revision}")),
                 Some(Step::Changed(_)) => unreachable!("none was pushed"),
-                None => said.push(format!("state {}", work.pop_state().unwrap().users.revision())),
+                None => {
+                    popped.push(format!("state {}", work.pop_state().unwrap().users.revision()))
+                }
             }
         }
-        assert_eq!(said, ["step 1", "step 2", "state 2", "state 2", "step 1", "state 3"]);
+        assert_eq!(popped, ["step 1", "step 2", "state 2", "state 2", "step 1", "state 3"]);
         assert_eq!(work.weight, 0);
     }
 
     #[test]
     fn an_overflow_collapses_into_one_install_step() {
-        let mut work = Work::default();
+        let mut work = Backlog::default();
         work.push(installed(6), state(6), 10);
         work.pop_step();
         work.push(installed(6), state(12), 10);

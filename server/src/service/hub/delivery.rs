@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use rollcall_replica::history::Kept as _;
+use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{Change, Event, Messages, Past};
 use rollcall_shared::close::CloseCode;
 use rollcall_shared::id::{Revision, SubscriptionId};
@@ -26,9 +26,9 @@ use crate::service::topic::{Topic, names_of};
 impl Hub {
     /// Queues the steps that led to `state`.
     pub(crate) fn enqueue(&self, steps: Vec<Arc<[Step]>>, state: &Arc<State>) {
-        let most = self.service.context.config.tuning.history_changes.max(BEHIND);
-        if self.follows.is_on() {
-            self.work.borrow_mut().push(steps, Arc::clone(state), most);
+        let max = self.service.context.config.tuning.history_changes.max(MIN_BACKLOG);
+        if self.interest.is_on() {
+            self.work.borrow_mut().push(steps, Arc::clone(state), max);
         }
     }
 
@@ -40,8 +40,8 @@ impl Hub {
     /// between two calls waits for the whole delivery, because its read point is ahead of `users`. One that catches
     /// up between calls goes live at the end of the history, which is the last announced change.
     pub(crate) fn announce_some(&self, links: &Links) {
-        let mut due = 0;
-        while due < ANNOUNCED_BYTES {
+        let mut announced_bytes = 0;
+        while announced_bytes < ANNOUNCED_BYTES {
             let step = self.work.borrow_mut().pop_step();
             let announced = self.applied.borrow().history.newest();
             match step {
@@ -53,10 +53,10 @@ impl Hub {
                     if pushed > 0 {
                         self.service.context.metrics.pushed(pushed);
                     }
-                    due += bytes + CHANGE_BYTES;
+                    announced_bytes += bytes + CHANGE_BYTES;
                     self.applied.borrow_mut().history.push(announcement);
                 }
-                Some(Step::Installed(revision)) => self.begin_anew(revision, links),
+                Some(Step::Installed(revision)) => self.reset(revision, links),
                 None => {
                     let Some(state) = self.work.borrow_mut().pop_state() else { return };
                     if state.users.revision() < announced {
@@ -74,8 +74,8 @@ impl Hub {
 
     /// Handles a jump to the state at `revision` whose changes are unknown or too many. Subscribers have a gap, so
     /// their connections are closed, and they resume elsewhere or get a snapshot (R37).
-    fn begin_anew(&self, revision: Revision, links: &Links) {
-        self.applied.borrow_mut().history.begin_anew(revision);
+    fn reset(&self, revision: Revision, links: &Links) {
+        self.applied.borrow_mut().history.reset(revision);
         links.close_where(CloseCode::CutOff, |link| !link.state().subscriptions.is_empty());
     }
 
@@ -95,7 +95,7 @@ impl Hub {
                         return;
                     }
                     number = SubscriptionId::default();
-                } else if link.state().may_wait(number) {
+                } else if link.state().should_fall_behind(number) {
                     behind.push((Rc::clone(link), number));
                     return;
                 }
@@ -132,18 +132,18 @@ impl Hub {
         {
             state.part = None;
             drop(state);
-            self.tell_part(link, encoded.expect("encoding does not panic"));
+            self.send_part(link, encoded.expect("encoding does not panic"));
         }
     }
 
     /// Refills a connection's send queue with response parts and catch-up events. Stops when the queue is no longer
     /// low, or after a bounded amount of work so that other connections are not delayed.
     pub(crate) fn refill(&self, link: &Rc<Link>) {
-        self.tell(link);
+        self.send_responses(link);
         let mut work = 0;
         while work < CATCH_UP {
             let mut state = link.state();
-            if !state.is_low() || state.is_given_up() {
+            if !state.is_low() || state.is_aborted() {
                 return;
             }
             let Some(number) = state.catching_up.pop_front() else { return };
@@ -153,40 +153,40 @@ impl Hub {
     }
 
     /// Encodes and queues the next response parts while the connection's send queue is low.
-    pub(crate) fn tell(&self, link: &Link) {
+    pub(crate) fn send_responses(&self, link: &Link) {
         loop {
             let mut state = link.state();
-            if !state.is_low() || state.is_given_up() || state.part.is_some() {
+            if !state.is_low() || state.is_aborted() || state.part.is_some() {
                 return;
             }
-            let Some(mut answer) = state.answers.pop_front() else { return };
-            if answer.is_large() {
+            let Some(mut response) = state.responses.pop_front() else { return };
+            if response.is_large() {
                 // Encode on a helper thread, so that this shard's other connections do not wait.
-                let turns = Rc::clone(&self.large_answers);
+                let permits = Rc::clone(&self.large_responses);
                 state.part = Some(spawn_local(async move {
-                    let _turn = turns.acquire().await;
-                    let made = spawn_blocking(move || {
-                        let (texts, more) = answer.next_parts();
-                        (answer, texts, more)
+                    let _permit = permits.acquire().await;
+                    let encoded = spawn_blocking(move || {
+                        let (texts, more) = response.next_parts();
+                        (response, texts, more)
                     });
-                    made.await.expect("what lists users does not fail")
+                    encoded.await.expect("what lists users does not fail")
                 }));
                 state.wake();
                 return;
             }
             drop(state);
-            let (texts, more) = answer.next_parts();
-            self.tell_part(link, (answer, texts, more));
+            let (texts, more) = response.next_parts();
+            self.send_part(link, (response, texts, more));
         }
     }
 
     /// Queues encoded parts of the connection's current response. After a snapshot's last part, its subscription
     /// starts catching up.
-    fn tell_part(&self, link: &Link, (answer, texts, more): Part) {
+    fn send_part(&self, link: &Link, (response, texts, more): Part) {
         let mut state = link.state();
         if more {
-            state.answers.push_front(answer);
-        } else if let Some((number, revision)) = answer.subscription()
+            state.responses.push_front(response);
+        } else if let Some((number, revision)) = response.subscription()
             && let Some(subscription) = state.subscriptions.get_mut(&number)
         {
             subscription.feed = Feed::CatchingUp(revision);
@@ -201,13 +201,13 @@ impl Hub {
     /// Whether [`Hub::refill`] would find something to do now.
     pub(crate) fn has_more(&self, link: &Link) -> bool {
         let state = link.state();
-        let has_answers = !state.answers.is_empty() && state.part.is_none();
-        !state.is_given_up() && (has_answers || !state.catching_up.is_empty())
+        let has_responses = !state.responses.is_empty() && state.part.is_none();
+        !state.is_aborted() && (has_responses || !state.catching_up.is_empty())
     }
 
     /// Replays missed events to a subscription until the send queue fills, the work limit is reached, or it is
     /// live. Returns the amount of work done.
-    fn catch_up(&self, link: &Rc<Link>, number: SubscriptionId, most: usize) -> usize {
+    fn catch_up(&self, link: &Rc<Link>, number: SubscriptionId, max: usize) -> usize {
         let applied = self.applied.borrow();
         let State { users, history } = &*applied;
         let mut missed = std::mem::take(&mut link.state().missed);
@@ -220,7 +220,7 @@ impl Hub {
             };
             (topic.clone(), *after)
         };
-        if topic.hears_messages() && history.newest() > users.revision() {
+        if topic.wants_messages() && history.newest() > users.revision() {
             // Stored messages are read from the state, which lags behind the changes being announced. Wait for the
             // next state.
             self.parked.borrow_mut().push((Rc::clone(link), number));
@@ -232,25 +232,25 @@ impl Hub {
                 subscription.topic.inbox = None;
             }
         }
-        if after < history.floor() || topic.lacks_some_after(after, users.messages()) {
+        if after < history.floor() || topic.has_gap_after(after, users.messages()) {
             // The missed events were evicted, so the client reads more slowly than changes arrive.
             link.close(Closing::Now(CloseCode::SlowReader));
             return 0;
         }
-        let mut looked_at = 0;
+        let mut examined = 0;
         if missed.is_empty() {
             let nothing = Messages::default();
-            let said = if topic.hears_messages() { users.messages() } else { &nothing };
-            (missed, looked_at) = self.resume_index.borrow_mut().next_revisions(
+            let stored = if topic.wants_messages() { users.messages() } else { &nothing };
+            (missed, examined) = self.resume_index.borrow_mut().next_revisions(
                 history,
-                said,
+                stored,
                 after,
                 topic.interest(),
             );
         }
-        let replayed = self.replay(link, number, &topic, &missed, most);
+        let replayed = self.replay(link, number, &topic, &missed, max);
         after = missed.drain(..replayed).next_back().unwrap_or(after);
-        looked_at += replayed;
+        examined += replayed;
         let live = after == history.newest();
         if live {
             self.subscriptions.borrow_mut().insert(&topic, number, link);
@@ -260,14 +260,14 @@ impl Hub {
             subscription.feed = if live { Feed::Live } else { Feed::CatchingUp(after) };
         }
         if live {
-            looked_at += names_of(&topic.filter).max(1);
+            examined += names_of(&topic.filter).max(1);
         } else if missed.is_empty() {
             state.catching_up.push_back(number);
         } else {
             state.missed = missed;
             state.catching_up.push_front(number);
         }
-        looked_at
+        examined
     }
 
     /// Sends the matching events among a limited number of `revisions` while the send queue is low. Returns how
@@ -278,23 +278,23 @@ impl Hub {
         number: SubscriptionId,
         topic: &Topic,
         revisions: &VecDeque<Revision>,
-        most: usize,
+        max: usize,
     ) -> usize {
         let State { users, history } = &*self.applied.borrow();
         let (mut pushed, mut read) = (0, 0);
-        for revision in revisions.iter().take(most).take_while(|_| link.state().is_low()) {
+        for revision in revisions.iter().take(max).take_while(|_| link.state().is_low()) {
             read += 1;
-            let heard = history.get(*revision, users.messages()).and_then(|past| match past {
+            let event = history.get(*revision, users.messages()).and_then(|past| match past {
                 Past::Changed(change) => {
                     let is_wanted = topic.wants(change.change())
                         && !self.omits(topic, &change.change().username);
                     is_wanted.then(|| Announcement::clone(change))
                 }
-                Past::Said(said) => self
-                    .hears(link, topic, said)
-                    .then(|| Announcement::new(Arc::clone(said).into())),
+                Past::Message(stored) => self
+                    .receives(link, topic, stored)
+                    .then(|| Announcement::new(Arc::clone(stored).into())),
             });
-            if let Some(frame) = heard.and_then(|it| link.sink.encode_event(&it, number)) {
+            if let Some(frame) = event.and_then(|it| link.sink.encode_event(&it, number)) {
                 link.send(frame);
                 pushed += 1;
             }
@@ -323,10 +323,10 @@ impl Hub {
 
     /// Records a name with inbox subscriptions if this change may have taken it from its session.
     fn note_release(&self, change: &Change) {
-        let is_kept = matches!(change.event, Event::Connected(_) | Event::Said(_));
+        let keeps_owner = matches!(change.event, Event::Connected(_) | Event::Message(_));
         let mut has_inbox = false;
         self.subscriptions.borrow().for_each_inbox(&change.username, |_, _| has_inbox = true);
-        if has_inbox && !is_kept {
+        if has_inbox && !keeps_owner {
             self.released.borrow_mut().push(change.username.clone());
         }
     }
@@ -362,4 +362,4 @@ const ANNOUNCED_BYTES: usize = 64 * 1024;
 /// The fixed cost of announcing a change, in bytes. It counts even if the change has no subscribers.
 const CHANGE_BYTES: usize = 64;
 /// The minimum for how many steps a shard may fall behind. `history_changes` applies if it is larger.
-const BEHIND: usize = 4096;
+const MIN_BACKLOG: usize = 4096;

@@ -18,14 +18,14 @@ type Subscribers = BTreeMap<Key, Rc<Link>>;
 
 /// Live subscriptions, indexed by the kind of event that they receive.
 #[derive(Default)]
-pub(crate) struct Audience {
+pub(crate) struct LiveSubscriptions {
     presence: Index,
     messages: Index,
     deletions: Index,
     inboxes: Index,
 }
 
-impl Audience {
+impl LiveSubscriptions {
     pub(crate) fn insert(&mut self, topic: &Topic, number: SubscriptionId, link: &Rc<Link>) {
         if topic.presence {
             self.presence.insert(&topic.filter, number, link);
@@ -61,26 +61,28 @@ impl Audience {
         &self,
         change: &Change,
         is_reserved: bool,
-        mut hears: impl FnMut(&Rc<Link>, SubscriptionId),
+        mut on_match: impl FnMut(&Rc<Link>, SubscriptionId),
     ) {
         let shortest = if is_reserved { RESERVED_PREFIX.len() } else { 0 };
         match &change.event {
-            Event::Said(said) => match &said.message.to {
-                None if let Some(user) = &said.message.user => {
+            Event::Message(stored) => match &stored.message.to {
+                None if let Some(user) = &stored.message.user => {
                     for ((_, number), link) in self.messages.by_user.get(user).into_iter().flatten()
                     {
-                        hears(link, *number);
+                        on_match(link, *number);
                     }
                 }
-                None => self.messages.for_each_match(&change.username, shortest, hears),
+                None => self.messages.for_each_match(&change.username, shortest, on_match),
                 Some(to) => self.inboxes.for_each_match(to, 0, |link, number| {
-                    if link.may_hear(said) {
-                        hears(link, number);
+                    if link.may_receive(stored) {
+                        on_match(link, number);
                     }
                 }),
             },
-            Event::Deleted(_) => self.deletions.for_each_match(&change.username, shortest, hears),
-            _ => self.presence.for_each_match(&change.username, shortest, hears),
+            Event::Deleted(_) => {
+                self.deletions.for_each_match(&change.username, shortest, on_match)
+            }
+            _ => self.presence.for_each_match(&change.username, shortest, on_match),
         }
     }
 
@@ -176,16 +178,16 @@ impl Index {
         &self,
         username: &Username,
         shortest: usize,
-        mut hears: impl FnMut(&Rc<Link>, SubscriptionId),
+        mut on_match: impl FnMut(&Rc<Link>, SubscriptionId),
     ) {
-        for ((_, number), link) in self.places(username.as_str(), shortest).flatten().flatten() {
-            hears(link, *number);
+        for ((_, number), link) in self.buckets(username.as_str(), shortest).flatten().flatten() {
+            on_match(link, *number);
         }
     }
 
     /// The buckets that can hold subscribers of `username`: one for the name, one for its room, one per prefix
     /// length in use, and one for all users. Every subscription in them matches, so this is the whole cost.
-    fn places<'a>(
+    fn buckets<'a>(
         &'a self,
         username: &'a str,
         shortest: usize,
@@ -231,9 +233,9 @@ mod tests {
 
     fn links<const N: u64>() -> Vec<Rc<Link>> {
         let address = "127.0.0.1:1".parse().unwrap();
-        let (way, tuning) = (UrlChoice::at(address), Tuning::default());
+        let (url_choice, tuning) = (UrlChoice::at(address), Tuning::default());
         (0..N)
-            .map(|n| Rc::new(Link::new(LinkId(n), address, way, Rc::new(Discard), &tuning)))
+            .map(|n| Rc::new(Link::new(LinkId(n), address, url_choice, Rc::new(Discard), &tuning)))
             .collect()
     }
 
@@ -255,9 +257,9 @@ mod tests {
         insert(20_002, Filter::All);
         // Of 10,003 subscriptions, three match, and four buckets are examined: the name, two-byte prefixes,
         // nine-byte prefixes, and all users.
-        for (username, places, matches) in [("ann", 4, 3), ("user-0007", 4, 2), ("nobody", 4, 1)] {
-            let seen: Vec<_> = index.places(username, 0).collect();
-            assert_eq!(seen.len(), places, "{username}");
+        for (username, buckets, matches) in [("ann", 4, 3), ("user-0007", 4, 2), ("nobody", 4, 1)] {
+            let seen: Vec<_> = index.buckets(username, 0).collect();
+            assert_eq!(seen.len(), buckets, "{username}");
             let found: usize = seen.into_iter().flatten().map(BTreeMap::len).sum();
             assert_eq!(found, matches, "{username}");
         }
@@ -283,16 +285,16 @@ mod tests {
                     index.remove(&filter, number, links[link].id());
                 }
             }
-            let mut heard = BTreeSet::new();
+            let mut matched = BTreeSet::new();
             index.for_each_match(&name, 0, |link, number| {
-                assert!(heard.insert((link.id(), number)), "told twice");
+                assert!(matched.insert((link.id(), number)), "told twice");
             });
             let expected: BTreeSet<_> = live
                 .iter()
                 .filter(|(_, filter)| filter.matches(&name))
                 .map(|(key, _)| *key)
                 .collect();
-            prop_assert_eq!(heard, expected);
+            prop_assert_eq!(matched, expected);
             for ((link, number), filter) in live {
                 index.remove(&filter, number, link);
             }

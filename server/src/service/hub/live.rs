@@ -25,14 +25,14 @@ pub(super) struct Deferred {
 impl Hub {
     /// Runs `step` at the first position that includes both `revision` and the backend's current state.
     pub(crate) fn at(&self, revision: Revision, step: impl FnOnce(Position<'_>) + 'static) {
-        self.follow();
+        self.enable_changes();
         // In the middle of a delivery, the applied state is behind both the announcements and this revision.
         let revision = revision.max(self.service.backend.state().users.revision());
         if self.applied.borrow().users.revision() < revision {
             return self.deferred.borrow_mut().push(Deferred { revision, step: Box::new(step) });
         }
         step(Position { hub: self, users: &self.applied.borrow().users });
-        self.follow_less();
+        self.disable_changes_if_idle();
     }
 
     pub(super) fn run_deferred(&self) {
@@ -45,7 +45,7 @@ impl Hub {
         for Deferred { step, .. } in ready {
             step(Position { hub: self, users: &self.applied.borrow().users });
         }
-        self.follow_less();
+        self.disable_changes_if_idle();
     }
 
     /// Checks that the connection's limits allow another subscription.

@@ -104,7 +104,15 @@ impl Adapter<'_> {
         let SendMessage { username, device, data, to, event, store, .. } = message;
         let options =
             MessageOptions { except: Some(device.clone()), ..MessageOptions::new(event, store) };
-        self.admit(Write::Say { username, device, to, data, sent_at_ms: 0, after: None, options })
+        self.admit(Write::SendMessage {
+            username,
+            device,
+            to,
+            data,
+            sent_at_ms: 0,
+            after: None,
+            options,
+        })
     }
 
     /// Sends up to [`WINDOW`] messages in order.
@@ -140,7 +148,7 @@ impl Adapter<'_> {
         let first_id = self.requests.last_id.get() + 1;
         self.requests.last_id.update(|id| id + all.len() as u64);
         for (previous_id, write) in (first_id..).zip(&mut all[1..]) {
-            if let Write::Say { after, .. } = write {
+            if let Write::SendMessage { after, .. } = write {
                 *after = Some(RequestId(previous_id));
             }
         }
@@ -149,7 +157,7 @@ impl Adapter<'_> {
             // Each write follows the previous one, so the last result stands for all.
             match join_all(results).await.pop().and_then(Result::ok) {
                 None => Some(Err(unavailable())),
-                Some(Err(error)) if error.message == error_texts::NO_ROOM => {
+                Some(Err(error)) if error.message == error_texts::REGISTRATION_LIMIT => {
                     Some(Err(error.retry(false)))
                 }
                 Some(Err(error)) if error.retry => None,

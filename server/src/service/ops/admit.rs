@@ -154,7 +154,7 @@ fn to_write(link: &Link, request: Request, after: Option<RequestId>) -> Result<W
         Request::GetSequenceNumber(take) => Write::Sequence { count: take.count.unwrap_or(1) },
         Request::SendMessage(SendMessage { username, device, data, to, event, store, .. }) => {
             let options = MessageOptions::new(event, store);
-            Write::Say { username, device, to, data, sent_at_ms: 0, after, options }
+            Write::SendMessage { username, device, to, data, sent_at_ms: 0, after, options }
         }
         Request::Publish(publish) => {
             // The sender follows the same rules as a member's name.
@@ -186,5 +186,6 @@ fn to_revocation(revoke: Revoke) -> Result<Call, Error> {
 }
 
 fn check_visible(field: &str, name: &str) -> Result<(), Error> {
-    visible::hidden(name).map_or(Ok(()), |it| Err(Error::in_field(field, error_texts::hidden(it))))
+    visible::first_invisible(name)
+        .map_or(Ok(()), |it| Err(Error::in_field(field, error_texts::invisible_character(it))))
 }

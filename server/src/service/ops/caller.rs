@@ -33,7 +33,7 @@ use crate::service::{error_texts, login};
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) address: SocketAddr,
-    pub(crate) way: UrlChoice,
+    pub(crate) url_choice: UrlChoice,
     pub(crate) grant: Option<Grant>,
     /// The Pusher app that signed the request, as a subject.
     pub(crate) app: Option<Subject>,
@@ -43,7 +43,7 @@ impl Caller {
     /// Opens a link with the caller's current permissions. A reload reaches only open links, and may have
     /// happened since the token was verified.
     pub(crate) fn open(&self, shard: &Shard, sink: Rc<dyn Sink>) -> Rc<Link> {
-        let link = shard.links.open(self.address, self.way, sink);
+        let link = shard.links.open(self.address, self.url_choice, sink);
         link.state().grant = match &shard.context().access().auth {
             Some(auth) => self.grant.as_ref().and_then(|grant| auth.renew(grant)),
             None => self.grant.clone(),
@@ -129,7 +129,7 @@ impl Caller {
     pub(crate) async fn terminate(&self, shard: &Shard, username: Username) -> Result<(), Error> {
         let requests = Rc::new(Requests::default());
         let link = self.open(shard, Rc::<Requests>::clone(&requests));
-        let _unlink = Unlink(shard, &link);
+        let _unlink = UnlinkGuard(shard, &link);
         let adapter = Adapter { shard, link: &link, requests: &requests };
         // The session that this write opens holds nothing, and expires.
         match adapter.write(Write::EndSession { username, device: None }).await {
@@ -163,8 +163,8 @@ impl Caller {
     }
 
     fn check<T>(&self, shard: &Shard, check: impl FnOnce(&Rc<Link>) -> T) -> T {
-        let link = self.open(shard, Rc::new(Once(Cell::new(None))));
-        let _unlink = Unlink(shard, &link);
+        let link = self.open(shard, Rc::new(OneshotSink(Cell::new(None))));
+        let _unlink = UnlinkGuard(shard, &link);
         check(&link)
     }
 
@@ -172,8 +172,8 @@ impl Caller {
     async fn read(&self, shard: &Shard, start: impl Fn(&Rc<Link>)) -> Result<Response, Error> {
         let attempt = |_| async {
             let (sender, result) = oneshot::channel();
-            let link = self.open(shard, Rc::new(Once(Cell::new(Some(sender)))));
-            let _unlink = Unlink(shard, &link);
+            let link = self.open(shard, Rc::new(OneshotSink(Cell::new(Some(sender)))));
+            let _unlink = UnlinkGuard(shard, &link);
             start(&link);
             match result.await.expect("the link holds the sender") {
                 Err(error) if error.code == ErrorCode::NoQuorum => None,
@@ -223,9 +223,9 @@ fn not_readable() -> Error {
 }
 
 /// A sink that passes one result on without encoding it.
-struct Once(Cell<Option<oneshot::Sender<Result<Response, Error>>>>);
+struct OneshotSink(Cell<Option<oneshot::Sender<Result<Response, Error>>>>);
 
-impl Sink for Once {
+impl Sink for OneshotSink {
     fn respond(&self, _: &Link, _: RequestId, result: Result<Response, Error>) {
         if let Some(sender) = self.0.take() {
             let _ = sender.send(result);
@@ -238,9 +238,9 @@ impl Sink for Once {
 }
 
 /// Removes the link even if the call is cancelled.
-struct Unlink<'a>(&'a Shard, &'a Link);
+struct UnlinkGuard<'a>(&'a Shard, &'a Link);
 
-impl Drop for Unlink<'_> {
+impl Drop for UnlinkGuard<'_> {
     fn drop(&mut self) {
         self.0.unlink(self.1);
     }

@@ -24,7 +24,7 @@ pub(in crate::service) fn complete(
     };
     let result = match written {
         Written::Applied(applied) => {
-            response(applied, &pending).map_err(|error| match &pending.about {
+            response(applied, &pending).map_err(|error| match &pending.registration {
                 Some((name, _)) if pending.ticket.kind == RequestKind::DisconnectUser => {
                     authorize::hide_holder(service, link, name, error)
                 }
@@ -51,22 +51,22 @@ pub(in crate::service) fn complete(
         )),
         Written::Full => {
             service.context.metrics.limited("registrations");
-            Err(Error::new(ErrorCode::Overloaded, error_texts::NO_ROOM))
+            Err(Error::new(ErrorCode::Overloaded, error_texts::REGISTRATION_LIMIT))
         }
     };
     service.respond(link, pending.ticket, result);
 }
 
 /// Responds to a write or `Hello` that the backend could not complete.
-pub(in crate::service) fn refuse(service: &Service, link: &Link, id: RequestId, why: Refused) {
+pub(in crate::service) fn refuse(service: &Service, link: &Link, id: RequestId, reason: Refused) {
     let hello = link.state().take_pending(|it| it.id == id && it.kind == RequestKind::Hello);
     let Some(pending) = hello.or_else(|| link.state().take_pending(|it| it.id == id)) else {
         return;
     };
-    if why == Refused::NoSession(NoSession::Full) {
+    if reason == Refused::NoSession(NoSession::Full) {
         service.context.metrics.limited("sessions");
     }
-    let (code, message) = error_texts::not_done(why);
+    let (code, message) = error_texts::not_applied(reason);
     service.respond(link, pending.ticket, Err(Error::new(code, message)));
 }
 
@@ -120,11 +120,11 @@ pub(super) fn revoked_meanwhile() -> Error {
 }
 
 /// The error of a call without a result.
-pub(super) fn call_refused(why: Refused) -> Error {
-    let (code, message) = error_texts::not_done(why);
+pub(super) fn call_refused(reason: Refused) -> Error {
+    let (code, message) = error_texts::not_applied(reason);
     let unknown = "lost contact with the leader, so the request may have been applied; a publish is \
                    safe to retry if it has an Idempotency-Key";
-    Error::new(code, if why == Refused::OutcomeUnknown { unknown } else { message })
+    Error::new(code, if reason == Refused::OutcomeUnknown { unknown } else { message })
 }
 
 /// The error of a Pusher trigger of which some part may have been applied.
@@ -160,11 +160,11 @@ fn response(applied: Applied, pending: &Pending) -> Result<Response, Error> {
             return Err(error_texts::no_such_message());
         }
         Applied::Refused { refusal, .. } => {
-            // `about` names a direct message's recipient, but this refusal concerns its sender.
+            // `registration` names a direct message's recipient, but this refusal concerns its sender.
             let is_sender =
                 (refusal, pending.ticket.kind) == (Refusal::NotOwner, RequestKind::SendMessage);
             let (code, message) =
-                error_texts::refused(refusal, pending.about.as_ref().filter(|_| !is_sender));
+                error_texts::refused(refusal, pending.registration.as_ref().filter(|_| !is_sender));
             return Err(Error::new(code, message));
         }
     })

@@ -25,9 +25,11 @@ impl Shard {
         let input = Input::Request(request, ticket.after);
         for write in self.admission.admit(link, [input], ticket.started)?.into_writes() {
             if let Write::EndSession { username, .. } = &write {
-                let who = link.state().grant.as_ref().map_or("operator", Grant::name).to_owned();
+                let caller = link.state().grant.as_ref().map_or("operator", Grant::name).to_owned();
                 let ip = link.peer.ip();
-                tracing::info!("{who} at {ip} requested termination of the session of {username}");
+                tracing::info!(
+                    "{caller} at {ip} requested termination of the session of {username}"
+                );
             }
             if self.must_confirm(link) {
                 self.submit_when_confirmed(link, ticket, write);
@@ -72,21 +74,21 @@ impl Shard {
 
 /// Submits one attempt of an admitted write.
 pub(super) fn submit(sessions: &Sessions<'_>, link: &Link, ticket: Ticket, write: Write) {
-    let about = match &write {
+    let registration = match &write {
         Write::Connect { username, device, .. } | Write::Disconnect { username, device } => {
             Some((username.clone(), device.clone()))
         }
         Write::EndSession { username, device } => {
             Some((username.clone(), device.clone().unwrap_or_default()))
         }
-        Write::Say { username, device, to, .. } => {
+        Write::SendMessage { username, device, to, .. } => {
             let to = to.as_ref().map(|to| (to.clone(), Device::default()));
             Some(to.unwrap_or_else(|| (username.clone(), device.clone())))
         }
         _ => None,
     };
     sessions.announce_link(link);
-    link.state().pending.push_back(Pending { ticket, named: None, about });
+    link.state().pending.push_back(Pending { ticket, named: None, registration });
     let issued_at_s = link.state().grant.as_ref().and_then(Grant::issued_at_s);
     let (link, request) = (link.id(), ticket.id);
     sessions.outbox.submit(ClientInput::Write { link, request, write, issued_at_s });

@@ -24,9 +24,9 @@ impl Shard {
     pub(super) fn hello(&self, link: &Rc<Link>, ticket: Ticket, hello: Hello) {
         let is_known = link.state().grant.as_ref().is_some_and(|grant| !grant.is_anonymous());
         let mut login = self.service.log_in(link.peer.ip(), hello.token.as_deref(), is_known);
-        let lacks_keys = login.as_ref().is_err_and(|error| error.code == ErrorCode::Overloaded);
+        let needs_keys = login.as_ref().is_err_and(|error| error.code == ErrorCode::Overloaded);
         let is_unconfirmed = matches!(&login, Ok(Some(grant)) if self.needs_confirmation(grant));
-        if !lacks_keys && !is_unconfirmed {
+        if !needs_keys && !is_unconfirmed {
             let result = self.sessions().accept(link, login);
             link.state().is_unconfirmed &= result.is_err();
             return self.sessions().open(link, ticket, &hello, result);
@@ -34,7 +34,7 @@ impl Shard {
         link.state().is_logging_in = true;
         let (shard, link) = (self.shared(), Rc::clone(link));
         spawn_local(async move {
-            if lacks_keys {
+            if needs_keys {
                 let (from, token) = (link.peer.ip(), hello.token.as_deref());
                 login = shard.service.log_in_when_keys_arrive(from, token, is_known).await;
             }
@@ -81,7 +81,7 @@ impl Shard {
 
     async fn check_and_restrict(&self, link: &Link) -> Result<(), Error> {
         if !self.is_readable().await {
-            return Err(not_done(Refused::NoQuorum));
+            return Err(not_applied(Refused::NoQuorum));
         }
         let state = self.service.backend.state();
         let grant = link.state().grant.clone().filter(|it| has_revocation(it, &state.users));
@@ -100,7 +100,7 @@ impl Shard {
         self.service.backend.calls().restrict(&client, subject, allows).await.map_err(|why| {
             // An open connection would keep the uncovered registrations alive.
             link.close(Closing::AfterQueue(CloseCode::TryLater));
-            not_done(why)
+            not_applied(why)
         })
     }
 
@@ -162,7 +162,7 @@ fn has_revocation(grant: &Grant, users: &Users) -> bool {
     grant.subject.as_ref().is_some_and(|subject| users.revocations().contains(subject))
 }
 
-fn not_done(why: Refused) -> Error {
-    let (code, message) = error_texts::not_done(why);
+fn not_applied(why: Refused) -> Error {
+    let (code, message) = error_texts::not_applied(why);
     Error::new(code, message)
 }

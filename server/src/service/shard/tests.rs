@@ -15,7 +15,7 @@ use rollcall_shared::wire::ErrorCode;
 
 use super::Shard;
 use crate::backend::in_memory::InMemory;
-use crate::backend::{Delivery, Follows, Step, shard_of_read};
+use crate::backend::{ChangeInterest, Delivery, Step, shard_of_read};
 use crate::config::Config;
 use crate::context::Context;
 use crate::protocol::Protocol as _;
@@ -31,7 +31,7 @@ impl Shard {
     }
 
     fn handle_delivery(&self, delivery: Delivery) {
-        self.take(delivery);
+        self.apply_delivery(delivery);
         while self.has_work() {
             self.work();
         }
@@ -48,7 +48,7 @@ fn configured_shard(config: Config, is_readable: bool) -> (Arc<InMemory>, Rc<Sha
     let backend = InMemory::new(is_readable);
     let context = Arc::new(Context::new(config, Vec::new()).unwrap());
     let service = Service::new(context, Arc::<InMemory>::clone(&backend));
-    let shard = Shard::new(service, 2, Follows::default());
+    let shard = Shard::new(service, 2, ChangeInterest::default());
     let address = "127.0.0.1:1".parse().unwrap();
     let link =
         shard.links.open(address, UrlChoice::at(address), Rc::new(Native::new(shard.context())));
@@ -90,17 +90,17 @@ fn an_existing_name_with_invisible_characters_is_found_and_can_leave() {
     let (backend, shard, link) = shard(true);
     let name = "an\u{200b}n";
     backend.connect(name);
-    let ask = |kind: &str, payload: serde_json::Value| {
+    let request = |kind: &str, payload: serde_json::Value| {
         let text = serde_json::json!({ "type": kind, "id": 1, "payload": payload }).to_string();
         shard.handle_text(&link, &text, 1);
         shard.hub.refill(&link);
         link.take_sent().concat()
     };
-    let found = ask("GetUserAddress", serde_json::json!({ "usernames": [name] }));
+    let found = request("GetUserAddress", serde_json::json!({ "usernames": [name] }));
     assert!(found.contains("\"unknown\":[]"), "{found}");
-    let refused = ask("ConnectUser", serde_json::json!({ "username": name }));
+    let refused = request("ConnectUser", serde_json::json!({ "username": name }));
     assert!(refused.contains("invalid_argument"), "{refused}");
-    let left = ask("DisconnectUser", serde_json::json!({ "username": name }));
+    let left = request("DisconnectUser", serde_json::json!({ "username": name }));
     let is_write = |input: &ClientInput| matches!(input, ClientInput::Write { .. });
     assert!(left.is_empty() && shard.outbox.take().iter().any(is_write), "{left}");
 }
@@ -121,17 +121,17 @@ async fn reads_are_never_older_than_the_published_state() {
     // Later changes are pushed as events.
     let delivery = backend.connect("bob");
     // A new subscription waits until the shard has announced the published change to existing subscribers.
-    let other = shard.links.open(link.peer, link.way, Rc::new(Native::new(shard.context())));
+    let other = shard.links.open(link.peer, link.url_choice, Rc::new(Native::new(shard.context())));
     shard.handle_text(&other, SUBSCRIBE, 1);
     assert_eq!(sent(&shard, &other), []);
     shard.handle_delivery(delivery);
     assert_eq!(sent(&shard, &link), [is("UserConnected", false)]);
     assert_eq!(sent(&shard, &other), [is("Subscribed", true)]);
     // Without subscribers, the shard stops receiving changes.
-    assert!(shard.hub.follows.is_on());
+    assert!(shard.hub.interest.is_on());
     shard.unlink(&link);
     shard.unlink(&other);
-    assert!(!shard.hub.follows.is_on());
+    assert!(!shard.hub.interest.is_on());
 }
 
 /// Takes the shard's pending batch and returns the read point requests in it.
@@ -145,7 +145,7 @@ fn take_reads(shard: &Shard) -> Vec<ReadId> {
 }
 
 /// A delivery with these outputs and no changes.
-fn answers(backend: &InMemory, outputs: Vec<ClientOutput>) -> Delivery {
+fn delivery_with(backend: &InMemory, outputs: Vec<ClientOutput>) -> Delivery {
     Delivery { outputs, ..backend.delivery() }
 }
 
@@ -166,15 +166,18 @@ async fn reads_without_a_lease_share_one_read_point_per_batch() {
     assert_eq!(sent(&shard, &link), []);
 
     let readable = vec![ClientOutput::Readable { read: together[0] }];
-    shard.handle_delivery(answers(&backend, readable));
+    shard.handle_delivery(delivery_with(&backend, readable));
     let mut answered = sent(&shard, &link);
     answered.sort();
     assert_eq!(answered, [is("Subscribed", false), is("UserAddress", false)]);
     let unreadable = vec![ClientOutput::Unreadable { read: later[0] }];
-    shard.handle_delivery(answers(&backend, unreadable));
+    shard.handle_delivery(delivery_with(&backend, unreadable));
     assert_eq!(link.state().waiting, 0);
-    let said = link.take_sent().concat();
-    assert!(said.contains(r#""code":"no_quorum""#) && said.contains(r#""retry":true"#), "{said}");
+    let output = link.take_sent().concat();
+    assert!(
+        output.contains(r#""code":"no_quorum""#) && output.contains(r#""retry":true"#),
+        "{output}"
+    );
 }
 
 #[tokio::test]
@@ -184,7 +187,7 @@ async fn a_closed_connection_gets_no_response_to_a_pending_read() {
     let reads = take_reads(&shard);
     shard.unlink(&link);
     let readable = vec![ClientOutput::Readable { read: reads[0] }];
-    shard.handle_delivery(answers(&backend, readable));
+    shard.handle_delivery(delivery_with(&backend, readable));
     assert!(link.take_sent().is_empty());
     assert_eq!(shard.context().metrics.subscriptions(), 0);
 }
@@ -192,7 +195,7 @@ async fn a_closed_connection_gets_no_response_to_a_pending_read() {
 #[tokio::test]
 async fn a_dropped_subscribe_request_does_not_delay_the_close() {
     let (backend, shard, link) = shard(true);
-    let other = shard.links.open(link.peer, link.way, Rc::new(Native::new(shard.context())));
+    let other = shard.links.open(link.peer, link.url_choice, Rc::new(Native::new(shard.context())));
     shard.handle_text(&other, SUBSCRIBE, 1);
     // Both requests wait until the shard has announced this change.
     let delivery = backend.connect("ann");
@@ -215,11 +218,12 @@ async fn a_dropped_subscribe_request_does_not_delay_the_close() {
 #[tokio::test]
 async fn a_partitioned_server_closes_connections_with_sessions() {
     let (backend, shard, idle) = shard(false);
-    let of_session = shard.links.open(idle.peer, idle.way, Rc::new(Native::new(shard.context())));
+    let of_session =
+        shard.links.open(idle.peer, idle.url_choice, Rc::new(Native::new(shard.context())));
     shard.handle_text(&of_session, r#"{"type":"Hello","id":1,"origin":"client/c"}"#, 1);
     // A connection that only requested the status has no session or subscription, so it stays open.
     shard.handle_text(&idle, r#"{"type":"GetStatus","id":1}"#, 1);
-    shard.handle_delivery(answers(&backend, vec![ClientOutput::CutOff]));
+    shard.handle_delivery(delivery_with(&backend, vec![ClientOutput::CutOff]));
     assert_eq!(of_session.state().closing, Some(Closing::Now(CloseCode::CutOff)));
     assert_eq!(idle.state().closing, None);
 }
@@ -227,8 +231,11 @@ async fn a_partitioned_server_closes_connections_with_sessions() {
 #[tokio::test]
 async fn a_gap_closes_subscribers_and_resets_the_history() {
     let (backend, shard, subscriber) = shard(true);
-    let other =
-        shard.links.open(subscriber.peer, subscriber.way, Rc::new(Native::new(shard.context())));
+    let other = shard.links.open(
+        subscriber.peer,
+        subscriber.url_choice,
+        Rc::new(Native::new(shard.context())),
+    );
     shard.handle_text(&subscriber, SUBSCRIBE, 1);
     assert_eq!(sent(&shard, &subscriber), [is("Subscribed", false)]);
     let mut delivery = backend.connect("ann");
@@ -246,7 +253,7 @@ async fn a_stopped_backend_clears_pending_requests() {
     let (backend, shard, link) = shard(false);
     shard.handle_text(&link, r#"{"type":"GetSequenceNumber","id":1,"origin":"client/c"}"#, 1);
     assert_eq!(link.state().pending.len(), 1);
-    shard.handle_delivery(Delivery { over: true, ..backend.delivery() });
+    shard.handle_delivery(Delivery { stopped: true, ..backend.delivery() });
     assert!(link.state().pending.is_empty());
     assert_eq!(link.state().closing, Some(Closing::AfterQueue(CloseCode::Shutdown)));
     shard.stopped().await;
@@ -278,7 +285,7 @@ async fn a_long_resume_yields_to_other_connections() {
 async fn a_live_subscription_starts_after_the_events_in_its_snapshot() {
     use rollcall_shared::wire::Filter;
     let (backend, shard, link) = shard(true);
-    let other = shard.links.open(link.peer, link.way, Rc::new(Native::new(shard.context())));
+    let other = shard.links.open(link.peer, link.url_choice, Rc::new(Native::new(shard.context())));
     shard.handle_text(&other, SUBSCRIBE, 1);
     let (delivery, subscriber) = (backend.connect("ann"), Rc::clone(&link));
     shard.hub.at(Revision(0), move |position| {
@@ -306,7 +313,7 @@ async fn a_read_is_refused_if_the_prefix_is_reserved_at_its_read_point() {
     assert_eq!(sent(&shard, &link), []);
     backend.reserve("$pusher/");
     let readable = vec![ClientOutput::Readable { read: take_reads(&shard)[0] }];
-    shard.handle_delivery(answers(&backend, readable));
+    shard.handle_delivery(delivery_with(&backend, readable));
     assert_eq!(link.take_sent().concat().matches(r#""code":"forbidden""#).count(), 4);
 }
 
@@ -333,8 +340,12 @@ async fn the_terminations_of_a_pusher_app_count_against_its_rate_limit() {
     config.tuning.publish_messages_s = 1;
     let (_, shard, link) = configured_shard(config, true);
     let terminate = |app: &str| {
-        let caller =
-            Caller { address: link.peer, way: link.way, grant: None, app: app.parse().ok() };
+        let caller = Caller {
+            address: link.peer,
+            url_choice: link.url_choice,
+            grant: None,
+            app: app.parse().ok(),
+        };
         // A termination within the rate limit waits for the backend, so its result is `None`.
         let result = caller.terminate(&shard, "ann".parse().unwrap()).now_or_never();
         result.map(|result| result.unwrap_err().code)

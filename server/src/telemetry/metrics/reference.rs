@@ -38,7 +38,7 @@ fn scrape() -> String {
     let directory = tempfile::tempdir().unwrap();
     let config = Config { data_dir: Some(directory.path().to_owned()), ..Config::default() };
     let mut access = Access::load(&config).unwrap();
-    access.tls_ends = Some(1);
+    access.tls_expires_at = Some(1);
     let context = Arc::new(Context::new(config, Vec::new()).unwrap());
     context.set_access(access);
     let metrics = &context.metrics;
@@ -66,7 +66,7 @@ fn scrape_webhooks() -> String {
     let endpoint = r#"{"name":"app","backlog_events":0,"backlog_bytes":0,"dropped_events":0,"cursor":0,
         "lag_ms":0,"sender":true,"requests":0,"failed_requests":0,"failures":0}"#;
     let metrics = super::Metrics::new("", "");
-    let mut now = metrics.moment();
+    let mut now = metrics.scrape();
     crate::webhooks::add_metrics(&mut now, &[Json::read(endpoint).unwrap()]);
     metrics.render(&now, false)
 }

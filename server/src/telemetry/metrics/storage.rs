@@ -55,7 +55,7 @@ impl StorageMetrics {
     }
 
     /// Sets the sizes of the current snapshot and of the journal written since, in bytes.
-    pub(crate) fn holds(&self, snapshot: u64, journal: u64) {
+    pub(crate) fn set_sizes(&self, snapshot: u64, journal: u64) {
         self.snapshot_bytes.set(snapshot);
         self.journal_bytes.set(journal);
     }

@@ -42,7 +42,7 @@ pub(super) async fn read(
     let service = api.exchange.service();
     let mut share = service.quotas.share(api.caller.address.ip());
     if let Some(subject) = api.caller.grant.as_ref().and_then(|grant| grant.subject.as_ref()) {
-        share.belongs_to(subject);
+        share.set_subject(subject);
     }
     read_up_to(MESSAGE_BYTES, service, share, body).await
 }

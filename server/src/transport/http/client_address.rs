@@ -16,19 +16,19 @@ pub(super) fn client(
 ) -> Option<SocketAddr> {
     let is_trusted = |ip: IpAddr| trusted.iter().any(|net| net.contains(&ip.to_canonical()));
     let lines = headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes);
-    let told: Vec<&[u8]> = lines.flat_map(|line| line.split(|byte| *byte == b',')).collect();
+    let forwarded: Vec<&[u8]> = lines.flat_map(|line| line.split(|byte| *byte == b',')).collect();
     let mut client = peer.ip();
-    for told in told.iter().rev() {
+    for forwarded in forwarded.iter().rev() {
         if !is_trusted(client) {
             break;
         }
-        let told = address(std::str::from_utf8(told).ok()?.trim())?;
+        let forwarded = address(std::str::from_utf8(forwarded).ok()?.trim())?;
         // A loopback address from a remote proxy means the proxy's machine. It must not get the exemptions of this
         // machine's loopback.
-        if told.to_canonical().is_loopback() && !client.to_canonical().is_loopback() {
+        if forwarded.to_canonical().is_loopback() && !client.to_canonical().is_loopback() {
             break;
         }
-        client = told;
+        client = forwarded;
     }
     Some(SocketAddr::new(client, peer.port()))
 }
@@ -46,10 +46,10 @@ mod tests {
     #[test]
     fn only_trusted_proxies_can_set_the_client_address() {
         let trusted = ["10.0.0.0/8", "127.0.0.1/32"].map(|net| net.parse().unwrap());
-        let client = |peer: &str, told: &str| {
+        let client = |peer: &str, forwarded: &str| {
             let headers = HeaderMap::from_iter([(
                 FORWARDED_FOR,
-                HeaderValue::from_bytes(told.as_bytes()).unwrap(),
+                HeaderValue::from_bytes(forwarded.as_bytes()).unwrap(),
             )]);
             let peer = SocketAddr::new(peer.parse().unwrap(), 7);
             super::client(&headers, peer, &trusted)

@@ -94,7 +94,7 @@ fn etag(asset: &Asset, gzip: bool) -> String {
 }
 
 /// Whether a character of a `Host` header could have a special meaning in a Content Security Policy.
-const fn of_a_policy(c: char) -> bool {
+const fn is_special_in_policy(c: char) -> bool {
     !matches!(c, 'a'..='z' | 'A'..='Z' | '0'..='9' | '.' | '-' | '_' | ':' | '[' | ']')
 }
 
@@ -117,7 +117,7 @@ fn policy(
     }
     // Browsers differ in whether 'self' covers WebSockets to the page's own host.
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let host = host.filter(|host| !host.contains(of_a_policy));
+    let host = host.filter(|host| !host.contains(is_special_in_policy));
     if let Some(host) = host.and_then(|host| host.parse::<Authority>().ok()) {
         connect.push_str(&format!(" ws://{host} wss://{host}"));
     }

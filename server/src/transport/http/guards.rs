@@ -11,7 +11,7 @@ use rollcall_shared::wire::{Error, ErrorCode, RequestKind};
 
 use super::error::ApiError;
 use super::exchange::{Api, Exchange, Operator};
-use super::operators::{self, Asks};
+use super::operators::{self, Privilege};
 use crate::auth::{Cause, Grant};
 use crate::net::reply::Reply;
 use crate::service::ops::caller::Caller;
@@ -59,12 +59,12 @@ pub(super) async fn api(
 pub(super) async fn operator(exchange: Exchange, mut request: Request, next: Next) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
     let from = operators::address(request.headers(), remote, service);
-    let grant = match operators::shown_token(request.headers()) {
+    let grant = match operators::bearer_token(request.headers()) {
         None => None,
         token => service.log_in_when_keys_arrive(from, token, false).await.ok().flatten(),
     };
     let Some(grant) = grant.filter(|grant| grant.rights.admin) else {
-        return operators::ask_for_token(&request, remote, service);
+        return operators::unauthorized(&request, remote, service);
     };
     if let Err(error) = exchange.check_token(&grant).await {
         return ApiError::from(error).into_response();
@@ -75,10 +75,10 @@ pub(super) async fn operator(exchange: Exchange, mut request: Request, next: Nex
 
 pub(super) async fn internal(exchange: Exchange, request: Request, next: Next) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
-    match operators::who_asks(request.headers(), remote, service) {
-        Asks::Stranger => return operators::ask_for_token(&request, remote, service),
-        Asks::Reader => {}
-        Asks::Operator(grant) => {
+    match operators::privilege(request.headers(), remote, service) {
+        Privilege::Public => return operators::unauthorized(&request, remote, service),
+        Privilege::Reader => {}
+        Privilege::Operator(grant) => {
             if let Err(error) = exchange.check_token(&grant).await {
                 return ApiError::from(error).into_response();
             }
@@ -101,8 +101,8 @@ fn charge(exchange: &Exchange, request: &Request) -> Result<(), Error> {
     let service = exchange.service();
     let from = operators::address(request.headers(), &exchange.remote, service);
     let charged = match request.uri().path() {
-        HEALTH => service.quotas.ask_health(from),
-        _ => service.quotas.ask(from),
+        HEALTH => service.quotas.charge_health_check(from),
+        _ => service.quotas.charge_request(from),
     };
     charged.map_err(|wait| limited(service, wait))
 }
@@ -122,17 +122,17 @@ async fn authenticate(
     let (remote, service) = (&exchange.remote, exchange.service());
     let from = operators::address(headers, remote, service);
     let grant =
-        service.log_in_when_keys_arrive(from, operators::shown_token(headers), false).await?;
+        service.log_in_when_keys_arrive(from, operators::bearer_token(headers), false).await?;
     let may_be_public = matches!(kind, RequestKind::GetMessages | RequestKind::Subscribe);
     if !may_be_public && grant.as_ref().is_some_and(Grant::is_anonymous) {
         return Err(login::refusal(Cause::Invalid));
     }
     // Without a token, only the Host header exposes DNS rebinding.
-    if grant.is_none() && !operators::is_own_name(headers, service) {
+    if grant.is_none() && !operators::is_known_host(headers, service) {
         return Err(Error::new(ErrorCode::Forbidden, error_texts::OTHER_HOST));
     }
-    let way = UrlChoice::new(remote.local, &service.context, headers);
-    Ok(Caller { address: SocketAddr::new(from, remote.peer.port()), way, grant, app: None })
+    let url_choice = UrlChoice::new(remote.local, &service.context, headers);
+    Ok(Caller { address: SocketAddr::new(from, remote.peer.port()), url_choice, grant, app: None })
 }
 
 /// The liveness check, which has a rate limit of its own.

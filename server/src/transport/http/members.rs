@@ -10,17 +10,17 @@ use tokio::time::timeout;
 
 use super::exchange::{Exchange, Operator};
 use super::query;
-use crate::config::{is_here, peer_url};
+use crate::config::{is_plain_loopback, peer_url};
 use crate::net::reply::{Reply, text};
 use crate::service::Service;
 
-pub(super) async fn change(Operator(who): Operator, exchange: Exchange, uri: Uri) -> Reply {
-    apply(&uri, &who, exchange.service()).await
+pub(super) async fn change(Operator(operator): Operator, exchange: Exchange, uri: Uri) -> Reply {
+    apply(&uri, &operator, exchange.service()).await
 }
 
 /// Applies a membership change. 200 means that it is in effect, 202 that it is in progress or not possible yet and
 /// should be requested again, and 409 that it was refused.
-async fn apply(uri: &Uri, who: &str, service: &Service) -> Reply {
+async fn apply(uri: &Uri, operator: &str, service: &Service) -> Reply {
     let Some(change) = read(&query::single(uri)) else {
         let message =
             "invalid query; use /members?add=4=ws://10.0.0.4:7101/peer, ?move=4=… or ?remove=4\n";
@@ -29,7 +29,7 @@ async fn apply(uri: &Uri, who: &str, service: &Service) -> Reply {
     let secret = service.context.cluster_secret.is_some();
     if let MemberChange::Add(_, url) | MemberChange::Move(_, url) = &change
         && !secret
-        && !is_here(url)
+        && !is_plain_loopback(url)
     {
         let message = "servers on other machines must authenticate; give all servers the same --cluster-secret \
          first\n";
@@ -39,7 +39,7 @@ async fn apply(uri: &Uri, who: &str, service: &Service) -> Reply {
     if let MemberChange::Add(id, url) | MemberChange::Move(id, url) = &change
         && service.context.config.log.is_none()
         && (matches!(change, MemberChange::Move(..)) || !is_member(*id))
-        && !is_reached(url).await
+        && !is_reachable(url).await
     {
         let message = format!("cannot connect to {url}; start server {id} there first\n");
         return text(StatusCode::CONFLICT, message);
@@ -51,26 +51,27 @@ async fn apply(uri: &Uri, who: &str, service: &Service) -> Reply {
     match changed {
         Ok(true) => text(StatusCode::OK, "done\n"),
         Ok(false) => {
-            tracing::info!("membership change requested by {who}: {change:?}");
+            tracing::info!("membership change requested by {operator}: {change:?}");
             text(StatusCode::ACCEPTED, "it is under way\n")
         }
         Err(why) => {
-            let status = if why.passes() { StatusCode::ACCEPTED } else { StatusCode::CONFLICT };
+            let status =
+                if why.is_temporary() { StatusCode::ACCEPTED } else { StatusCode::CONFLICT };
             text(status, format!("{why}\n"))
         }
     }
 }
 
 /// Whether a TCP connection to a peer URL succeeds. The peer handshake verifies the server's identity later.
-async fn is_reached(url: &str) -> bool {
+async fn is_reachable(url: &str) -> bool {
     let uri: Uri = url.parse().unwrap_or_default();
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let connecting = TcpStream::connect((host, uri.port_u16().unwrap_or_default()));
-    timeout(PATIENCE, connecting).await.is_ok_and(|connected| connected.is_ok())
+    timeout(CONNECT_TIMEOUT, connecting).await.is_ok_and(|connected| connected.is_ok())
 }
 
 /// Timeout for checking that a peer URL is reachable.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn read(query: &str) -> Option<MemberChange> {
     let (what, value) = query.split_once('=')?;

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::exchange::Exchange;
-use super::operators::{self, Asks};
+use super::operators::{self, Privilege};
 use crate::health;
 use crate::net::reply::{Reply, in_json, text};
 use crate::operator_key::OperatorKey;
@@ -19,8 +19,8 @@ use crate::service::url_choice::UrlChoice;
 
 pub(super) async fn health(exchange: Exchange, request: Request) -> Reply {
     let mut reply = text(StatusCode::OK, "ok\n");
-    if OperatorKey::is_asked_for(request.headers()) {
-        operators::tell_key(&mut reply, &request, &exchange.remote, exchange.service());
+    if OperatorKey::has_challenge(request.headers()) {
+        operators::add_key_headers(&mut reply, &request, &exchange.remote, exchange.service());
     }
     reply
 }
@@ -42,14 +42,14 @@ pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
     let available = is_available(&exchange).await;
     // After the read point, this server knows every revocation.
-    let whole = match operators::who_asks(&headers, remote, service) {
-        Asks::Operator(grant) => available || !grant.is_signed(),
-        Asks::Reader => true,
-        Asks::Stranger => false,
+    let is_full = match operators::privilege(&headers, remote, service) {
+        Privilege::Operator(grant) => available || !grant.is_signed(),
+        Privilege::Reader => true,
+        Privilege::Public => false,
     };
-    let way = UrlChoice::new(remote.local, &service.context, &headers);
-    let webhooks = whole.then(|| service.context.webhooks.monitor.status(&*service.backend));
-    let checkup = health::check(service.status(way, whole), available);
+    let url_choice = UrlChoice::new(remote.local, &service.context, &headers);
+    let webhooks = is_full.then(|| service.context.webhooks.monitor.status(&*service.backend));
+    let checkup = health::check(service.status(url_choice, is_full), available);
     in_json(StatusCode::OK, &checkup.webhooks(webhooks.filter(|all| !all.is_empty())))
 }
 
@@ -62,12 +62,12 @@ pub(super) async fn metrics(exchange: Exchange, headers: HeaderMap) -> Reply {
         true => "application/openmetrics-text; version=1.0.0; charset=utf-8",
         false => "text/plain; version=0.0.4; charset=utf-8",
     };
-    let answers = timeout(SCRAPE_PATIENCE, exchange.is_readable()).await.unwrap_or(false);
+    let is_serving = timeout(SCRAPE_PROBE_TIMEOUT, exchange.is_readable()).await.unwrap_or(false);
     let service = Arc::clone(exchange.service());
     // Render one scrape at a time, so that concurrent scrapes do not take more CPU from clients.
-    let _turn = exchange.service().scrapes.acquire().await;
+    let _permit = exchange.service().scrapes.acquire().await;
     // Counting a hundred thousand open files is slow and must not block this shard's connections.
-    let body = spawn_blocking(move || service.metrics_text(answers, open)).await;
+    let body = spawn_blocking(move || service.metrics_text(is_serving, open)).await;
     let body = body.expect("a panic ends the process");
     let mut reply = text(StatusCode::OK, body);
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
@@ -76,11 +76,11 @@ pub(super) async fn metrics(exchange: Exchange, headers: HeaderMap) -> Reply {
 
 /// Whether a read succeeds in time. An overloaded server counts as unavailable.
 async fn is_available(exchange: &Exchange) -> bool {
-    timeout(PATIENCE, exchange.is_readable()).await.unwrap_or(false)
+    timeout(PROBE_TIMEOUT, exchange.is_readable()).await.unwrap_or(false)
 }
 
 /// Timeout for the read that probes availability. Longer than a read waits for a leader.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Timeout for the availability probe of a metrics scrape. It is short because a scraper polls many servers, and
 /// clients try another server after this time.
-const SCRAPE_PATIENCE: Duration = Duration::from_millis(250);
+const SCRAPE_PROBE_TIMEOUT: Duration = Duration::from_millis(250);

@@ -15,24 +15,24 @@ use crate::net::upgrade::values;
 use crate::service::Service;
 
 /// The privilege level of an HTTP request.
-pub(super) enum Asks {
+pub(super) enum Privilege {
     /// An operator, whose token may have a revocation that this server has missed.
     Operator(Grant),
     /// A caller on the internal listener, who may read status and metrics but no secrets.
     Reader,
     /// Any other caller.
-    Stranger,
+    Public,
 }
 
 /// Determines a request's privilege level from its token and its listener.
-pub(super) fn who_asks(headers: &HeaderMap, remote: &Remote, service: &Service) -> Asks {
+pub(super) fn privilege(headers: &HeaderMap, remote: &Remote, service: &Service) -> Privilege {
     let from = address(headers, remote, service);
-    let grant = shown_token(headers).and_then(|it| service.log_in(from, Some(it), false).ok()?);
-    if remote.is_inside && is_own_name(headers, service) {
+    let grant = bearer_token(headers).and_then(|it| service.log_in(from, Some(it), false).ok()?);
+    if remote.is_inside && is_known_host(headers, service) {
         // The internal listener needs no token. The `Host` check excludes web pages that use DNS rebinding.
-        return Asks::Reader;
+        return Privilege::Reader;
     }
-    grant.filter(|grant| grant.rights.admin).map_or(Asks::Stranger, Asks::Operator)
+    grant.filter(|grant| grant.rights.admin).map_or(Privilege::Public, Privilege::Operator)
 }
 
 /// The client's IP address, taking trusted proxies into account.
@@ -42,15 +42,15 @@ pub(super) fn address(headers: &HeaderMap, remote: &Remote, service: &Service) -
 }
 
 /// The token in a request's `Authorization: Bearer …` header.
-pub(super) fn shown_token(headers: &HeaderMap) -> Option<&str> {
+pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("Bearer").then_some(token)
 }
 
 /// The 401 response that asks for an admin token or the operator key.
-pub(super) fn ask_for_token(request: &Request<Body>, remote: &Remote, service: &Service) -> Reply {
+pub(super) fn unauthorized(request: &Request<Body>, remote: &Remote, service: &Service) -> Reply {
     let (path, headers) = (request.uri().path(), request.headers());
-    let advice = if is_own_name(headers, service) {
+    let advice = if is_known_host(headers, service) {
         "operator access required: send `Authorization: Bearer …` with a token that has the `admin` \
          permission, or with the server's operator key\n"
     } else {
@@ -58,7 +58,7 @@ pub(super) fn ask_for_token(request: &Request<Body>, remote: &Remote, service: &
     };
     let mut reply = text(StatusCode::UNAUTHORIZED, advice);
     reply.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-    if !tell_key(&mut reply, request, remote, service) {
+    if !add_key_headers(&mut reply, request, remote, service) {
         let from = address(headers, remote, service);
         let text = format!("refused {path} without operator access: address={from}");
         service.context.throttled_log.warn("operators", &text);
@@ -68,19 +68,19 @@ pub(super) fn ask_for_token(request: &Request<Body>, remote: &Remote, service: &
 
 /// Adds the key file's location to the response headers if the request comes directly from this
 /// machine, and returns whether it does.
-pub(super) fn tell_key(
+pub(super) fn add_key_headers(
     reply: &mut Reply,
     request: &Request<Body>,
     remote: &Remote,
     service: &Service,
 ) -> bool {
     let [from, to] = [remote.peer, remote.local].map(|it| it.ip().to_canonical());
-    let is_direct = !is_proxied(request, remote) && is_own_name(request.headers(), service);
-    let is_here = is_direct && (from.is_loopback() || from == to);
-    if is_here {
-        service.operator_key.tell(request.headers(), remote.local, reply.headers_mut());
+    let is_direct = !is_proxied(request, remote) && is_known_host(request.headers(), service);
+    let is_local = is_direct && (from.is_loopback() || from == to);
+    if is_local {
+        service.operator_key.add_proof(request.headers(), remote.local, reply.headers_mut());
     }
-    is_here
+    is_local
 }
 
 /// Whether a request shows any trace of a proxy. Not all proxies add a header: a TCP forwarder leaves
@@ -101,7 +101,7 @@ fn is_proxied(request: &Request<Body>, remote: &Remote) -> bool {
 /// Whether the `Host` header is a name that this server is known by, which guards against DNS rebinding. An
 /// attacker's page can point its own domain here, but not an IP address or a name that only a local network
 /// resolves.
-pub(super) fn is_own_name(headers: &HeaderMap, service: &Service) -> bool {
+pub(super) fn is_known_host(headers: &HeaderMap, service: &Service) -> bool {
     let Some(host) = headers.get(HOST) else { return true };
     let Some(host) = host.to_str().ok().and_then(|host| host.parse::<Authority>().ok()) else {
         return false;
@@ -137,7 +137,7 @@ mod tests {
         let context = Context::new(config, vec!["wss://rollcall.example/ws".into()]).unwrap();
         let service = Service::new(Arc::new(context), InMemory::new(true));
         let is_own = |host: &str| {
-            is_own_name(&HeaderMap::from_iter([(HOST, host.parse().unwrap())]), &service)
+            is_known_host(&HeaderMap::from_iter([(HOST, host.parse().unwrap())]), &service)
         };
         for own in [
             "127.0.0.1:7101",

@@ -80,7 +80,7 @@ impl<'a> AppRequest<'a> {
             Ok(Self { exchange, head, from: SocketAddr::new(ip, remote.peer.port()), app, query })
         });
         if let Err(error) = &verified {
-            service.quotas.ask(ip).map_err(|wait| guards::limited(service, wait))?;
+            service.quotas.charge_request(ip).map_err(|wait| guards::limited(service, wait))?;
             let line =
                 format!("refused a Pusher API request: address={ip} error={}", error.message);
             service.context.throttled_log.warn("pusher_signature", &line);
@@ -133,9 +133,10 @@ impl<'a> AppRequest<'a> {
 
     fn caller(&self) -> Caller {
         let Self { exchange, head, from, app, .. } = self;
-        let way = UrlChoice::new(exchange.remote.local, &exchange.service().context, &head.headers);
+        let url_choice =
+            UrlChoice::new(exchange.remote.local, &exchange.service().context, &head.headers);
         let app = Subject::new(&[PREFIX, &app.id].concat()).ok();
-        Caller { address: *from, way, grant: None, app }
+        Caller { address: *from, url_choice, grant: None, app }
     }
 }
 

@@ -43,8 +43,8 @@ pub(super) async fn open(exchange: Exchange, request: Request<Body>) -> Reply {
         let admission = upgrade::admit(request.headers(), &remote, service).map_err(|error| {
             if error.retry { close::UNAVAILABLE } else { close::BAD_PROXY_HEADER }
         })?;
-        let way = UrlChoice::new(remote.local, &service.context, request.headers());
-        Ok((Purpose::Pusher(way, app), admission))
+        let url_choice = UrlChoice::new(remote.local, &service.context, request.headers());
+        Ok((Purpose::Pusher(url_choice, app), admission))
     });
     spawn_local(async move {
         let Some((stream, ahead)) = upgraded(request, remote.peer).await else { return };

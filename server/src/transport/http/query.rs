@@ -44,9 +44,9 @@ impl Query<'_> {
 }
 
 pub(super) fn parse<T: Json>(name: &str, text: &str) -> Result<T, Error> {
-    T::read(text).map_err(|fault| {
+    T::read(text).map_err(|error| {
         let (problem, value) =
-            (fault.into_parts().1, &text[..text.floor_char_boundary(QUOTED_BYTES)]);
+            (error.into_parts().1, &text[..text.floor_char_boundary(QUOTED_BYTES)]);
         Error::in_field(name, format!("{name} {problem}, got {value}"))
     })
 }

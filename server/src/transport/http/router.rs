@@ -15,7 +15,7 @@ use tower_service::Service as _;
 
 use super::exchange::Exchange;
 use super::{
-    backup, cors, drain, entrance, error, events, files, guards, members, messages, monitoring,
+    backup, cors, drain, error, events, files, guards, handshake, members, messages, monitoring,
     pusher, pusher_socket, revocations, rooms, sequence, upgrade, users,
 };
 use crate::net::remote::Channel;
@@ -62,7 +62,7 @@ pub(super) async fn route(
     // Servers on one machine connect to each other without TLS.
     let needs_tls = exchange.remote.channel == Channel::Plain && request.uri().path() != PEER;
     if needs_tls && exchange.service().context.access().tls.is_some() {
-        return Ok(entrance::send_to_tls(&request));
+        return Ok(handshake::redirect_to_tls(&request));
     }
     let may_write = !request.method().is_safe() || request.headers().contains_key(UPGRADE);
     if may_write && request.uri().path() != PEER {

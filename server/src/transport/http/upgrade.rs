@@ -95,15 +95,15 @@ pub(super) fn admit(
         return Err(Error::in_field("X-Forwarded-For", message));
     };
     check_proxy_settings(headers, remote.peer.ip(), context);
-    let mut visit = Arc::clone(&remote.visit);
+    let mut permit = Arc::clone(&remote.permit);
     // A trusted proxy's connection is counted only once its client is known.
-    if visit.is_none() {
-        visit = Arc::new(service.quotas.visit(peer.ip()).map_err(|()| {
+    if permit.is_none() {
+        permit = Arc::new(service.quotas.admit_connection(peer.ip()).map_err(|()| {
             context.metrics.limited("address_connections");
             Error::new(ErrorCode::RateLimited, "too many connections from your address")
         })?);
     }
-    Ok(Admission { peer, _slot: slot, visit })
+    Ok(Admission { peer, _slot: slot, permit })
 }
 
 /// Warns if `--trust-proxy` and the request disagree about whether `ip` is a proxy.
@@ -126,12 +126,12 @@ fn check_proxy_settings(headers: &HeaderMap, ip: IpAddr, context: &Context) {
 
 /// Logs and counts a connection over `max_connections`, and returns its error.
 fn full(context: &Context) -> Error {
-    let most = context.config.tuning.max_connections;
-    let complaint = format!(
-        "connection limit of {most} reached; refusing new clients. Raise max_connections or the \
+    let max = context.config.tuning.max_connections;
+    let warning = format!(
+        "connection limit of {max} reached; refusing new clients. Raise max_connections or the \
          limit of open files"
     );
-    context.throttled_log.warn("full", &complaint);
+    context.throttled_log.warn("full", &warning);
     context.metrics.limited("max_connections");
     Error::new(ErrorCode::Overloaded, "connection limit reached; try another server")
 }
@@ -181,14 +181,14 @@ fn is_loopback_origin(origin: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::in_memory::{InMemory, SAID};
+    use crate::backend::in_memory::{ADVERTISED_URL, InMemory};
     use crate::config::Config;
 
     #[test]
     fn urls_reported_by_peers_are_not_allowed_origins() {
         let context = Arc::new(Context::new(Config::default(), Vec::new()).unwrap());
         let service = Service::new(context, InMemory::new(true));
-        assert_eq!(service.backend.cluster().members[0].urls, [SAID]);
+        assert_eq!(service.backend.cluster().members[0].urls, [ADVERTISED_URL]);
         let allowed = |origin: &'static str| {
             let headers = HeaderMap::from_iter([(ORIGIN, HeaderValue::from_static(origin))]);
             origin_allowed(&headers, service.context.config.listen, &service)

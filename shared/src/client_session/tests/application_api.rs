@@ -74,7 +74,7 @@ fn transient_messages_use_half_of_the_window_and_are_never_resent() {
     rig.lose(1, 1006);
     publish(&mut rig, false);
     assert_eq!(count(&mut rig, ["Publish", "dropped"]), [0, 33]);
-    rig.pass(100);
+    rig.advance(100);
     rig.open(2);
     rig.welcome(2, FEATURES);
     assert_eq!(count(&mut rig, ["Publish", r#""store":true"#]), [1, 1]);
@@ -87,10 +87,10 @@ fn transient_messages_are_dropped_while_rate_limited_and_on_timeout() {
     let limited = r#"{"code":"rate_limited","message":"m","retry":true,"retry_after_ms":50}"#;
     rig.reply(1, 2, "Error", limited);
     publish(&mut rig, false);
-    rig.pass(50);
+    rig.advance(50);
     assert_eq!(count(&mut rig, ["Publish", "dropped"]), [1, 2]);
     publish(&mut rig, false);
-    rig.pass(5000);
+    rig.advance(5000);
     assert_eq!(count(&mut rig, ["Publish", "dropped", "done"]), [1, 1, 1]);
 }
 
@@ -114,7 +114,7 @@ fn a_frozen_server_does_not_block_a_refresh() {
     rig.session.refresh_token(rig.now());
     token(&mut rig, 3, "new");
     renew(&mut rig, 1, "");
-    rig.pass(1000);
+    rig.advance(1000);
     assert_eq!(count(&mut rig, ["done 1 ok"]), [1]);
 }
 
@@ -142,7 +142,7 @@ fn new_permissions_of_one_connection_reach_the_others() {
         token(&mut rig, 1, "old");
         rig.open(1);
         rig.welcome(1, &welcome(1, "a"));
-        rig.pass(10);
+        rig.advance(10);
         token(&mut rig, 2, "new");
         rig.open(2);
         rig.welcome(2, &welcome(2, room));
@@ -162,7 +162,7 @@ fn a_subscription_survives_a_refusal_of_its_revoked_token() {
 #[test]
 fn a_fixed_token_that_runs_out_is_reported_as_expired() {
     let mut rig = connected(r#","token_expires_in_ms":3000"#);
-    rig.pass(3000);
+    rig.advance(3000);
     rig.lose(1, 4100);
     assert_eq!(rig.session.closed_because().unwrap().field.as_deref(), Some("exp"));
 }

@@ -26,7 +26,7 @@ impl Balanced {
     fn run(&mut self, ms: u64) {
         for _ in 0..ms / 20 {
             self.rig.poll();
-            for output in std::mem::take(&mut self.rig.said) {
+            for output in std::mem::take(&mut self.rig.outputs) {
                 match output {
                     Output::Open { link, url } if &*url == "ws://lb" => self.accept(link.0),
                     Output::Send { link, text } if !self.frozen.contains(&self.nodes[&link.0]) => {
@@ -42,7 +42,7 @@ impl Balanced {
                     _ => {}
                 }
             }
-            self.rig.pass(20);
+            self.rig.advance(20);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Calls that are not awaited: updates are merged, and messages keep their order.
 
-use super::messages::say;
+use super::messages::send_message;
 use super::registrations::holding;
 use super::*;
 
@@ -25,9 +25,9 @@ fn a_superseded_update_keeps_its_own_timeout() {
     let mut rig = Rig::connected();
     rig.connect("ann", 1);
     rig.connect("ann", 2);
-    rig.pass(3000);
+    rig.advance(3000);
     rig.connect("ann", 3);
-    rig.pass(2000);
+    rig.advance(2000);
     let done: Vec<_> = rig.drain().into_iter().filter(|it| it.starts_with("done")).collect();
     assert_eq!(done, ["done 1 timeout", "done 2 timeout"]);
 }
@@ -37,14 +37,14 @@ fn a_superseded_update_keeps_its_own_timeout() {
 fn rate_limited_messages_keep_their_order_and_precede_the_leave() {
     let mut rig = holding(&["ann"]);
     for number in 0..300 {
-        say(&mut rig, &number.to_string());
+        send_message(&mut rig, &number.to_string());
     }
     rig.disconnect("ann");
     let (mut tokens, mut attempts, mut ids, mut applied) = (200, 0, Vec::new(), Vec::new());
     while rig.now_ms < 5000 {
         rig.poll();
-        let outputs = std::mem::take(&mut rig.said);
-        rig.pass(80);
+        let outputs = std::mem::take(&mut rig.outputs);
+        rig.advance(80);
         tokens += 4;
         for output in outputs {
             let Output::Send { text, .. } = output else { continue };

@@ -13,7 +13,7 @@ fn in_flight_requests_are_resent_in_order_before_newer_ones() {
     rig.expect(&[r#"done 1 ok {"first":1,"count":1}"#]);
     rig.lose(1, 1006);
     rig.sequence();
-    rig.pass(100);
+    rig.advance(100);
     rig.open(2);
     rig.drain();
     rig.welcome(2, r#","resumed":true,"next_id":5"#);
@@ -38,14 +38,14 @@ fn retryable_errors_are_retried_under_the_same_id() {
     for code in ["no_quorum", "overloaded", "outcome_unknown"] {
         rig.refuse(1, 2, code, true);
         rig.expect(&[]);
-        rig.pass(100);
+        rig.advance(100);
         rig.expect(&[r#"1< GetSequenceNumber#2 {"count":1}"#]);
     }
     let payload = r#"{"code":"rate_limited","message":"m","retry":true,"retry_after_ms":700}"#;
     rig.reply(1, 2, "Error", payload);
-    rig.pass(699);
+    rig.advance(699);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&[r#"1< GetSequenceNumber#2 {"count":1}"#]);
     rig.refuse(1, 2, "forbidden", false);
     rig.expect(&["done 1 forbidden"]);
@@ -58,14 +58,14 @@ fn call_that_is_always_refused_fails_with_the_last_error() {
     rig.drain();
     for _ in 0..49 {
         rig.refuse(1, 2, "no_quorum", true);
-        rig.pass(100);
+        rig.advance(100);
         rig.drain();
     }
     rig.refuse(1, 2, "no_quorum", true);
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&["done 1 no_quorum"]);
     // Every attempt was refused, so the write was not applied and is not retried.
-    rig.pass(4000);
+    rig.advance(4000);
     rig.expect(&[]);
 }
 
@@ -74,13 +74,13 @@ fn sent_write_is_retried_after_its_call_timed_out() {
     let mut rig = Rig::connected();
     rig.sequence();
     rig.drain();
-    rig.pass(4999);
+    rig.advance(4999);
     rig.session.handle_alive(rig.now(), LinkId(1));
     rig.drain();
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["done 1 timeout"]);
     // The write is not resent on a connection that is still open.
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&[]);
     rig.lose(1, 1006);
     rig.open(2);
@@ -90,7 +90,7 @@ fn sent_write_is_retried_after_its_call_timed_out() {
     rig.reply(2, 2, "SequenceNumber", r#"{"first":1,"count":1}"#);
     rig.expect(&[]);
     rig.lose(2, 1006);
-    rig.pass(250);
+    rig.advance(250);
     rig.open(3);
     rig.drain();
     rig.welcome(3, r#","resumed":true"#);
@@ -101,17 +101,17 @@ fn sent_write_is_retried_after_its_call_timed_out() {
 fn read_is_not_retried_after_its_call_timed_out() {
     let mut rig = Rig::connected();
     rig.lookup("ann");
-    rig.pass(4000);
+    rig.advance(4000);
     rig.session.handle_alive(rig.now(), LinkId(1));
-    rig.pass(1000);
+    rig.advance(1000);
     rig.drain();
     rig.reply(1, 2, "UserAddress", "{}");
     rig.lose(1, 1006);
-    rig.pass(100);
+    rig.advance(100);
     rig.open(2);
     rig.welcome(2, r#","resumed":true"#);
-    let said = rig.drain();
-    assert!(!said.iter().any(|line| line.contains("GetUserAddress")), "{said:?}");
+    let lines = rig.drain();
+    assert!(!lines.iter().any(|line| line.contains("GetUserAddress")), "{lines:?}");
 }
 
 #[test]
@@ -122,10 +122,10 @@ fn without_a_server_calls_are_unreachable() {
     rig.drain();
     for link in 1..=49 {
         rig.lose(link, 1006);
-        rig.pass(100);
+        rig.advance(100);
     }
     rig.drain();
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&["done 1 unreachable", "done 2 unreachable"]);
 }
 
@@ -136,9 +136,9 @@ fn full_window_blocks_writes_but_not_reads() {
         rig.sequence();
     }
     rig.lookup("ann");
-    let said = rig.drain();
-    assert_eq!(said.len(), limits::WINDOW + 1);
-    assert!(said[limits::WINDOW].contains("GetUserAddress#66"), "{said:?}");
+    let lines = rig.drain();
+    assert_eq!(lines.len(), limits::WINDOW + 1);
+    assert!(lines[limits::WINDOW].contains("GetUserAddress#66"), "{lines:?}");
     for id in 3..=65 {
         rig.reply(1, id, "SequenceNumber", "{}");
     }

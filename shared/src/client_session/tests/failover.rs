@@ -19,21 +19,21 @@ fn quick(size: u64) -> Rig {
 /// Makes two responses of the primary late, so that the session fails over.
 fn freeze_primary(rig: &mut Rig) {
     rig.lookup("a");
-    rig.pass(300);
+    rig.advance(300);
     rig.lookup("b");
-    rig.pass(250);
+    rig.advance(250);
 }
 
 /// The connection and request id of the only request of this type since the last drain.
 #[track_caller]
 fn sent(rig: &mut Rig, kind: &str) -> (u64, u64) {
-    let said = rig.drain();
-    let mut found = said.iter().filter_map(|line| {
+    let lines = rig.drain();
+    let mut found = lines.iter().filter_map(|line| {
         let (link, rest) = line.split_once(&format!("< {kind}#"))?;
         Some((link.parse().unwrap(), rest.split_once(' ')?.0.parse().unwrap()))
     });
-    let one = found.next().unwrap_or_else(|| panic!("no {kind}: {said:?}"));
-    assert!(found.next().is_none(), "{said:?}");
+    let one = found.next().unwrap_or_else(|| panic!("no {kind}: {lines:?}"));
+    assert!(found.next().is_none(), "{lines:?}");
     one
 }
 
@@ -42,18 +42,18 @@ fn late_request_is_sent_to_another_server_with_the_same_id() {
     let mut rig = Rig::cluster(3);
     rig.sequence();
     rig.expect(&[&format!("1< GetSequenceNumber#4{COUNT}")]);
-    rig.pass(999);
+    rig.advance(999);
     rig.expect(&[]);
-    rig.pass(1); // Without samples, the response timeout is 1 s.
+    rig.advance(1); // Without samples, the response timeout is 1 s.
     rig.expect(&[&format!("2< GetSequenceNumber#4{COUNT}")]);
-    rig.pass(1000);
+    rig.advance(1000);
     rig.expect(&[&format!("3< GetSequenceNumber#4{COUNT}")]);
     rig.reply(3, 4, "SequenceNumber", r#"{"first":1,"count":1}"#);
     rig.expect(&[r#"done 1 ok {"first":1,"count":1}"#]);
     // The other servers' late responses are ignored.
     rig.reply(1, 4, "SequenceNumber", r#"{"first":1,"count":1}"#);
     rig.refuse(2, 4, "no_quorum", true);
-    rig.pass(400);
+    rig.advance(400);
     rig.expect(&[]);
 }
 
@@ -62,14 +62,14 @@ fn silence_after_one_late_response_causes_a_failover() {
     for (responds, primary) in [(false, 2), (true, 1)] {
         let mut rig = quick(2);
         rig.lookup("ann");
-        rig.pass(250);
+        rig.advance(250);
         rig.reply(2, 6, "UserAddress", "{}");
         if responds {
             rig.reply(1, 6, "UserAddress", "{}");
         }
-        rig.pass(1999);
+        rig.advance(1999);
         assert_eq!(rig.session.primary, Some(LinkId(1)));
-        rig.pass(1);
+        rig.advance(1);
         assert_eq!(rig.session.primary, Some(LinkId(primary)));
     }
 }
@@ -78,27 +78,27 @@ fn silence_after_one_late_response_causes_a_failover() {
 fn response_timeout_adapts_to_a_slow_server() {
     let mut rig = quick(2);
     rig.lookup("ann");
-    rig.pass(249);
+    rig.advance(249);
     let lookup = r#"GetUserAddress#6 {"usernames":["ann"]}"#;
     rig.expect(&[&format!("1< {lookup}")]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&[&format!("2< {lookup}")]);
     rig.reply(2, 6, "UserAddress", "{}");
     rig.drain();
     // The first server becomes slow but keeps responding, so its response timeout soon adapts.
-    rig.pass(100);
+    rig.advance(100);
     rig.reply(1, 6, "UserAddress", "{}");
-    let mut copies = Vec::new();
+    let mut duplicated = Vec::new();
     for id in 7..27 {
         rig.lookup("ann");
         rig.session.handle_alive(rig.now(), LinkId(2));
-        rig.pass(350);
+        rig.advance(350);
         rig.reply(1, id, "UserAddress", "{}");
-        let said = rig.drain();
-        copies.push(said.iter().any(|line| line.starts_with("2< Get")));
-        assert!(said.iter().any(|line| line.starts_with("done")));
+        let lines = rig.drain();
+        duplicated.push(lines.iter().any(|line| line.starts_with("2< Get")));
+        assert!(lines.iter().any(|line| line.starts_with("done")));
     }
-    assert!(!copies[3..].contains(&true), "{copies:?}");
+    assert!(!duplicated[3..].contains(&true), "{duplicated:?}");
     assert_eq!(rig.primary(), Some(1));
 }
 
@@ -106,19 +106,19 @@ fn response_timeout_adapts_to_a_slow_server() {
 fn two_late_responses_fail_over_all_pending_requests() {
     let mut rig = quick(2);
     rig.sequence();
-    rig.pass(200);
+    rig.advance(200);
     rig.connect("bob", 1);
-    rig.pass(49);
+    rig.advance(49);
     rig.drain();
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&[&format!("2< GetSequenceNumber#6{COUNT}")]);
-    rig.pass(200); // The second response is late right after the first, so both count as one.
+    rig.advance(200); // The second response is late right after the first, so both count as one.
     assert!(rig.drain()[0].starts_with("2< ConnectUser#7"));
     assert_eq!(rig.primary(), Some(1));
     rig.sequence();
-    rig.pass(50);
+    rig.advance(50);
     rig.sequence();
-    rig.pass(200);
+    rig.advance(200);
     rig.expect(&[
         &format!("1< GetSequenceNumber#8{COUNT}"),
         &format!("1< GetSequenceNumber#9{COUNT}"),
@@ -142,7 +142,7 @@ fn response_resets_the_count_of_late_responses() {
     let mut rig = quick(2);
     for id in 0..10 {
         rig.lookup("ann");
-        rig.pass(260);
+        rig.advance(260);
         rig.reply(1, 6 + 2 * id, "UserAddress", "{}");
         rig.lookup("bob");
         rig.reply(1, 7 + 2 * id, "UserAddress", "{}");
@@ -178,18 +178,18 @@ fn a_demoted_server_gets_its_share_again() {
         let mut rig = Rig::cluster_by(seed, 3);
         let primary = rig.primary().unwrap();
         rig.lookup("a");
-        rig.pass(1000);
+        rig.advance(1000);
         rig.lookup("b");
-        rig.pass(1000);
+        rig.advance(1000);
         assert_ne!(rig.primary(), Some(primary));
-        let said = rig.drain();
-        let ping = said.iter().find_map(|line| line.strip_prefix(&format!("{primary}< Ping#")));
+        let lines = rig.drain();
+        let ping = lines.iter().find_map(|line| line.strip_prefix(&format!("{primary}< Ping#")));
         let ping = ping.unwrap().strip_suffix(" {}").unwrap().parse().unwrap();
         for link in (1..=3).filter(|link| *link != primary) {
             rig.reply(link, 4, "UserAddress", "{}");
             rig.reply(link, 5, "UserAddress", "{}");
         }
-        rig.pass(1000);
+        rig.advance(1000);
         // The stalled server resumes and answers everything in order.
         rig.reply(primary, 4, "UserAddress", "{}");
         rig.reply(primary, 5, "UserAddress", "{}");
@@ -205,7 +205,7 @@ fn the_last_server_is_waited_for() {
     freeze_primary(&mut rig);
     rig.drain();
     assert_eq!(rig.primary(), Some(1));
-    rig.pass(3000);
+    rig.advance(3000);
     rig.expect(&[]); // One `Ping` is enough, and resending on the same connection would not help.
     rig.reply(1, 5, "UserAddress", "{}");
     rig.expect(&["done 4 ok {}"]);
@@ -220,9 +220,9 @@ fn no_quorum_tries_each_server_and_then_backs_off() {
     let second = rig.primary().unwrap();
     let third = 5 - second;
     let url = |link| if link == 2 { "ws://b" } else { "ws://c" };
-    let said = rig.drain();
+    let lines = rig.drain();
     assert_eq!(
-        said,
+        lines,
         [
             format!("failover ws://a {}: no quorum", url(second)),
             format!("{second}< GetSequenceNumber#4{COUNT}")
@@ -232,9 +232,9 @@ fn no_quorum_tries_each_server_and_then_backs_off() {
     assert_eq!(rig.primary(), Some(third));
     assert_eq!(rig.drain()[1], format!("{third}< GetSequenceNumber#4{COUNT}"));
     rig.refuse(third, 4, "no_quorum", true);
-    rig.pass(99);
+    rig.advance(99);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&[&format!("{third}< GetSequenceNumber#4{COUNT}")]);
     // After the retry delay, every server may be tried again.
     rig.refuse(third, 4, "no_quorum", true);
@@ -249,7 +249,7 @@ fn other_errors_are_retried_on_the_same_server() {
     rig.drain();
     rig.refuse(1, 3, "overloaded", true);
     rig.expect(&[]);
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&[&format!("1< GetSequenceNumber#3{COUNT}")]);
     rig.refuse(1, 3, "forbidden", false);
     rig.expect(&["done 1 forbidden"]);
@@ -259,19 +259,19 @@ fn other_errors_are_retried_on_the_same_server() {
 fn retry_waits_until_both_attempts_are_refused() {
     let mut rig = quick(2);
     rig.sequence();
-    rig.pass(250);
+    rig.advance(250);
     rig.drain();
     rig.refuse(1, 6, "no_quorum", true);
     rig.expect(&["failover ws://a ws://b: no quorum"]); // The attempt on the other server may still succeed.
     rig.refuse(2, 6, "no_quorum", true);
     rig.expect(&[]); // Both servers have refused, so the retry waits.
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&[&format!("2< GetSequenceNumber#6{COUNT}")]);
     // One attempt is refused, and the other succeeds.
-    rig.pass(250);
+    rig.advance(250);
     rig.expect(&[&format!("1< GetSequenceNumber#6{COUNT}")]);
     rig.refuse(1, 6, "overloaded", true);
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&[]);
     rig.reply(2, 6, "SequenceNumber", "{}");
     rig.expect(&["done 4 ok {}"]);
@@ -282,7 +282,7 @@ fn requests_of_a_lost_connection_are_resent_immediately() {
     for goes_away in [false, true] {
         let mut rig = quick(2);
         rig.sequence();
-        rig.pass(250);
+        rig.advance(250);
         rig.lookup("ann");
         rig.connect("bob", 1);
         rig.refuse(1, 8, "overloaded", true);
@@ -295,18 +295,18 @@ fn requests_of_a_lost_connection_are_resent_immediately() {
             0
         };
         // The first request is already pending on connection 2. The one in its retry delay is sent immediately too.
-        let said = rig.drain();
+        let lines = rig.drain();
         let starts =
             ["failover ws://a ws://b: ", "2< GetUserAddress#7 ", "2< ConnectUser#8 "].into_iter();
-        assert_eq!(said.len(), closed + 3);
-        assert!(said[closed..].iter().zip(starts).all(|(it, start)| it.starts_with(start)));
+        assert_eq!(lines.len(), closed + 3);
+        assert!(lines[closed..].iter().zip(starts).all(|(it, start)| it.starts_with(start)));
         rig.lookup("eve");
         rig.reply(2, 7, "UserAddress", "{}");
         rig.reply(2, 8, "Connected", "{}");
         rig.reply(2, 6, "SequenceNumber", "{}");
-        let said = rig.drain();
-        assert_eq!(said[0], r#"2< GetUserAddress#9 {"usernames":["eve"]}"#);
-        assert_eq!(said[1..], ["done 5 ok {}", "done 6 ok {}", "done 4 ok {}"]);
+        let lines = rig.drain();
+        assert_eq!(lines[0], r#"2< GetUserAddress#9 {"usernames":["eve"]}"#);
+        assert_eq!(lines[1..], ["done 5 ok {}", "done 6 ok {}", "done 4 ok {}"]);
     }
 }
 
@@ -314,7 +314,7 @@ fn requests_of_a_lost_connection_are_resent_immediately() {
 fn request_is_resent_when_its_last_attempt_is_lost() {
     let mut rig = quick(2);
     rig.sequence();
-    rig.pass(250);
+    rig.advance(250);
     rig.drain();
     rig.refuse(1, 6, "overloaded", true);
     rig.lose(2, 1006);
@@ -337,7 +337,7 @@ fn losing_an_unused_connection_resends_nothing() {
 fn application_ping_is_retried_like_any_request() {
     let mut rig = quick(2);
     rig.session.call(rig.now(), Request::Ping);
-    rig.pass(250);
+    rig.advance(250);
     rig.expect(&["1< Ping#6 {}", "2< Ping#6 {}"]);
     rig.reply(2, 6, "Pong", "{}");
     rig.expect(&["done 4 ok {}"]);
@@ -353,18 +353,18 @@ fn part(name: &str, more: bool) -> String {
 
 #[track_caller]
 fn expect_users(rig: &mut Rig, names: &[&str]) {
-    let said = rig.drain();
+    let lines = rig.drain();
     let user = |name: &&str| format!(r#"{{"username":"{name}","addresses":[]}}"#);
     let users = names.iter().map(user).collect::<Vec<_>>().join(",");
-    let done = said.iter().find(|line| line.starts_with("done"));
-    assert!(done.is_some_and(|line| line.contains(&format!("[{users}]"))), "{said:?}");
+    let done = lines.iter().find(|line| line.starts_with("done"));
+    assert!(done.is_some_and(|line| line.contains(&format!("[{users}]"))), "{lines:?}");
 }
 
 #[test]
 fn parts_of_two_responses_are_not_mixed() {
     let mut rig = quick(2);
     rig.lookup("x");
-    rig.pass(250);
+    rig.advance(250);
     rig.reply(1, 6, "UserAddress", &part("a1", true));
     rig.reply(2, 6, "UserAddress", &part("b1", true));
     rig.reply(2, 6, "Users", &part("b2", true));
@@ -375,7 +375,7 @@ fn parts_of_two_responses_are_not_mixed() {
     expect_users(&mut rig, &["a1", "a2", "a3"]);
     // A single-part response wins over a multi-part response that is still arriving.
     rig.lookup("x");
-    rig.pass(1000);
+    rig.advance(1000);
     rig.reply(1, 7, "UserAddress", &part("a1", true));
     rig.reply(2, 7, "UserAddress", &part("b1", false).replace(r#","more":false"#, ""));
     expect_users(&mut rig, &["b1"]);
@@ -388,13 +388,13 @@ fn large_response_is_not_late_while_parts_arrive() {
     rig.drain();
     rig.reply(1, 6, "UserAddress", &part("a0", true));
     for _ in 0..4 {
-        rig.pass(900);
+        rig.advance(900);
         rig.reply(1, 6, "Users", &part("a", true));
         rig.expect(&[]);
     }
-    rig.pass(2499);
+    rig.advance(2499);
     assert!(!rig.drain().iter().any(|line| line.contains("GetUserAddress")));
-    rig.pass(1);
+    rig.advance(1);
     assert_eq!(sent(&mut rig, "GetUserAddress"), (2, 6), "it is now");
 }
 
@@ -402,7 +402,7 @@ fn large_response_is_not_late_while_parts_arrive() {
 fn interrupted_response_is_requested_again() {
     let mut rig = quick(2);
     rig.lookup("x");
-    rig.pass(250);
+    rig.advance(250);
     rig.reply(1, 6, "UserAddress", &part("a1", true));
     // The second server's response is discarded completely.
     rig.reply(2, 6, "UserAddress", &part("b1", true));
@@ -424,11 +424,11 @@ fn write_with_a_lost_attempt_times_out_despite_refusals() {
     for _ in 0..50 {
         rig.session.handle_alive(rig.now(), LinkId(2));
         rig.refuse(2, 6, "overloaded", true);
-        rig.pass(100);
+        rig.advance(100);
     }
     assert!(rig.drain().contains(&"done 4 timeout".to_owned()), "it may have been applied");
     rig.refuse(2, 6, "overloaded", true);
-    rig.pass(100);
+    rig.advance(100);
     assert!(rig.drain().contains(&format!("2< GetSequenceNumber#6{COUNT}")));
 }
 
@@ -436,16 +436,16 @@ fn write_with_a_lost_attempt_times_out_despite_refusals() {
 fn timed_out_write_is_retried_until_its_outcome_is_known() {
     let mut rig = quick(2);
     rig.connect("ann", 7);
-    rig.pass(4000);
+    rig.advance(4000);
     for link in [1, 2] {
         rig.session.handle_alive(rig.now(), LinkId(link));
     }
-    rig.pass(1000);
+    rig.advance(1000);
     assert_eq!(rig.drain().last().unwrap(), "done 4 timeout");
     rig.refuse(1, 6, "no_quorum", true);
     rig.lose(2, 1006);
-    let said = rig.drain();
-    assert!(said.last().unwrap().starts_with("1< ConnectUser#6"), "{said:?}");
+    let lines = rig.drain();
+    assert!(lines.last().unwrap().starts_with("1< ConnectUser#6"), "{lines:?}");
     rig.reply(1, 6, "Connected", "{}");
     assert_eq!(sent(&mut rig, "DisconnectUser").0, 1);
 }

@@ -9,8 +9,11 @@ fn session_survives_random_input() {
         let mut world = Garbage::new(seed);
         for step in 0..120 {
             world.take_outputs();
-            let said = world.outputs;
-            assert!(said < 60 * (step + 40), "seed {seed}: {said} outputs in {step} steps");
+            let output_count = world.outputs;
+            assert!(
+                output_count < 60 * (step + 40),
+                "seed {seed}: {output_count} outputs in {step} steps"
+            );
             if world.rig.session.is_closed() {
                 break;
             }
@@ -22,7 +25,7 @@ fn session_survives_random_input() {
         }
         let rig = &mut world.rig;
         rig.session.close(rig.now());
-        rig.pass(10_000);
+        rig.advance(10_000);
         assert!(rig.session.is_closed(), "seed {seed}");
         assert_eq!(rig.session.poll_timeout(), None, "seed {seed}");
     }
@@ -48,7 +51,7 @@ impl Garbage {
 
     fn take_outputs(&mut self) {
         self.rig.poll();
-        for output in std::mem::take(&mut self.rig.said) {
+        for output in std::mem::take(&mut self.rig.outputs) {
             self.outputs += 1;
             match output {
                 Output::Token { link } | Output::Open { link, .. } => self.links.push(link.0),
@@ -69,8 +72,8 @@ impl Garbage {
     fn step(&mut self) {
         let (kind, ms) = (self.below(16), self.below(9000));
         match kind {
-            0..=3 => self.happen_to_a_link(kind),
-            4 => self.rig.pass(ms / 6),
+            0..=3 => self.random_link_event(kind),
+            4 => self.rig.advance(ms / 6),
             5 => self.rig.sleep(ms),
             6 => self.rig.session.handle_wake(self.rig.now()),
             7 => drop(self.rig.watch("a")),
@@ -86,7 +89,7 @@ impl Garbage {
     }
 
     /// Supplies a token to, opens or closes one of the most recent connections.
-    fn happen_to_a_link(&mut self, kind: u64) {
+    fn random_link_event(&mut self, kind: u64) {
         let Some(last) = self.links.len().checked_sub(6.min(self.links.len()).max(1)) else {
             return;
         };
@@ -107,7 +110,7 @@ impl Garbage {
             return;
         };
         let (link, id, kind) = one_of(&mut self.random, &self.sent[last..]);
-        let (tag, payload) = self.some_answer(&kind);
+        let (tag, payload) = self.random_response(&kind);
         self.rig.reply_to(link, id, tag, &payload);
         let (name, subscription) = (self.below(3), self.below(3));
         let revision = self.revision();
@@ -133,7 +136,7 @@ impl Garbage {
         one_of(&mut self.random, &[0, 1, 5, 6, 7, u64::MAX])
     }
 
-    fn some_answer(&mut self, kind: &str) -> (&'static str, String) {
+    fn random_response(&mut self, kind: &str) -> (&'static str, String) {
         let revision = self.revision();
         match (kind, self.below(8)) {
             (_, 0) => {
@@ -142,7 +145,7 @@ impl Garbage {
                 let more = format!(r#""retry":true,"retry_after_ms":{revision}"#);
                 ("Error", format!(r#"{{"code":"{code}",{more}}}"#))
             }
-            ("Hello", _) => ("Welcome", self.some_welcome()),
+            ("Hello", _) => ("Welcome", self.random_welcome()),
             (_, 1) => ("Error", r#"{"code":"not_found"}"#.to_owned()),
             ("Subscribe", _) => {
                 let number = self.below(3);
@@ -160,7 +163,7 @@ impl Garbage {
         }
     }
 
-    fn some_welcome(&mut self) -> String {
+    fn random_welcome(&mut self) -> String {
         let (node, session) = (1 + self.below(4), self.below(3));
         let cluster = one_of(&mut self.random, &["c", "c", "c", "d"]);
         let next_id = one_of(&mut self.random, &[1, 1_u64 << 40, u64::MAX]);

@@ -34,9 +34,9 @@ fn tries_servers_in_turn_then_members() {
     rig.expect(&["open 2 ws://b"]);
     rig.lose(2, 1006);
     rig.expect(&["state disconnected"]);
-    rig.pass(99);
+    rig.advance(99);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["open 3 ws://a", "state connecting"]);
     rig.lose(3, 1006);
     rig.expect(&["open 4 ws://b"]);
@@ -60,15 +60,15 @@ fn tries_servers_in_turn_then_members() {
 fn seeds_are_tried_staggered_until_one_connects() {
     let mut rig = Rig::new("ws://a ws://b ws://a ws://c");
     rig.expect(&["open 1 ws://c"]);
-    rig.pass(249);
+    rig.advance(249);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["open 2 ws://a"]);
     rig.open(2);
     rig.welcome(2, r#","node":2,"members":[{"node":2,"url":"ws://b"}]"#);
     rig.drain();
     // No further URL is tried. The pending attempt continues, and may reach another server.
-    rig.pass(3000);
+    rig.advance(3000);
     rig.expect(&[]);
     rig.open(1);
     rig.welcome(1, r#","node":2"#);
@@ -79,20 +79,20 @@ fn seeds_are_tried_staggered_until_one_connects() {
 fn unresponsive_server_times_out_during_the_handshake() {
     let mut rig = Rig::new("ws://a ws://b");
     rig.drain();
-    rig.pass(250);
+    rig.advance(250);
     rig.expect(&["open 2 ws://b"]);
     rig.open(2);
     rig.expect(&[r#"2< Hello#1 {"members":true,"versions":[1]}"#]);
-    rig.pass(4749);
+    rig.advance(4749);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["close 1 1000"]);
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&["open 3 ws://a"]);
     rig.lose(3, 1006);
-    rig.pass(149);
+    rig.advance(149);
     rig.drain();
-    rig.pass(1);
+    rig.advance(1);
     assert_eq!(rig.drain()[0], "close 2 1000");
     // Later events of the closed connection are ignored.
     rig.welcome(2, "");
@@ -154,16 +154,16 @@ fn token_is_requested_before_each_reconnect() {
     rig.drain();
     // A token that expires on an established connection is replaced with a new one.
     rig.lose(1, 4100);
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&["state disconnected", "token 2", "state connecting"]);
     rig.session.handle_token(rig.now(), LinkId(2), Err("no".into()));
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&["state disconnected", "token 3", "state connecting"]);
     rig.session.handle_token(rig.now(), LinkId(3), Ok(None));
     rig.open(3);
     rig.drain();
     rig.lose(3, 4100);
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&["state disconnected", "token 4", "state connecting"]);
 }
 
@@ -177,9 +177,9 @@ fn going_away_moves_to_another_server_immediately() {
     rig.welcome(1, "");
     rig.push(1, "GoingAway", r#"{"reason":"shutdown"}"#);
     rig.drain();
-    rig.pass(99);
+    rig.advance(99);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["open 2 ws://a", "state connecting"]);
 }
 
@@ -190,28 +190,28 @@ fn going_away_delays_the_reconnect_by_retry_after() {
     rig.welcome(1, "");
     rig.push(1, "GoingAway", r#"{"reason":"drain","retry_after_ms":60000}"#);
     rig.drain();
-    rig.pass(59_999);
+    rig.advance(59_999);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["open 2 ws://a", "state connecting"]);
 }
 
 #[test]
 fn silence_triggers_a_ping_and_then_closes_the_connection() {
     let mut rig = Rig::connected();
-    rig.pass(4999);
+    rig.advance(4999);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["1< Ping#2 {}"]);
     rig.reply(1, 2, "Pong", "{}");
-    rig.pass(5000);
+    rig.advance(5000);
     rig.expect(&["1< Ping#3 {}"]);
     rig.session.handle_alive(rig.now(), LinkId(1));
-    rig.pass(5000);
+    rig.advance(5000);
     rig.expect(&["1< Ping#4 {}"]);
-    rig.pass(9999);
+    rig.advance(9999);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["close 1 1000", "open 2 ws://b", "state connecting"]);
 }
 
@@ -222,10 +222,10 @@ fn late_timer_is_a_wake_up_and_not_a_failure() {
     rig.drain();
     rig.sleep(60_000);
     rig.expect(&["1< Ping#3 {}"]);
-    rig.pass(500);
+    rig.advance(500);
     rig.reply(1, 2, "UserAddress", "{}");
     rig.expect(&["done 1 ok {}"]);
-    rig.pass(4999);
+    rig.advance(4999);
     rig.expect(&[]);
     assert_eq!(rig.session.state(), State::Connected);
 }
@@ -237,9 +237,9 @@ fn unanswered_wake_up_ping_closes_the_connection() {
     rig.drain();
     rig.sleep(60_000);
     rig.drain();
-    rig.pass(999);
+    rig.advance(999);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["close 1 1000", "done 1 timeout", "open 2 ws://b", "state connecting"]);
 }
 
@@ -261,11 +261,11 @@ fn network_change_skips_the_backoff_and_pings() {
     let mut rig = Rig::connected();
     rig.session.handle_wake(rig.now());
     rig.expect(&[]);
-    rig.pass(2000);
+    rig.advance(2000);
     rig.session.handle_wake(rig.now());
     rig.session.handle_wake(rig.now());
     rig.expect(&["1< Ping#2 {}"]);
-    rig.pass(1000);
+    rig.advance(1000);
     rig.expect(&["close 1 1000", "open 2 ws://b", "state connecting"]);
     rig.lose(2, 1006);
     rig.expect(&["state disconnected"]);
@@ -338,7 +338,7 @@ fn status_request_is_resent_on_the_next_connection() {
     rig.session.call(rig.now(), Request::GetStatus);
     rig.drain();
     rig.lose(1, 1006);
-    rig.pass(100);
+    rig.advance(100);
     rig.drain();
     rig.open(2);
     rig.expect(&[r#"2< Hello#3 {"members":true,"versions":[1]}"#, "2< GetStatus#2 {}"]);
@@ -354,12 +354,12 @@ fn waiting_calls_fail_with_the_error_of_the_hello() {
     rig.refuse(1, 1, "no_quorum", true);
     assert_eq!(rig.session.refusal().unwrap().code.as_str(), "no_quorum");
     rig.drain();
-    rig.pass(10_000);
+    rig.advance(10_000);
     assert!(rig.drain().contains(&"done 1 no_quorum".to_owned()));
     // The server has stopped responding since, so its refusal no longer applies.
     assert_eq!(rig.session.refusal(), None);
     rig.lookup("ann");
-    rig.pass(10_000);
+    rig.advance(10_000);
     assert!(rig.drain().contains(&"done 2 unreachable".to_owned()));
 }
 
@@ -368,16 +368,16 @@ fn waiting_calls_fail_with_the_error_of_the_hello() {
 fn status_prefers_a_handshaking_connection_to_a_silent_one() {
     let mut rig = Rig::cluster(2);
     rig.lose(2, 1006);
-    rig.pass(100);
+    rig.advance(100);
     for _ in 0..2 {
         rig.lookup("ann");
-        rig.pass(1000);
+        rig.advance(1000);
     }
     rig.drain();
     // The call is made while the connection is in its handshake.
     rig.open(3);
     rig.session.call(rig.now(), Request::GetStatus);
-    rig.pass(1000);
+    rig.advance(1000);
     rig.expect(&[
         r#"3< Hello#6 {"members":true,"session":5,"versions":[1]}"#,
         "3< GetStatus#7 {}",
@@ -388,7 +388,7 @@ fn status_prefers_a_handshaking_connection_to_a_silent_one() {
     rig.refuse(3, 6, "no_quorum", true);
     // The call is made before the connection opens.
     rig.session.call(rig.now(), Request::GetStatus);
-    rig.pass(100);
+    rig.advance(100);
     rig.drain();
     rig.open(4);
     rig.expect(&[r#"4< Hello#9 {"members":true,"session":5,"versions":[1]}"#, "4< GetStatus#8 {}"]);
@@ -404,13 +404,13 @@ fn token_is_renewed_before_it_expires() {
     rig.open(1);
     rig.welcome(1, r#","heartbeat_ms":600000,"token_expires_in_ms":8000"#);
     rig.drain();
-    rig.pass(5999);
+    rig.advance(5999);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["token 1"]);
     // The token callback fails: the connection stays open, and the callback is retried.
     rig.session.handle_token(rig.now(), LinkId(1), Err("none".into()));
-    rig.pass(5000);
+    rig.advance(5000);
     rig.expect(&["token 1"]);
     let hello = rig.session.next_request;
     rig.session.handle_token(rig.now(), LinkId(1), token("t2"));
@@ -418,9 +418,9 @@ fn token_is_renewed_before_it_expires() {
     let welcome = r#"{"node":1,"client":"me","cluster":"c","session":5,"next_id":1,"members":[],
         "heartbeat_ms":5000,"token_expires_in_ms":12000}"#;
     rig.reply_to(1, hello, "Welcome", welcome);
-    rig.pass(8999);
+    rig.advance(8999);
     rig.expect(&[]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["token 1"]);
 }
 
@@ -433,13 +433,13 @@ fn client_id_of_another_principal_is_replaced() {
     rig.refuse(1, 1, "forbidden", false);
     rig.expect(&["rename", "close 1 1000", "state disconnected"]);
     rig.session.rename(ClientId::new("new").unwrap());
-    rig.pass(100);
+    rig.advance(100);
     rig.open(2);
     rig.poll();
-    let hello = rig.said.iter().any(|output| {
+    let hello = rig.outputs.iter().any(|output| {
         matches!(output, Output::Send { text, .. } if text.contains(r#""origin":"client/new""#))
     });
-    assert!(hello, "{:?}", rig.said);
+    assert!(hello, "{:?}", rig.outputs);
 }
 
 #[test]

@@ -7,25 +7,29 @@ use crate::meta::Data;
 use crate::wire::{Filter, SendMessage};
 
 /// The JSON of a message from `name`, as `Subscribed` lists it. A push also has a subscription number.
-pub(super) fn said(name: &str, data: &str, revision: u64) -> String {
+pub(super) fn message_json(name: &str, data: &str, revision: u64) -> String {
     format!(
         r#"{{"username":"{name}","device":"d","data":{data},"revision":{revision},"sent_at_ms":7}}"#
     )
 }
 
 pub(super) fn pushed(subscription: u64, name: &str, data: &str, revision: u64) -> String {
-    said(name, data, revision).replacen('{', &format!(r#"{{"subscription":{subscription},"#), 1)
+    message_json(name, data, revision).replacen(
+        '{',
+        &format!(r#"{{"subscription":{subscription},"#),
+        1,
+    )
 }
 
 /// Subscribes to the prefix `a`, with 5 history messages and the direct messages for `ann`.
 fn watch(rig: &mut Rig) {
     let filter = Filter::Prefix(Prefix::new("a").unwrap());
     let inbox = Some(Username::new("ann").unwrap());
-    let wanted = Subscribe { messages: Some(5), inbox, ..filter.into() };
-    rig.session.subscribe(rig.now(), wanted, None);
+    let request = Subscribe { messages: Some(5), inbox, ..filter.into() };
+    rig.session.subscribe(rig.now(), request, None);
 }
 
-pub(super) fn say(rig: &mut Rig, text: &str) {
+pub(super) fn send_message(rig: &mut Rig, text: &str) {
     let message = SendMessage {
         username: Username::new("ann").unwrap(),
         device: Device::default(),
@@ -42,13 +46,18 @@ fn messages_are_ordered_with_presence_events() {
     let mut rig = holding(&["ann"]);
     watch(&mut rig);
     rig.expect(&[r#"1< Subscribe#3 {"inbox":"ann","messages":5,"prefix":"a"}"#]);
-    let before = [said("a1", "1", 3), said("a2", "null", 4)].join(",");
+    let before = [message_json("a1", "1", 3), message_json("a2", "null", 4)].join(",");
     let user = r#"{"username":"a1","addresses":[{"device":"d","revision":2}]}"#;
-    let answer = format!(
+    let response = format!(
         r#"{{"subscription":9,"revision":5,"users":[{user}],"messages":[{before}],"more":true}}"#
     );
-    rig.reply(1, 3, "Subscribed", &answer);
-    rig.reply(1, 3, "Users", &format!(r#"{{"users":[],"messages":[{}]}}"#, said("a3", "3", 5)));
+    rig.reply(1, 3, "Subscribed", &response);
+    rig.reply(
+        1,
+        3,
+        "Users",
+        &format!(r#"{{"users":[],"messages":[{}]}}"#, message_json("a3", "3", 5)),
+    );
     rig.push(1, "Message", &pushed(9, "a1", "6", 6));
     rig.push(1, "Message", &pushed(9, "a1", "6", 6));
     rig.push(
@@ -73,12 +82,12 @@ fn messages_are_ordered_with_presence_events() {
         r#"2< Subscribe#5 {"inbox":"ann","messages":5,"prefix":"a","since":8}"#
     );
     let user = user.replace("a1", "a5");
-    let answer = format!(
+    let response = format!(
         r#"{{"subscription":1,"revision":12,"recovered":false,"users":[{user}],"messages":[{}],
             "messages_lost":true}}"#,
-        said("a4", "10", 10)
+        message_json("a4", "10", 10)
     );
-    rig.reply(2, 5, "Subscribed", &answer);
+    rig.reply(2, 5, "Subscribed", &response);
     rig.push(2, "Message", &pushed(1, "a5", "13", 13));
     rig.expect(&[
         "resync 1",
@@ -95,8 +104,8 @@ fn an_inbox_waits_until_its_name_is_registered_again() {
     watch(&mut rig);
     rig.reply(1, 3, "Subscribed", r#"{"subscription":9,"revision":5,"users":[]}"#);
     reconnect(&mut rig, 1, OTHER_SESSION);
-    let said = rig.drain();
-    assert!(said.last().unwrap().starts_with("2< ConnectUser#5"), "{said:?}");
+    let lines = rig.drain();
+    assert!(lines.last().unwrap().starts_with("2< ConnectUser#5"), "{lines:?}");
     rig.reply(2, 5, "Connected", "{}");
     let subscribe = r#"2< Subscribe#6 {"inbox":"ann","messages":5,"prefix":"a","since":5}"#;
     rig.expect(&["renewed ann", subscribe]);
@@ -114,15 +123,15 @@ fn an_inbox_waits_until_its_name_is_registered_again() {
 fn message_waits_until_its_sender_is_registered_again() {
     let mut rig = holding(&["ann"]);
     rig.lose(1, 1006);
-    say(&mut rig, "1");
+    send_message(&mut rig, "1");
     rig.sequence();
-    rig.pass(100);
+    rig.advance(100);
     rig.open(2);
     rig.drain();
     rig.welcome(2, OTHER_SESSION);
-    let said = rig.drain();
-    assert!(said[2].starts_with("2< ConnectUser#4"), "{said:?}");
-    assert!(said[3].starts_with("2< GetSequenceNumber#5"), "others need not wait: {said:?}");
+    let lines = rig.drain();
+    assert!(lines[2].starts_with("2< ConnectUser#4"), "{lines:?}");
+    assert!(lines[3].starts_with("2< GetSequenceNumber#5"), "others need not wait: {lines:?}");
     rig.reply(2, 4, "Connected", "{}");
     let message = r#"2< SendMessage#6 {"data":1,"device":"default","username":"ann"}"#;
     rig.expect(&["renewed ann", message]);
@@ -131,38 +140,38 @@ fn message_waits_until_its_sender_is_registered_again() {
 #[test]
 fn unacknowledged_message_is_not_resent_in_a_new_session() {
     let mut rig = holding(&["ann"]);
-    say(&mut rig, "1");
+    send_message(&mut rig, "1");
     rig.drain();
     reconnect(&mut rig, 1, r#","resumed":true"#);
     let again = r#"2< SendMessage#3 {"data":1,"device":"default","username":"ann"}"#;
     assert_eq!(rig.drain().last().unwrap(), again);
     reconnect(&mut rig, 2, OTHER_SESSION);
-    let said = rig.drain();
-    assert!(said.contains(&"done 2 outcome_unknown".to_owned()), "{said:?}");
-    assert!(!said.iter().any(|it| it.contains("SendMessage")), "{said:?}");
+    let lines = rig.drain();
+    assert!(lines.contains(&"done 2 outcome_unknown".to_owned()), "{lines:?}");
+    assert!(!lines.iter().any(|it| it.contains("SendMessage")), "{lines:?}");
 }
 
 #[test]
 fn message_is_not_resent_after_its_timeout() {
     let mut rig = holding(&["ann"]);
-    say(&mut rig, "1");
+    send_message(&mut rig, "1");
     rig.drain();
-    rig.pass(5000);
+    rig.advance(5000);
     assert!(rig.drain().contains(&"done 2 timeout".to_owned()));
     reconnect(&mut rig, 1, r#","resumed":true"#);
-    let said = rig.drain();
-    assert!(!said.iter().any(|it| it.contains("SendMessage")), "{said:?}");
+    let lines = rig.drain();
+    assert!(!lines.iter().any(|it| it.contains("SendMessage")), "{lines:?}");
 }
 
 #[test]
 fn leave_while_offline_is_sent_after_reconnecting() {
     let mut rig = holding(&["ann"]);
     rig.lose(1, 1006);
-    say(&mut rig, "1");
+    send_message(&mut rig, "1");
     rig.disconnect("ann");
-    rig.pass(6000);
-    let said = rig.drain();
-    assert!(said.contains(&"done 3 unreachable".to_owned()), "{said:?}");
+    rig.advance(6000);
+    let lines = rig.drain();
+    assert!(lines.contains(&"done 3 unreachable".to_owned()), "{lines:?}");
     let link = rig.session.last_link;
     rig.open(link);
     rig.drain();
@@ -198,7 +207,7 @@ fn a_resubscription_survives_a_concurrent_leave_and_rejoin() {
     rig.reply(2, 4, "Disconnected", "{}");
     rig.reply(2, 7, "Connected", "{}");
     rig.drain();
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&[r#"2< Subscribe#8 {"inbox":"ann","messages":5,"prefix":"a","since":5}"#]);
     // With no write pending, the refusal means that another session took the name.
     rig.refuse(2, 8, "not_owner", false);

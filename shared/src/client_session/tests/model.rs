@@ -10,19 +10,19 @@ mod world;
 
 use proptest::prelude::*;
 
-use world::{Trouble, World};
+use world::{FaultScope, World};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
     fn client_and_cluster_converge_after_faults(seed in any::<u64>()) {
-        World::new(seed, Trouble::Everywhere).run();
+        World::new(seed, FaultScope::Everywhere).run();
     }
 
     /// While one healthy server is reachable, no call fails for lack of a response.
     #[test]
     fn one_good_server_is_enough(seed in any::<u64>()) {
-        World::new(seed, Trouble::ElsewhereOnly).run();
+        World::new(seed, FaultScope::ElsewhereOnly).run();
     }
 }

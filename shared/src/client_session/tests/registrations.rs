@@ -19,7 +19,7 @@ pub(super) const OTHER_SESSION: &str = r#","session":6"#;
 
 pub(super) fn reconnect(rig: &mut Rig, link: u64, more: &str) {
     rig.lose(link, 1006);
-    rig.pass(100);
+    rig.advance(100);
     rig.open(link + 1);
     rig.drain();
     rig.welcome(link + 1, more);
@@ -92,10 +92,10 @@ fn writes_for_one_device_are_sent_one_at_a_time() {
     rig.connect("ann", 8);
     rig.disconnect("ann");
     rig.connect("bob", 9);
-    let said = rig.drain();
-    assert_eq!(said.len(), 2, "{said:?}");
+    let lines = rig.drain();
+    assert_eq!(lines.len(), 2, "{lines:?}");
     rig.refuse(1, 2, "overloaded", true);
-    rig.pass(100);
+    rig.advance(100);
     rig.drain();
     rig.reply(1, 2, "Connected", "{}");
     assert!(
@@ -112,14 +112,14 @@ fn registration_that_succeeds_after_its_timeout_is_removed() {
     let mut rig = Rig::connected();
     rig.connect("ann", 7);
     rig.drain();
-    rig.pass(3000);
+    rig.advance(3000);
     rig.session.handle_alive(rig.now(), LinkId(1));
-    rig.pass(2000);
+    rig.advance(2000);
     rig.expect(&["1< Ping#3 {}", "done 1 timeout"]);
     rig.reply(1, 2, "Connected", "{}");
     rig.expect(&[r#"1< DisconnectUser#4 {"device":"default","username":"ann"}"#]);
     rig.reply(1, 4, "Disconnected", "{}");
-    rig.pass(2000);
+    rig.advance(2000);
     rig.expect(&[]);
 }
 
@@ -128,9 +128,9 @@ fn late_registration_is_overwritten_by_a_newer_call() {
     let mut rig = Rig::connected();
     rig.connect("ann", 7);
     rig.drain();
-    rig.pass(3000);
+    rig.advance(3000);
     rig.session.handle_alive(rig.now(), LinkId(1));
-    rig.pass(2000);
+    rig.advance(2000);
     rig.connect("ann", 8);
     rig.expect(&["1< Ping#3 {}", "done 1 timeout"]);
     rig.reply(1, 2, "Connected", "{}");
@@ -160,9 +160,9 @@ fn closing_waits_for_a_bounded_time() {
     let mut rig = holding(&["ann"]);
     rig.session.close(rig.now());
     rig.drain();
-    rig.pass(1999);
+    rig.advance(1999);
     rig.expect(&["1< Ping#4 {}"]);
-    rig.pass(1);
+    rig.advance(1);
     rig.expect(&["close 1 1000", "state closed"]);
     let mut rig = holding(&["ann"]);
     rig.session.close(rig.now());

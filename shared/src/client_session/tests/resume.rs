@@ -1,6 +1,6 @@
 //! Watches that start from a cursor, and the cursors that a reader sees.
 
-use super::messages::{pushed, said};
+use super::messages::{message_json, pushed};
 use super::registrations::reconnect;
 use super::*;
 
@@ -8,14 +8,14 @@ const USERS: &str = r#""users":[{"username":"a1","addresses":[{"device":"d","rev
 
 fn resume(since: &str) -> Rig {
     let mut rig = Rig::connected();
-    let wanted = Subscribe { messages: Some(0), ..Filter::All.into() };
-    rig.session.subscribe(rig.now(), wanted, Some(Cursor::read(since).unwrap()));
+    let request = Subscribe { messages: Some(0), ..Filter::All.into() };
+    rig.session.subscribe(rig.now(), request, Some(Cursor::read(since).unwrap()));
     rig
 }
 
 /// Answers with a snapshot at revision 10, and the messages at revisions 4 and 8.
 fn snapshot(rig: &mut Rig, link: u64, id: u64) {
-    let messages = [said("a1", "4", 4), said("a1", "8", 8)].join(",");
+    let messages = [message_json("a1", "4", 4), message_json("a1", "8", 8)].join(",");
     let payload = format!(r#"{{"subscription":1,"revision":10,{USERS},"messages":[{messages}]}}"#);
     rig.reply(link, id, "Subscribed", &payload);
 }
@@ -27,7 +27,7 @@ fn queue(rig: &Rig, capacity: usize) -> WatchQueue {
 /// Each new event, with the cursor after reading it.
 fn read(rig: &mut Rig, queue: &mut WatchQueue) -> Vec<String> {
     rig.poll();
-    for output in std::mem::take(&mut rig.said) {
+    for output in std::mem::take(&mut rig.outputs) {
         match output {
             Output::Event(Event::Change { change, .. }) => queue.push(change),
             Output::Event(Event::Resync { watch }) => {

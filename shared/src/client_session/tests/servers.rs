@@ -21,7 +21,7 @@ fn session_connects_to_every_member() {
     rig.join(2, 2);
     assert_eq!(rig.opened(), [(4, "ws://d".to_owned())]);
     rig.lose(4, 1006);
-    rig.pass(100);
+    rig.advance(100);
     assert_eq!(rig.opened(), [(5, "ws://d".to_owned())]);
 }
 
@@ -32,9 +32,9 @@ fn membership_change_opens_and_closes_connections() {
     let member = |(node, url): (u32, &str)| format!(r#"{{"node":{node},"url":"ws://{url}"}}"#);
     let members = [(1, "a"), (2, "b"), (4, "d")].map(member).join(",");
     rig.push(1, "MembersChanged", &format!(r#"{{"node":1,"members":[{members}]}}"#));
-    let said = rig.drain();
-    assert!(said.iter().any(|line| line.ends_with("ws://d")), "{said:?}");
-    assert!(said.iter().any(|line| line == "close 3 1000"), "{said:?}");
+    let lines = rig.drain();
+    assert!(lines.iter().any(|line| line.ends_with("ws://d")), "{lines:?}");
+    assert!(lines.iter().any(|line| line == "close 3 1000"), "{lines:?}");
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn unidentified_seeds_are_tried_when_a_member_fails() {
     rig.drain();
     rig.join(1, 1);
     assert_eq!(rig.opened(), [(2, "ws://b".to_owned())]);
-    rig.pass(900);
+    rig.advance(900);
     rig.expect(&[]);
     // The second server's advertised URL is unreachable from this client.
     rig.lose(2, 1006);
@@ -53,14 +53,14 @@ fn unidentified_seeds_are_tried_when_a_member_fails() {
     rig.open(3);
     rig.drain();
     rig.join(3, 2);
-    rig.pass(900);
-    let said = rig.drain();
-    assert!(!said.iter().any(|line| line.starts_with("open")), "{said:?}");
+    rig.advance(900);
+    let lines = rig.drain();
+    assert!(!lines.iter().any(|line| line.starts_with("open")), "{lines:?}");
     rig.lose(3, 1006);
-    rig.pass(100);
+    rig.advance(100);
     assert_eq!(rig.opened(), [(4, "ws://proxy".to_owned())], "that is its name as well");
     rig.lose(4, 1006);
-    rig.pass(100);
+    rig.advance(100);
     assert_eq!(rig.opened(), [(5, "ws://b".to_owned())]);
 }
 
@@ -78,7 +78,7 @@ fn unreachable_member_does_not_affect_the_session() {
         for link in [1, 2] {
             rig.session.handle_alive(rig.now(), LinkId(link));
         }
-        rig.pass(100);
+        rig.advance(100);
     }
     assert!((90..=100).contains(&tries), "{tries}");
     assert_eq!(rig.session.state(), State::Connected);
@@ -88,7 +88,7 @@ fn unreachable_member_does_not_affect_the_session() {
 #[test]
 fn two_urls_of_one_server_share_one_connection() {
     let mut rig = Rig::new("ws://localhost ws://127.0.0.1");
-    rig.pass(250);
+    rig.advance(250);
     rig.expect(&["open 1 ws://localhost", "open 2 ws://127.0.0.1"]);
     rig.open(1);
     rig.open(2);
@@ -96,21 +96,21 @@ fn two_urls_of_one_server_share_one_connection() {
     rig.drain();
     rig.welcome(2, r#","members":[{"node":1,"url":"ws://127.0.0.1"}]"#);
     rig.expect(&["close 2 1000"]);
-    rig.pass(1000);
+    rig.advance(1000);
     rig.expect(&[]);
     // Both URLs of the server are tried in turn.
     rig.lose(1, 1006);
-    rig.pass(100);
+    rig.advance(100);
     assert_eq!(rig.opened(), [(3, "ws://localhost".to_owned())]);
     rig.lose(3, 1006);
-    rig.pass(100);
+    rig.advance(100);
     assert_eq!(rig.opened(), [(4, "ws://127.0.0.1".to_owned())]);
 }
 
 #[test]
 fn ready_connection_is_kept_and_its_duplicate_closed() {
     let mut rig = Rig::new("ws://a ws://proxy");
-    rig.pass(250);
+    rig.advance(250);
     rig.open(2);
     rig.drain();
     // The connection to `ws://a` is still opening.
@@ -130,7 +130,7 @@ fn ready_connection_is_kept_and_its_duplicate_closed() {
 #[test]
 fn duplicate_connection_can_reveal_a_new_session() {
     let mut rig = Rig::new("ws://a ws://proxy");
-    rig.pass(250);
+    rig.advance(250);
     rig.open(1);
     rig.open(2);
     rig.welcome(1, "");
@@ -138,9 +138,9 @@ fn duplicate_connection_can_reveal_a_new_session() {
     rig.reply(1, 3, "Connected", "{}");
     rig.drain();
     rig.welcome(2, r#","session":6"#);
-    let said = rig.drain();
-    assert_eq!(said[0], "close 2 1000");
-    assert!(said[1].starts_with("1< ConnectUser#4"), "{said:?}");
+    let lines = rig.drain();
+    assert_eq!(lines[0], "close 2 1000");
+    assert!(lines[1].starts_with("1< ConnectUser#4"), "{lines:?}");
 }
 
 /// All servers advertise the same URL, which leads to a load balancer.
@@ -162,7 +162,7 @@ fn load_balanced_url_is_retried_at_a_bounded_rate() {
                 rig.welcome(link, &format!(r#","node":{node}{all}"#));
             }
             rig.session.handle_alive(rig.now(), LinkId(1));
-            rig.pass(50);
+            rig.advance(50);
         }
         links.len()
     };
@@ -179,7 +179,7 @@ fn a_url_may_lead_to_a_server_that_has_no_link_yet() {
     let mut rig = Rig::cluster(3);
     rig.lose(3, 1006);
     rig.lose(2, 1006);
-    rig.pass(100);
+    rig.advance(100);
     let opened = rig.opened();
     let at = |url: &str| opened.iter().find(|(_, it)| it == url).unwrap().0;
     let (b, c) = (at("ws://b"), at("ws://c"));
@@ -188,7 +188,7 @@ fn a_url_may_lead_to_a_server_that_has_no_link_yet() {
     // `ws://c` leads to server 2, so the connection that is still opening to that server is redundant.
     rig.join(c, 2);
     rig.expect(&[&format!("close {b} 1000")]);
-    rig.pass(100);
+    rig.advance(100);
     assert_eq!(rig.opened().last().unwrap().1, "ws://c", "server 3 is to be reached still");
     assert_eq!(rig.session.ready_links().count(), 2);
 }
@@ -197,16 +197,16 @@ fn a_url_may_lead_to_a_server_that_has_no_link_yet() {
 fn a_removed_member_has_no_link() {
     let mut rig = Rig::cluster(3);
     rig.lose(2, 1006);
-    rig.pass(100);
+    rig.advance(100);
     rig.open(4);
     rig.drain();
     rig.welcome(4, &format!(r#","node":2,"members":[{}]"#, members([1, 2])));
     rig.expect(&["close 3 1000"]);
-    rig.pass(1000);
+    rig.advance(1000);
     assert!(rig.opened().is_empty());
     // The primary connection stays open even after its server is removed.
     rig.lose(4, 1006);
-    rig.pass(100);
+    rig.advance(100);
     rig.open(5);
     rig.drain();
     rig.keep_pings = true; // Without a latency sample, the new connection cannot become the primary.
@@ -216,7 +216,7 @@ fn a_removed_member_has_no_link() {
     rig.lose(1, 1001);
     assert_eq!(rig.primary(), Some(5));
     rig.drain();
-    rig.pass(1000);
+    rig.advance(1000);
     assert!(rig.opened().is_empty(), "it was a seed, and is spare now");
 }
 
@@ -225,7 +225,7 @@ fn refused_token_is_not_final_while_a_server_is_connected() {
     let mut rig = Rig::cluster(3);
     rig.lose(3, 4100);
     rig.expect(&[]);
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&["open 4 ws://c"]);
     rig.open(4);
     rig.refuse(4, 4, "unauthenticated", false);
@@ -256,7 +256,7 @@ fn token_is_requested_for_each_server() {
     rig.expect(&["open 3 ws://c"]);
     rig.open(3);
     rig.expect(&[r#"3< Hello#2 {"members":true,"session":5,"token":"three","versions":[1]}"#]);
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&["token 4"]);
 }
 
@@ -269,7 +269,7 @@ fn a_server_of_another_cluster_does_not_take_over() {
     rig.reply(1, 4, "Connected", "{}");
     rig.lose(2, 1006);
     rig.lose(3, 1006);
-    rig.pass(100);
+    rig.advance(100);
     rig.open(4);
     rig.open(5);
     rig.drain();
@@ -278,7 +278,7 @@ fn a_server_of_another_cluster_does_not_take_over() {
     rig.welcome(5, OTHER);
     rig.expect(&["close 5 1000"]); // The primary has already been pinged.
     rig.session.handle_alive(rig.now(), LinkId(1));
-    rig.pass(3000);
+    rig.advance(3000);
     assert_eq!((rig.primary(), rig.session.state()), (Some(1), State::Connected));
 }
 
@@ -288,22 +288,22 @@ fn registrations_are_restored_in_a_new_cluster_incarnation() {
     rig.connect("ann", 7);
     rig.reply(1, 4, "Connected", "{}");
     rig.lose(2, 1006);
-    rig.pass(100);
+    rig.advance(100);
     rig.open(4);
     rig.drain();
     rig.welcome(4, OTHER);
     rig.expect(&["close 4 1000", "1< Ping#6 {}", "3< Ping#7 {}"]);
     // The primary does not respond, and the third server's connection closes.
     rig.lose(3, 1006);
-    rig.pass(1000);
+    rig.advance(1000);
     assert_eq!(rig.primary(), None);
     let link = rig.opened().into_iter().find(|(_, url)| url == "ws://b").unwrap().0;
     rig.open(link);
     rig.drain();
     rig.welcome(link, &format!(r#","node":2{OTHER}"#));
-    let said = rig.drain();
-    let again = said.iter().filter(|line| line.contains("ConnectUser")).count();
-    assert_eq!(again, 1, "{said:?}");
+    let lines = rig.drain();
+    let again = lines.iter().filter(|line| line.contains("ConnectUser")).count();
+    assert_eq!(again, 1, "{lines:?}");
     rig.reply(link, 9, "Connected", "{}");
     rig.expect(&["renewed ann"]);
 }
@@ -312,7 +312,7 @@ fn registrations_are_restored_in_a_new_cluster_incarnation() {
 fn takeover_pushed_on_every_connection_is_reported_once() {
     let mut rig = Rig::cluster(3);
     rig.lose(3, 1006);
-    rig.pass(100);
+    rig.advance(100);
     let ann = r#"{"username":"ann","device":"default"}"#;
     rig.drain();
     rig.push(2, "SessionReplaced", ann);
@@ -371,7 +371,7 @@ fn at_distances(seed: u64, distances_ms: [u64; 3]) -> Rig {
     }
     sent.sort_by_key(|(link, _)| distances_ms[*link as usize - 1]);
     for (link, id) in sent {
-        rig.pass(distances_ms[link as usize - 1] - rig.now_ms);
+        rig.advance(distances_ms[link as usize - 1] - rig.now_ms);
         rig.reply_to(link, id, "Pong", "{}");
     }
     rig
@@ -390,7 +390,7 @@ fn a_server_that_comes_back_gets_its_share() {
     assert_even(primaries(|seed| {
         let mut rig = Rig::cluster_by(seed, 3);
         rig.lose(2, 1006);
-        rig.pass(100);
+        rig.advance(100);
         let link = rig.opened()[0].0;
         rig.open(link);
         rig.join(link, 2);
@@ -409,28 +409,28 @@ fn server_gets_its_share_once_its_latency_recovers() {
         let mut rig = Rig::cluster_by(seed, 3);
         let away = [3, 1, 2][rig.primary().unwrap() as usize - 1];
         rig.lose(away, 1006);
-        rig.pass(100);
+        rig.advance(100);
         let link = rig.opened()[0].0;
         rig.open(link);
         rig.keep_pings = true;
         rig.join(link, away);
-        rig.pass(400);
+        rig.advance(400);
         answer_ping(&mut rig, link);
         assert_ne!(rig.primary(), Some(link), "it is far");
         // The periodic heartbeat takes a new latency sample.
-        rig.pass(4999);
+        rig.advance(4999);
         for other in (1..=3).filter(|other| *other != away) {
             rig.session.handle_alive(rig.now(), LinkId(other));
         }
-        rig.pass(1);
+        rig.advance(1);
         answer_ping(&mut rig, link);
         moved += u32::from(rig.primary() == Some(link));
         let primary = rig.primary();
-        rig.pass(4999);
+        rig.advance(4999);
         for other in 1..=3 {
             rig.session.handle_alive(rig.now(), LinkId(other));
         }
-        rig.pass(1);
+        rig.advance(1);
         answer_ping(&mut rig, link);
         assert_eq!(rig.primary(), primary, "each has one chance");
     }
@@ -446,13 +446,13 @@ fn slow_primary_is_measured_again_before_switching() {
         (rig.size, rig.keep_pings) = (2, true);
         rig.open(1);
         rig.join(1, 1);
-        rig.pass(400);
+        rig.advance(400);
         answer_ping(&mut rig, 1);
         rig.open(2);
         rig.join(2, 2);
         answer_ping(&mut rig, 2);
         assert_eq!(rig.primary(), Some(1), "not before it is known better");
-        rig.pass(if still_far { 400 } else { 1 });
+        rig.advance(if still_far { 400 } else { 1 });
         answer_ping(&mut rig, 1);
         assert!(!still_far || rig.primary() == Some(2));
         moved += u32::from(!still_far && rig.primary() == Some(2));
@@ -462,9 +462,9 @@ fn slow_primary_is_measured_again_before_switching() {
 
 /// Answers the latest `Ping` on a connection.
 fn answer_ping(rig: &mut Rig, link: u64) {
-    let said = rig.drain();
-    let ping = said.iter().rev().find_map(|line| line.strip_prefix(&format!("{link}< Ping#")));
-    let id = ping.and_then(|rest| rest.split_once(' ')).unwrap_or_else(|| panic!("{said:?}")).0;
+    let lines = rig.drain();
+    let ping = lines.iter().rev().find_map(|line| line.strip_prefix(&format!("{link}< Ping#")));
+    let id = ping.and_then(|rest| rest.split_once(' ')).unwrap_or_else(|| panic!("{lines:?}")).0;
     rig.reply(link, id.parse().unwrap(), "Pong", "{}");
 }
 
@@ -483,7 +483,7 @@ fn reconnects_to_a_lost_server_are_spread_over_time() {
             for link in [2, 3] {
                 rig.session.handle_alive(rig.now(), LinkId(link));
             }
-            rig.pass(10);
+            rig.advance(10);
         }
         assert!(rig.now_ms >= 100);
         seconds[(rig.now_ms as usize - 1) / 1000] += 1;
@@ -500,9 +500,9 @@ fn losing_all_servers_shortens_the_backoff() {
             rig.lose(link, 1006);
         }
         assert!(rig.opened().is_empty(), "all at once is too soon");
-        rig.pass(200);
+        rig.advance(200);
         assert_eq!(rig.opened().len(), 1, "whatever was planned when others served");
-        rig.pass(500);
+        rig.advance(500);
         assert_eq!(rig.opened().len(), 2);
     }
 }
@@ -521,9 +521,9 @@ fn late_request_is_retried_on_the_nearest_other_server() {
     assert_eq!(rig.primary(), Some(1));
     rig.lookup("ann");
     rig.drain();
-    rig.pass(1000);
-    let said = rig.drain();
-    assert!(said[0].starts_with("3< GetUserAddress"), "{said:?}");
+    rig.advance(1000);
+    let lines = rig.drain();
+    assert!(lines[0].starts_with("3< GetUserAddress"), "{lines:?}");
 }
 
 #[test]
@@ -539,7 +539,7 @@ fn a_welcome_with_many_members_opens_few_links() {
         let (link, _) = opened.pop().unwrap();
         rig.open(link);
         rig.welcome(link, &format!(r#","members":[{members}]"#));
-        rig.pass(100);
+        rig.advance(100);
         opened.extend(rig.opened());
         let open = rig.session.links.len();
         assert!(open <= 12, "{open}");

@@ -26,14 +26,14 @@ impl Idle {
         };
         let rig = (0..).map(connect).find(|rig| rig.primary() == Some(1)).unwrap();
         let mut idle = Self { rig, dead: Vec::new(), pings: Default::default() };
-        idle.pass(5000);
+        idle.advance(5000);
         idle.pings = Default::default();
         idle
     }
 
     fn answer(&mut self) {
         self.rig.poll();
-        for output in std::mem::take(&mut self.rig.said) {
+        for output in std::mem::take(&mut self.rig.outputs) {
             let Output::Send { link: LinkId(link), text } = output else { continue };
             let message: serde_json::Value = serde_json::from_str(&text).unwrap();
             if message["type"] == "Ping" {
@@ -45,10 +45,10 @@ impl Idle {
         }
     }
 
-    fn pass(&mut self, ms: u64) {
+    fn advance(&mut self, ms: u64) {
         self.answer();
         for _ in 0..ms / 250 {
-            self.rig.pass(250);
+            self.rig.advance(250);
             self.answer();
         }
     }
@@ -68,14 +68,14 @@ impl Idle {
 #[test]
 fn standby_connections_send_a_fifth_of_the_heartbeats() {
     let mut idle = Idle::new(OFFER);
-    idle.pass(100_000);
+    idle.advance(100_000);
     assert_eq!(idle.pings, [vec![Some(false); 20], vec![Some(true); 4], vec![Some(true); 4]]);
 }
 
 #[test]
 fn released_servers_get_the_normal_heartbeat() {
     let mut idle = Idle::new("");
-    idle.pass(100_000);
+    idle.advance(100_000);
     assert_eq!(idle.pings, [[None; 20]; 3]);
 }
 
@@ -85,7 +85,7 @@ fn traffic_replaces_heartbeats_but_server_pings_do_not_suppress_standby_requests
     for _ in 0..25 {
         idle.rig.push(1, "Unknown", "{}");
         idle.rig.session.handle_alive(idle.rig.now(), LinkId(2));
-        idle.pass(4000);
+        idle.advance(4000);
     }
     assert_eq!(idle.pings, [vec![], vec![Some(true); 4], vec![Some(true); 4]]);
 }
@@ -96,7 +96,7 @@ fn a_failover_activates_the_standby_connections_immediately() {
     let (primary, other) = idle.fail_over();
     idle.answer();
     assert_eq!(idle.pings[1..], [[Some(false)]; 2]);
-    idle.pass(25_000);
+    idle.advance(25_000);
     assert_eq!(idle.pings[primary as usize - 1], [Some(false); 6]);
     assert_eq!(idle.pings[other as usize - 1], [Some(false), Some(true)]);
 }
@@ -105,11 +105,11 @@ fn a_failover_activates_the_standby_connections_immediately() {
 fn a_dead_network_is_detected_on_all_connections_after_three_heartbeats() {
     for phase in 0..5 {
         let mut idle = Idle::new(OFFER);
-        idle.pass(phase * 5000);
+        idle.advance(phase * 5000);
         idle.dead = vec![1, 2, 3];
-        idle.pass(14_750);
+        idle.advance(14_750);
         assert_eq!(idle.open(), [1, 2, 3]);
-        idle.pass(250);
+        idle.advance(250);
         assert!(idle.open().is_empty(), "in phase {phase}");
     }
 }
@@ -118,9 +118,9 @@ fn a_dead_network_is_detected_on_all_connections_after_three_heartbeats() {
 fn a_dead_standby_is_closed_two_heartbeats_after_its_ping() {
     let mut idle = Idle::new(OFFER);
     idle.dead = vec![2];
-    idle.pass(34_750);
+    idle.advance(34_750);
     assert_eq!(idle.open(), [1, 2, 3]);
-    idle.pass(250);
+    idle.advance(250);
     assert_eq!(idle.open(), [1, 3]);
 }
 
@@ -128,13 +128,13 @@ fn a_dead_standby_is_closed_two_heartbeats_after_its_ping() {
 fn a_dead_standby_that_becomes_primary_is_left_after_one_late_response() {
     for (has_request, ms) in [(true, 1000), (false, 2000)] {
         let mut idle = Idle::new(OFFER);
-        idle.pass(20_000);
+        idle.advance(20_000);
         let (primary, other) = idle.fail_over();
         idle.dead = vec![primary];
         if has_request {
             idle.rig.watch("room/");
         }
-        idle.pass(ms);
+        idle.advance(ms);
         assert_eq!(idle.rig.primary(), Some(other));
     }
 }
@@ -144,7 +144,7 @@ fn standby_is_not_requested_until_the_new_primary_is_confirmed() {
     let mut idle = Idle::new(OFFER);
     let (primary, other) = idle.fail_over();
     idle.dead = vec![primary];
-    idle.pass(1000);
+    idle.advance(1000);
     idle.rig.session.handle_wake(idle.rig.now());
     idle.answer();
     assert_eq!(idle.pings[other as usize - 1], [Some(false); 2]);

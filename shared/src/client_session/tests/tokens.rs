@@ -13,11 +13,11 @@ fn a_client_that_was_connected_reports_a_refused_token_and_retries() {
     open(&mut rig, 1);
     rig.welcome(1, "");
     rig.lose(1, 1006);
-    rig.pass(100);
+    rig.advance(100);
     open(&mut rig, 2);
     rig.refuse(2, 2, "unauthenticated", false);
     assert_eq!(rig.session.poll_error().unwrap().code.as_str(), "unauthenticated");
-    rig.pass(100);
+    rig.advance(100);
     open(&mut rig, 3);
     rig.welcome(3, "");
     assert_eq!((rig.session.state(), rig.session.poll_error()), (State::Connected, None));
@@ -25,18 +25,19 @@ fn a_client_that_was_connected_reports_a_refused_token_and_retries() {
 
 #[test]
 fn a_callback_that_fails_or_hangs_is_named_in_the_error() {
-    for why in ["service down", "timed out"] {
+    for cause in ["service down", "timed out"] {
         let mut rig = Rig::with("ws://a", Token::Ask);
         rig.sequence();
-        if why != "timed out" {
-            rig.session.handle_token(rig.now(), LinkId(1), Err(why.into()));
+        if cause != "timed out" {
+            rig.session.handle_token(rig.now(), LinkId(1), Err(cause.into()));
         }
-        rig.pass(5000);
+        rig.advance(5000);
         let error = rig.session.poll_error().unwrap();
-        assert_eq!(error.message, format!("token callback failed: {why}"));
+        assert_eq!(error.message, format!("token callback failed: {cause}"));
         rig.poll();
         assert!(
-            rig.said.contains(&Output::Event(Event::Done { call: CallId(1), result: Err(error) }))
+            rig.outputs
+                .contains(&Output::Event(Event::Done { call: CallId(1), result: Err(error) }))
         );
         assert!(!rig.session.is_closed());
     }

@@ -41,12 +41,12 @@ fn watching() -> (Rig, WatchId) {
 
 fn reconnect(rig: &mut Rig, more: &str) {
     rig.lose(1, 1006);
-    rig.pass(100);
+    rig.advance(100);
     rig.open(2);
     rig.drain();
     rig.welcome(2, more);
     rig.poll();
-    rig.said.drain(..2); // Skip the state and failover events.
+    rig.outputs.drain(..2); // Skip the state and failover events.
 }
 
 #[track_caller]
@@ -106,7 +106,7 @@ fn since_is_omitted_in_a_new_cluster_incarnation() {
     check_view(&rig, watch, 5, "a1@3 a2@4");
     // The connection is lost before the response. The old revision is not sent on the next connection either.
     rig.lose(2, 1006);
-    rig.pass(100);
+    rig.advance(100);
     rig.open(3);
     rig.drain();
     rig.welcome(3, r#","cluster":"d""#);
@@ -175,9 +175,9 @@ fn unsubscribe_is_not_resent_after_its_connection_closes() {
 fn subscription_accepted_after_its_timeout_is_ended() {
     let mut rig = Rig::connected();
     rig.watch("a");
-    rig.pass(4000);
+    rig.advance(4000);
     rig.session.handle_alive(rig.now(), LinkId(1));
-    rig.pass(1000);
+    rig.advance(1000);
     rig.expect(&[r#"1< Subscribe#2 {"prefix":"a"}"#, "1< Ping#3 {}", "done 1 timeout"]);
     rig.reply(1, 2, "Subscribed", &subscribed(4, 5, &[], ""));
     rig.expect(&[r#"1< Unsubscribe#4 {"subscription":4}"#]);
@@ -190,11 +190,11 @@ fn timed_out_subscribe_is_not_retried() {
     rig.drain();
     for _ in 0..50 {
         rig.refuse(1, 2, "overloaded", true);
-        rig.pass(100);
+        rig.advance(100);
     }
     assert!(rig.drain().contains(&"done 1 timeout".to_owned()));
     rig.refuse(1, 2, "overloaded", true);
-    rig.pass(1000);
+    rig.advance(1000);
     rig.expect(&[]);
 }
 
@@ -204,7 +204,7 @@ fn a_watch_that_is_refused_later_ends() {
     reconnect(&mut rig, "");
     rig.drain();
     rig.refuse(2, 4, "overloaded", true);
-    rig.pass(100);
+    rig.advance(100);
     rig.expect(&[r#"2< Subscribe#4 {"prefix":"a","since":5}"#]);
     rig.refuse(2, 4, "forbidden", false);
     rig.expect(&["ended 1 forbidden"]);
@@ -241,11 +241,11 @@ fn move_primary(rig: &mut Rig, to: &[u64]) -> u64 {
     assert!(to.contains(&primary), "{primary}");
     rig.reply_to(primary, id, "SequenceNumber", "{}");
     rig.poll();
-    let shown = |output: &Output| {
+    let is_relevant = |output: &Output| {
         let line = describe(output, &|id| id);
         line.contains("scribe#") || line.starts_with(['+', '-', '='])
     };
-    rig.said.retain(shown);
+    rig.outputs.retain(is_relevant);
     primary
 }
 
@@ -321,10 +321,13 @@ fn a_primary_that_moves_twice_takes_the_watch_along() {
             rig.reply(second, 6, "Subscribed", &granted);
             (&["1< Unsubscribe#9", "+a3:d@6"][..], format!("{second}< Unsubscribe#10"))
         };
-        let said = rig.drain();
+        let lines = rig.drain();
         let expected = one.iter().copied().chain([other.as_str()]);
-        assert_eq!(said.len(), 3, "{said:?}");
-        assert!(said.iter().zip(expected).all(|(line, start)| line.starts_with(start)), "{said:?}");
+        assert_eq!(lines.len(), 3, "{lines:?}");
+        assert!(
+            lines.iter().zip(expected).all(|(line, start)| line.starts_with(start)),
+            "{lines:?}"
+        );
         rig.push(second, "UserConnected", &change(1, "a4", 7));
         rig.push(third, "UserConnected", &change(1, "a3", 6));
         rig.push(third, "UserConnected", &change(1, "a5", 8));
@@ -361,7 +364,7 @@ fn subscribe_retry_on_a_former_primary_is_dropped() {
     rig.refuse(2, 5, "overloaded", true);
     move_primary(&mut rig, &[1]);
     rig.drain();
-    rig.pass(200);
+    rig.advance(200);
     rig.expect(&[]);
     move_primary(&mut rig, &[2]);
     rig.expect(&[r#"2< Subscribe#8 {"prefix":"a","since":5}"#]);
@@ -411,7 +414,7 @@ fn staying() -> (Rig, WatchId) {
 #[test]
 fn unresumable_watch_moves_after_its_next_change() {
     let (mut rig, watch) = staying();
-    rig.pass(3000);
+    rig.advance(3000);
     assert!(!rig.drain().iter().any(|line| line.contains("Subscribe")), "in vain again");
     rig.push(1, "UserConnected", &change(9, "a3", 6));
     rig.expect(&["+a3:d@6", r#"2< Subscribe#8 {"prefix":"a","since":6}"#]);
@@ -439,13 +442,13 @@ fn unresumable_watch_leaves_a_silent_server() {
     for _ in 0..3 {
         rig.lookup("x");
         rig.session.handle_alive(rig.now(), LinkId(1));
-        rig.pass(1000);
+        rig.advance(1000);
         rig.session.handle_alive(rig.now(), LinkId(1));
-        rig.pass(1000);
+        rig.advance(1000);
     }
-    let said = rig.drain();
-    let again = said.iter().filter(|line| line.contains("Subscribe#")).count();
-    assert!(again > 0, "{said:?}");
+    let lines = rig.drain();
+    let again = lines.iter().filter(|line| line.contains("Subscribe#")).count();
+    assert!(again > 0, "{lines:?}");
 }
 
 /// No response of a server may cause an endless loop of requests.
@@ -455,24 +458,24 @@ fn response_without_recovered_causes_no_subscribe_loop() {
     move_primary(&mut rig, &[2]);
     rig.reply_to(1, 1, "Status", "{}");
     rig.drain();
-    let mut asked = 0;
+    let mut requests = 0;
     for id in [5, 7, 9, 11] {
         rig.reply(2, id, "Subscribed", &subscribed(1, 7, &[], ""));
-        asked += rig.drain().iter().filter(|line| line.contains("< Subscribe#")).count();
+        requests += rig.drain().iter().filter(|line| line.contains("< Subscribe#")).count();
     }
-    assert_eq!(asked, 0);
+    assert_eq!(requests, 0);
 }
 
 #[test]
 fn a_watch_leaves_a_primary_that_is_silent() {
     let (mut rig, watch) = watching_in(2);
     rig.lookup("a");
-    rig.pass(1000);
+    rig.advance(1000);
     rig.lookup("b");
-    rig.pass(1000);
+    rig.advance(1000);
     assert_eq!(rig.primary(), Some(2));
-    let said = rig.drain();
-    assert!(said.contains(&r#"2< Subscribe#7 {"prefix":"a","since":5}"#.to_owned()), "{said:?}");
+    let lines = rig.drain();
+    assert!(lines.contains(&r#"2< Subscribe#7 {"prefix":"a","since":5}"#.to_owned()), "{lines:?}");
     rig.reply(2, 7, "Subscribed", &subscribed(1, 5, &[], r#","recovered":true"#));
     rig.push(2, "UserConnected", &change(1, "a3", 6));
     assert_eq!(rig.drain(), [r#"1< Unsubscribe#8 {"subscription":9}"#, "+a3:d@6"]);

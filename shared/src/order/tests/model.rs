@@ -14,20 +14,20 @@ struct Trip {
     skipped: u64,
     /// Milliseconds since the previous message was sent.
     after: u64,
-    travels: [u64; 2],
+    delays: [u64; 2],
     copies: usize,
     /// If set, every sender also sends a note at this point, which arrives after this many milliseconds.
     note: Option<u64>,
 }
 
 fn trip(longest: u64, copies: std::ops::Range<usize>) -> impl Strategy<Value = Trip> {
-    let travels = [0..longest, 0..longest];
-    (0..4_u8, 0..3_u64, 0..60_u64, travels, copies, prop::option::of(0..longest)).prop_map(
-        |(sender, skipped, after, travels, copies, note)| Trip {
+    let delays = [0..longest, 0..longest];
+    (0..4_u8, 0..3_u64, 0..60_u64, delays, copies, prop::option::of(0..longest)).prop_map(
+        |(sender, skipped, after, delays, copies, note)| Trip {
             sender,
             skipped,
             after,
-            travels,
+            delays,
             copies,
             note,
         },
@@ -57,8 +57,8 @@ impl World {
             time += trip.after;
             let previous = last.insert(trip.sender, number).unwrap_or(0);
             sent.insert(number, (trip.sender, previous));
-            for travels in &trip.travels[..trip.copies] {
-                arrivals.push((time + travels, Arrival::Message(trip.sender, previous, number)));
+            for delays in &trip.delays[..trip.copies] {
+                arrivals.push((time + delays, Arrival::Message(trip.sender, previous, number)));
             }
             for (&sender, &previous) in last.iter().filter(|_| trip.note.is_some()) {
                 let at = time + trip.note.unwrap_or(0);
@@ -73,15 +73,15 @@ impl World {
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 /// The events that the buffer produced, each with its time in milliseconds.
-type Told = Vec<(u64, Event<u64>)>;
+type EventLog = Vec<(u64, Event<u64>)>;
 
 /// Feeds all arrivals to a buffer, fires its timers, and checks its invariants at each step.
-fn run(world: &World, config: &Config, join: bool) -> Result<Told, TestCaseError> {
+fn run(world: &World, config: &Config, join: bool) -> Result<EventLog, TestCaseError> {
     let mut order = Order::new(config.clone());
     for name in NAMES.iter().filter(|_| join) {
         order.join(name);
     }
-    let mut told = Told::new();
+    let mut output = EventLog::new();
     let mut arrivals = world.arrivals.iter().copied().peekable();
     loop {
         let timer = order.poll_timeout().map(|at| at.as_micros().div_ceil(1000));
@@ -101,36 +101,40 @@ fn run(world: &World, config: &Config, join: bool) -> Result<Told, TestCaseError
             }
             prop_assert!(order.len() <= config.capacity.max(1));
         }
-        let before = told.len();
+        let before = output.len();
         while let Some(event) = order.poll(now) {
-            told.push((time, event));
+            output.push((time, event));
         }
-        prop_assert!(next == Some(time) || told.len() > before, "a timer for nothing");
-        prop_assert!(order.len() < config.capacity.max(1) && order.lost.len() <= GAPS);
+        prop_assert!(next == Some(time) || output.len() > before, "a timer for nothing");
+        prop_assert!(order.len() < config.capacity.max(1) && order.lost.len() <= MAX_LOST_GAPS);
         prop_assert!(order.chains.iter().map(Chain::gaps).sum::<usize>() <= config.capacity + 8);
     }
     prop_assert!(order.is_empty() && order.missing().is_empty());
-    Ok(told)
+    Ok(output)
 }
 
 /// Checks the guarantees that hold for any network behaviour.
-fn judge(world: &World, config: &Config, told: &Told) -> Result<(), TestCaseError> {
-    let patience = u64::try_from(config.patience.as_millis()).expect("short");
-    let mut came = BTreeMap::new();
+fn check_guarantees(
+    world: &World,
+    config: &Config,
+    output: &EventLog,
+) -> Result<(), TestCaseError> {
+    let timeout_ms = u64::try_from(config.patience.as_millis()).expect("short");
+    let mut arrived = BTreeMap::new();
     for (time, arrival) in world.arrivals.iter().rev() {
         if let Arrival::Message(_, _, number) = arrival {
-            came.insert(*number, *time);
+            arrived.insert(*number, *time);
         }
     }
     let (mut last, mut seen, mut lost) = (0, BTreeSet::new(), Vec::new());
-    for (time, event) in told {
+    for (time, event) in output {
         match event {
             Event::Message { number, from, message } => {
                 prop_assert_eq!(number, message);
                 prop_assert!(*number > last, "{number} after {last}");
                 last = *number;
                 prop_assert!(seen.insert(*number), "{number} twice");
-                prop_assert!(*time <= came[number] + patience, "{number} waited too long");
+                prop_assert!(*time <= arrived[number] + timeout_ms, "{number} waited too long");
                 // The sender's previous message was delivered or reported missing.
                 let (sender, previous) = world.sent[number];
                 prop_assert_eq!(&**from, NAMES[usize::from(sender)]);
@@ -142,7 +146,7 @@ fn judge(world: &World, config: &Config, told: &Told) -> Result<(), TestCaseErro
             Event::Late { number, .. } => {
                 prop_assert!(seen.insert(*number), "{number} twice");
                 prop_assert!(*number <= last, "{number} is in time after {last}");
-                prop_assert_eq!(*time, came[number], "what is late waits for nothing");
+                prop_assert_eq!(*time, arrived[number], "what is late waits for nothing");
             }
             Event::Missing(gap) => {
                 prop_assert!(gap.first <= gap.last);
@@ -150,8 +154,8 @@ fn judge(world: &World, config: &Config, told: &Told) -> Result<(), TestCaseErro
                 prop_assert_eq!(of_sender(&gap.last), Some(&*gap.from), "{:?}", gap);
                 prop_assert!(!reported(&lost, &gap.from, gap.last), "reported twice: {gap:?}");
                 for number in world.sent.range(gap.first..=gap.last).map(|it| it.0) {
-                    let missing = !seen.contains(number) && came.get(number) >= Some(time)
-                        || !came.contains_key(number);
+                    let missing = !seen.contains(number) && arrived.get(number) >= Some(time)
+                        || !arrived.contains_key(number);
                     let own = of_sender(number) == Some(&*gap.from);
                     prop_assert!(!own || missing, "{number} was there: {gap:?}");
                 }
@@ -161,26 +165,26 @@ fn judge(world: &World, config: &Config, told: &Told) -> Result<(), TestCaseErro
                     }
                 });
                 let known = known.map_or(u64::MAX, |(time, _)| *time);
-                let in_time = config.begin.is_none() || *time <= known + 2 * patience;
+                let in_time = config.begin.is_none() || *time <= known + 2 * timeout_ms;
                 prop_assert!(in_time, "{gap:?} was reported late");
                 last = last.max(gap.last);
                 lost.push(gap.clone());
             }
         }
     }
-    nothing_is_swallowed(world, config, told, &seen, &lost)
+    check_completeness(world, config, output, &seen, &lost)
 }
 
 /// Checks that every message that arrived was delivered, and that every detectable loss was reported.
-fn nothing_is_swallowed(
+fn check_completeness(
     world: &World,
     config: &Config,
-    told: &Told,
+    output: &EventLog,
     seen: &BTreeSet<u64>,
     lost: &[Gap],
 ) -> Result<(), TestCaseError> {
     let begin = config.begin.unwrap_or_else(|| {
-        let first = told.iter().find_map(|(_, event)| match event {
+        let first = output.iter().find_map(|(_, event)| match event {
             Event::Message { number, .. } => Some(*number),
             _ => None,
         });
@@ -188,21 +192,26 @@ fn nothing_is_swallowed(
     });
     for (number, (sender, previous)) in world.sent.range(begin..) {
         // A message is delivered exactly if it arrived.
-        let given = seen.contains(number);
+        let delivered = seen.contains(number);
         let this = |(_, arrival): &(u64, Arrival)| match arrival {
             Arrival::Message(_, _, it) => it == number,
             Arrival::Note(..) => false,
         };
-        let came = world.arrivals.iter().any(this);
-        prop_assert_eq!(given, came, "{} was swallowed", number);
+        let arrived = world.arrivals.iter().any(this);
+        prop_assert_eq!(delivered, arrived, "{} was swallowed", number);
         // A loss is detectable, and must be reported, if a later message or note of its sender arrived.
         let later = world.arrivals.iter().any(|(_, arrival)| match arrival {
             Arrival::Message(from, before, _) | Arrival::Note(from, before, _) => {
                 from == sender && before >= number
             }
         });
-        let told = reported(lost, NAMES[usize::from(*sender)], *number);
-        prop_assert!(given || !later || told, "{} after {} is not reported", number, previous);
+        let output = reported(lost, NAMES[usize::from(*sender)], *number);
+        prop_assert!(
+            delivered || !later || output,
+            "{} after {} is not reported",
+            number,
+            previous
+        );
     }
     Ok(())
 }
@@ -212,7 +221,7 @@ fn reported(lost: &[Gap], from: &str, number: u64) -> bool {
 }
 
 fn config(begin: Option<u64>, capacity: usize) -> Config {
-    Config { begin, patience: PATIENCE, capacity }
+    Config { begin, patience: TIMEOUT, capacity }
 }
 
 proptest! {
@@ -224,7 +233,7 @@ proptest! {
     ) {
         let world = World::new(&trips);
         let config = config(begun.then_some(1), 1024);
-        judge(&world, &config, &run(&world, &config, join)?)?;
+        check_guarantees(&world, &config, &run(&world, &config, join)?)?;
     }
 
     #[test]
@@ -234,8 +243,8 @@ proptest! {
     ) {
         let world = World::new(&trips);
         let config = config(Some(1), capacity);
-        let told = run(&world, &config, true)?;
-        judge(&world, &config, &told)?;
+        let output = run(&world, &config, true)?;
+        check_guarantees(&world, &config, &output)?;
     }
 
     #[test]
@@ -243,8 +252,8 @@ proptest! {
         trips in prop::collection::vec(trip(99, 1..3), 0..60),
     ) {
         let world = World::new(&trips);
-        let told = run(&world, &config(Some(1), 1024), true)?;
-        let numbers: Vec<u64> = told.iter().map(|(_, event)| match event {
+        let output = run(&world, &config(Some(1), 1024), true)?;
+        let numbers: Vec<u64> = output.iter().map(|(_, event)| match event {
             Event::Message { number, .. } => *number,
             other => panic!("{other:?}"),
         }).collect();
@@ -270,11 +279,11 @@ proptest! {
             let previous = last(sender).map_or(0, |(number, _)| *number);
             prop_assert_eq!(order.note(now, Tag { from: name, previous, number: end }), Ok(()));
         }
-        let mut given = 0;
+        let mut delivered = 0;
         while let Some(event) = order.poll(now) {
             prop_assert!(matches!(event, Event::Message { .. }), "{:?}", event);
-            given += 1;
+            delivered += 1;
         }
-        prop_assert_eq!(given, world.sent.len());
+        prop_assert_eq!(delivered, world.sent.len());
     }
 }

@@ -22,7 +22,7 @@ Explores every run of the consensus core within bounds.
 fn main() -> ExitCode {
     let names: Vec<String> = std::env::args().skip(1).collect();
     if names.is_empty() || names.iter().any(|name| name == "--help") {
-        say(help());
+        print_line(help());
         return ExitCode::SUCCESS;
     }
     let (mut models, mut walks) = (Vec::new(), None);
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
             },
         }
     }
-    let look = |bounds: &Bounds| walks.map_or_else(|| explore(bounds), |n| wander(bounds, n));
+    let look = |bounds: &Bounds| walks.map_or_else(|| explore(bounds), |n| run_walks(bounds, n));
     let sound = models.iter().filter(|bounds| !look(bounds)).count() == 0;
     if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -56,20 +56,20 @@ fn help() -> String {
     let mut help = HELP.to_owned();
     for bounds in bounds::ALL {
         let short = if bounds.short { ", short" } else { "" };
-        help += &format!("\n  {:<18} {}{short}", bounds.name, bounds.words());
+        help += &format!("\n  {:<18} {}{short}", bounds.name, bounds.describe());
     }
     help
 }
 
 /// Prints a line, or exits successfully if stdout is closed.
-fn say(line: impl std::fmt::Display) {
+fn print_line(line: impl std::fmt::Display) {
     if writeln!(std::io::stdout().lock(), "{line}").is_err() {
         std::process::exit(0);
     }
 }
 
 /// Runs random walks through a model. Returns whether all were free of violations.
-fn wander(bounds: &Bounds, walks: u64) -> bool {
+fn run_walks(bounds: &Bounds, walks: u64) -> bool {
     let begun = Instant::now();
     let model = Cluster::new(*bounds);
     let Some(first) = model.init_states().pop() else { return false };
@@ -85,14 +85,14 @@ fn wander(bounds: &Bounds, walks: u64) -> bool {
                     }
                     if let Some(what) = walk(&model, &first, number, 120) {
                         sound.store(false, Ordering::Relaxed);
-                        say(format_args!("{}, walk {number}: {what}", bounds.name));
+                        print_line(format_args!("{}, walk {number}: {what}", bounds.name));
                     }
                 }
             });
         }
     });
     let seconds = begun.elapsed().as_secs_f64();
-    say(format_args!("{:<18} {walks:>11} walks, {seconds:>6.1} s", bounds.name));
+    print_line(format_args!("{:<18} {walks:>11} walks, {seconds:>6.1} s", bounds.name));
     sound.into_inner()
 }
 
@@ -102,7 +102,7 @@ fn explore(bounds: &Bounds) -> bool {
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let checker = Cluster::new(*bounds).checker().threads(threads).spawn_dfs().join();
     let seconds = begun.elapsed().as_secs_f64();
-    say(format_args!(
+    print_line(format_args!(
         "{:<18} {:>11} states, depth {:>3}, {seconds:>6.1} s",
         bounds.name,
         checker.unique_state_count(),
@@ -110,14 +110,14 @@ fn explore(bounds: &Bounds) -> bool {
     ));
     for (property, path) in checker.discoveries() {
         if property == "safe" {
-            say(format_args!("{path:?}"));
+            print_line(format_args!("{path:?}"));
         }
     }
     let missing = ["the last epoch is led", "all writes are committed later"];
     let missing = missing.iter().filter(|name| checker.discovery(name).is_none());
     let missing: Vec<_> = missing.collect();
     if !missing.is_empty() {
-        say(format_args!("  never reached: {missing:?}"));
+        print_line(format_args!("  never reached: {missing:?}"));
     }
     checker.discovery("safe").is_none() && missing.is_empty()
 }

@@ -37,12 +37,12 @@ struct Options {
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     if args.is_empty() || args.iter().any(|arg| arg == "--help") {
-        say(HELP.trim_end());
+        print_line(HELP.trim_end());
         return ExitCode::SUCCESS;
     }
     match parse(&args) {
         Ok(options) if options.trace => trace(options),
-        Ok(options) => hunt(options),
+        Ok(options) => run_seeds(options),
         Err(fault) => {
             eprintln!("simulate: {fault}\n\n{}", HELP.trim_end());
             ExitCode::from(2)
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
 }
 
 /// Prints a line, or exits successfully if stdout is closed.
-fn say(line: impl std::fmt::Display) {
+fn print_line(line: impl std::fmt::Display) {
     if writeln!(std::io::stdout().lock(), "{line}").is_err() {
         std::process::exit(0);
     }
@@ -113,10 +113,10 @@ impl Options {
 
 fn trace(options: Options) -> ExitCode {
     let run = rollcall_simulation::run(options.plan(options.from), true);
-    run.log.iter().for_each(say);
+    run.log.iter().for_each(print_line);
     match run.end {
         Ok(report) => {
-            say(format_args!("{report:?}"));
+            print_line(format_args!("{report:?}"));
             ExitCode::SUCCESS
         }
         Err(failure) => fail(options, options.from, &failure),
@@ -125,8 +125,8 @@ fn trace(options: Options) -> ExitCode {
 
 fn fail(options: Options, seed: u64, failure: &Failure) -> ExitCode {
     let Failure { property, what, at, steps } = failure;
-    say(format_args!("seed {seed}: after {steps} steps, at {at} µs: {property}: {what}"));
-    say(format_args!("replay: {}", options.replay(seed)));
+    print_line(format_args!("seed {seed}: after {steps} steps, at {at} µs: {property}: {what}"));
+    print_line(format_args!("replay: {}", options.replay(seed)));
     ExitCode::FAILURE
 }
 
@@ -147,7 +147,7 @@ impl Total {
 }
 
 /// Runs the seeds on all cores.
-fn hunt(options: Options) -> ExitCode {
+fn run_seeds(options: Options) -> ExitCode {
     let begun = Instant::now();
     let (next, total) = (AtomicU64::new(options.from), Total::default());
     let end = options.from + options.seeds;
@@ -177,17 +177,17 @@ fn hunt(options: Options) -> ExitCode {
     });
     let seconds = begun.elapsed().as_secs_f64();
     let (steps, done) = (total.steps.into_inner() as f64, total.done.into_inner() as f64);
-    say(format_args!(
+    print_line(format_args!(
         "{done} seeds, {steps} steps in {seconds:.1} s: {:.0} steps/s, {:.0} seeds/h",
         steps / seconds,
         done / seconds * 3_600.0
     ));
     let counts = total.counts.into_inner().expect("no panic held it");
-    say(&counts);
+    print_line(&counts);
     // With enough varied runs, an event that never occurred is a coverage failure.
     let missing = if options.is_varied() { counts.missing() } else { Vec::new() };
     if !missing.is_empty() {
-        say(format_args!("never happened: {}", missing.join(", ")));
+        print_line(format_args!("never happened: {}", missing.join(", ")));
     }
     let failed = total.failed.into_inner() || !missing.is_empty();
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }

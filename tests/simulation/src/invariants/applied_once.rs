@@ -11,7 +11,7 @@ use rollcall_shared::id::{ClientId, RequestId, Revision};
 use rollcall_shared::limits;
 
 use super::{Event, Invariant, Truth};
-use crate::sim::{Answer, Ask};
+use crate::sim::{Request, Response};
 
 /// An independent model of the write deduplication in R23.
 #[derive(Default)]
@@ -43,15 +43,18 @@ impl Invariant for AppliedOnce {
                 }
                 Ok(())
             }
-            Event::Answered { operation, answer: Answer::Written(Written::Applied(told)) } => {
-                let Ask::Write(_) = operation.ask else {
-                    return Err(format!("{operation:?} was answered {told:?}"));
+            Event::Answered {
+                operation,
+                answer: Response::Written(Written::Applied(reported)),
+            } => {
+                let Request::Write(_) = operation.body else {
+                    return Err(format!("{operation:?} was answered {reported:?}"));
                 };
                 match self.first.get(&(operation.id.clone(), operation.request)) {
-                    Some(first) if first == told => Ok(()),
-                    first => {
-                        Err(format!("{operation:?} was answered {told:?}, applied was {first:?}"))
-                    }
+                    Some(first) if first == reported => Ok(()),
+                    first => Err(format!(
+                        "{operation:?} was answered {reported:?}, applied was {first:?}"
+                    )),
                 }
             }
             _ => Ok(()),
@@ -68,7 +71,7 @@ impl AppliedOnce {
         written: &Written,
         changed: bool,
     ) -> Result<(), String> {
-        let counted = self.counts(written);
+        let counted = self.issues_new_numbers(written);
         let key = (client.clone(), request);
         let Some(first) = self.first.get(&key) else {
             if let Written::Applied(applied) = written {
@@ -93,7 +96,7 @@ impl AppliedOnce {
     }
 
     /// Whether the write was issued sequence numbers that had not been issued before.
-    const fn counts(&mut self, written: &Written) -> bool {
+    const fn issues_new_numbers(&mut self, written: &Written) -> bool {
         let Written::Applied(Applied::Numbers { first, count }) = written else { return false };
         let new = *first > self.last_number;
         if new {

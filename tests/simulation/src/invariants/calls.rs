@@ -94,6 +94,6 @@ impl Calls {
 fn follow(truth: &Truth, before: Revision, messages: &[Publication]) -> bool {
     (before.0 + 1..).zip(messages).all(|(revision, message)| {
         let event = truth.change(Revision(revision)).map(|change| &change.event);
-        matches!(event, Some(directory::Event::Said(said)) if said.message.data == message.data)
+        matches!(event, Some(directory::Event::Message(stored)) if stored.message.data == message.data)
     })
 }

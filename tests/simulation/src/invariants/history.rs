@@ -14,14 +14,14 @@ use rollcall_replica::directory::Outcome;
 use rollcall_shared::id::{ClientId, RequestId, Revision};
 
 use super::{Event, Invariant, Truth};
-use crate::sim::{Answer, Operation};
+use crate::sim::{Operation, Response};
 
 /// Tracks how much of the log clients have observed, overall and at the start of each pending request.
 #[derive(Default)]
 pub(super) struct History {
     /// The last entry whose effect any client has observed.
-    told: Index,
-    /// The value of `told` when each client started its one pending request.
+    observed: Index,
+    /// The value of `observed` when each client started its one pending request.
     floors: BTreeMap<usize, Index>,
     /// The log indexes of each write, including duplicates.
     copies: BTreeMap<(ClientId, RequestId), Vec<Index>>,
@@ -40,18 +40,18 @@ impl Invariant for History {
                     self.copies.entry((client.clone(), *request)).or_default().push(*index);
                 }
             }
-            Event::Asked { operation } => {
-                self.floors.insert(operation.client, self.told);
+            Event::Requested { operation } => {
+                self.floors.insert(operation.client, self.observed);
             }
             Event::Answered { operation, answer } => {
                 let floor = self.floors.remove(&operation.client).unwrap_or_default();
-                let place = match answer {
-                    Answer::Written(written) => self.written(truth, operation, written, floor)?,
-                    Answer::Read { revision, state } => {
+                let position = match answer {
+                    Response::Written(written) => self.written(truth, operation, written, floor)?,
+                    Response::Read { revision, state } => {
                         read(truth, operation, (*revision, *state), floor)?
                     }
                 };
-                self.told = self.told.max(place);
+                self.observed = self.observed.max(position);
             }
             _ => {}
         }
@@ -72,18 +72,18 @@ impl History {
         let mut same = copies.into_iter().flatten().copied().filter(|index| {
             matches!(truth.outcome(*index), Some(Outcome::Written(there)) if there == written)
         });
-        let Some(place) = same.next() else {
+        let Some(position) = same.next() else {
             return Err(format!("{operation:?} is answered {written:?}: copies {copies:?}"));
         };
         // Only the first entry of a write takes effect, but a rejection may come from any duplicate.
         let latest = match written {
-            Written::Applied(_) => place,
-            _ => same.next_back().unwrap_or(place),
+            Written::Applied(_) => position,
+            _ => same.next_back().unwrap_or(position),
         };
         if latest <= floor && !operation.repeats {
             return Err(format!("{operation:?} took effect at {latest}, asked after {floor}"));
         }
-        Ok(place)
+        Ok(position)
     }
 }
 

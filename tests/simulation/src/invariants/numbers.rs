@@ -7,7 +7,7 @@ use rollcall_replica::directory::Outcome;
 use rollcall_shared::id::{ClientId, RequestId};
 
 use super::{Event, Invariant, Truth};
-use crate::sim::Answer;
+use crate::sim::Response;
 
 /// Tracks the sequence numbers issued.
 #[derive(Default)]
@@ -15,7 +15,7 @@ pub(super) struct Numbers {
     /// The last sequence number issued in the committed log.
     last: u64,
     /// The sequence numbers that clients received, each with its request.
-    told: BTreeMap<u64, (ClientId, RequestId)>,
+    received: BTreeMap<u64, (ClientId, RequestId)>,
     /// The highest number that any client had received when each client started its one pending request.
     floors: BTreeMap<usize, u64>,
 }
@@ -43,16 +43,16 @@ impl Invariant for Numbers {
                     self.last += count;
                 }
             }
-            Event::Asked { operation } => {
-                let highest = self.told.last_key_value().map_or(0, |(number, _)| *number);
+            Event::Requested { operation } => {
+                let highest = self.received.last_key_value().map_or(0, |(number, _)| *number);
                 self.floors.insert(operation.client, highest);
             }
-            Event::Answered { operation, answer: Answer::Written(written) } => {
+            Event::Answered { operation, answer: Response::Written(written) } => {
                 let floor = self.floors.remove(&operation.client).unwrap_or(0);
                 let Some((number, _)) = numbers(written) else { return Ok(()) };
-                let whose = (operation.id.clone(), operation.request);
-                let known = self.told.entry(number).or_insert_with(|| whose.clone());
-                if *known != whose {
+                let requester = (operation.id.clone(), operation.request);
+                let known = self.received.entry(number).or_insert_with(|| requester.clone());
+                if *known != requester {
                     return Err(format!("number {number} is that of {known:?}: {operation:?}"));
                 }
                 if number <= floor && !operation.repeats {

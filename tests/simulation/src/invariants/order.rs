@@ -18,7 +18,7 @@ use super::{Event, Invariant, Truth};
 pub(super) struct Order {
     sent: u64,
     /// Each write's connection and position in the send order, or `None` once it has been resent or applied.
-    places: BTreeMap<(ClientId, RequestId), Option<(LinkId, u64)>>,
+    positions: BTreeMap<(ClientId, RequestId), Option<(LinkId, u64)>>,
     applied: BTreeMap<LinkId, (u64, RequestId)>,
 }
 
@@ -31,9 +31,9 @@ impl Invariant for Order {
         match event {
             Event::Sent { client, request, link } => {
                 self.sent += 1;
-                let place = Some((*link, self.sent));
-                let places = self.places.entry(((*client).clone(), *request));
-                places.and_modify(|place| *place = None).or_insert(place);
+                let position = Some((*link, self.sent));
+                let positions = self.positions.entry(((*client).clone(), *request));
+                positions.and_modify(|position| *position = None).or_insert(position);
             }
             Event::Committed { index } => {
                 let op = truth.entry(*index).map(|entry| &entry.op);
@@ -43,13 +43,13 @@ impl Invariant for Order {
                         written,
                         Written::Applied(_) | Written::Full | Written::Early | Written::Revoked
                     )
-                    && let Some(place) = self.places.get_mut(&(client.clone(), *request))
-                    && let Some((link, place)) = place.take()
+                    && let Some(position) = self.positions.get_mut(&(client.clone(), *request))
+                    && let Some((link, position)) = position.take()
                     && matches!(written, Written::Applied(_))
                 {
                     let (before, last) =
-                        self.applied.insert(link, (place, *request)).unwrap_or_default();
-                    if before > place {
+                        self.applied.insert(link, (position, *request)).unwrap_or_default();
+                    if before > position {
                         return Err(format!(
                             "{client:?} sent {request:?} before {last:?}, which entry {index} follows"
                         ));

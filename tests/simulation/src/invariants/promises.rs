@@ -16,7 +16,7 @@ pub(super) struct Promises {
 }
 
 impl Promises {
-    fn look(&mut self, node: u32, stored: &Stored) -> Result<(), String> {
+    fn check(&mut self, node: u32, stored: &Stored) -> Result<(), String> {
         let now = (stored.promised, stored.established);
         let before = self.seen.insert(node, now).unwrap_or_default();
         if now.0 < before.0 || now.1 < before.1 {
@@ -42,9 +42,9 @@ impl Invariant for Promises {
         match event {
             Event::Started { node, stored, .. } => {
                 self.seen.remove(node);
-                self.look(*node, stored)
+                self.check(*node, stored)
             }
-            Event::Step { node, replica, .. } => self.look(*node, replica.consensus().stored()),
+            Event::Step { node, replica, .. } => self.check(*node, replica.consensus().stored()),
             _ => Ok(()),
         }
     }

@@ -19,7 +19,7 @@ impl Invariant for Pushes {
 
     fn observe(&mut self, truth: &Truth, event: &Event<'_>) -> Result<(), String> {
         match event {
-            Event::Shows { node, revision } => {
+            Event::Published { node, revision } => {
                 self.pushed.insert(*node, *revision);
             }
             Event::Changes { node, change } => {

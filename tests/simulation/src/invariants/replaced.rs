@@ -16,7 +16,7 @@ impl Invariant for Replaced {
     }
 
     fn observe(&mut self, truth: &Truth, event: &Event<'_>) -> Result<(), String> {
-        let Event::Said { node, output: Output::Stop(StopReason::Superseded), replica } = event
+        let Event::Output { node, output: Output::Stop(StopReason::Superseded), replica } = event
         else {
             return Ok(());
         };

@@ -88,7 +88,7 @@ impl Revocations {
 fn time_ms(write: &Write) -> u64 {
     match write {
         Write::Connect { presence, .. } => presence.connected_at_ms.unwrap_or(0),
-        Write::Say { sent_at_ms, .. } => *sent_at_ms,
+        Write::SendMessage { sent_at_ms, .. } => *sent_at_ms,
         _ => 0,
     }
 }

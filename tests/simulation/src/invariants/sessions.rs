@@ -22,8 +22,8 @@ impl Invariant for Sessions {
             Event::Outlived { client, by } => {
                 Err(format!("the session of {client} lives {by} µs after its last link"))
             }
-            Event::ToldOther { client, told, live } => {
-                Err(format!("{client} believes in session {told:?} and has {live:?}"))
+            Event::WrongSession { client, reported, live } => {
+                Err(format!("{client} believes in session {reported:?} and has {live:?}"))
             }
             _ => Ok(()),
         }

@@ -15,7 +15,7 @@ use crate::sim::{Cut, Trial};
 pub(super) struct Split {
     trial: Option<Trial>,
     /// Whether old leases have expired and elections have finished.
-    counts: bool,
+    settled: bool,
     reads: BTreeSet<u32>,
     writes: BTreeSet<u32>,
     refused: BTreeSet<u32>,
@@ -31,9 +31,9 @@ impl Invariant for Split {
             Event::TrialBegins { trial } => {
                 *self = Self { trial: Some((*trial).clone()), ..Self::default() };
             }
-            Event::TrialCounts => self.counts = true,
-            Event::Said { node, output, .. } if self.counts => self.said(*node, output),
-            Event::TrialEnds => return std::mem::take(self).judge(),
+            Event::TrialSettled => self.settled = true,
+            Event::Output { node, output, .. } if self.settled => self.record_output(*node, output),
+            Event::TrialEnds => return std::mem::take(self).check(),
             _ => {}
         }
         Ok(())
@@ -41,7 +41,7 @@ impl Invariant for Split {
 }
 
 impl Split {
-    fn said(&mut self, node: u32, output: &Output) {
+    fn record_output(&mut self, node: u32, output: &Output) {
         match output {
             Output::Client(ClientOutput::Readable { .. }) => self.reads.insert(node),
             Output::Client(ClientOutput::Written { .. }) => self.writes.insert(node),
@@ -50,14 +50,14 @@ impl Split {
         };
     }
 
-    fn judge(self) -> Result<(), String> {
+    fn check(self) -> Result<(), String> {
         let Some(trial) = &self.trial else { return Ok(()) };
-        for (what, who) in [("reads", &self.reads), ("writes", &self.writes)] {
-            let silent: Vec<_> = trial.working.difference(who).collect();
+        for (what, served) in [("reads", &self.reads), ("writes", &self.writes)] {
+            let silent: Vec<_> = trial.working.difference(served).collect();
             if !silent.is_empty() {
                 return Err(format!("{silent:?} answer no {what} in {trial:?}"));
             }
-            let others: Vec<_> = who.difference(&trial.working).collect();
+            let others: Vec<_> = served.difference(&trial.working).collect();
             if trial.cut == Cut::Half && !others.is_empty() {
                 return Err(format!("{others:?} answer {what} in {trial:?}"));
             }

@@ -12,7 +12,7 @@ use super::{Event, Invariant, Truth};
 
 /// The data that a server submitted to storage.
 #[derive(Clone, Copy, Debug)]
-pub struct Given<'a> {
+pub struct SubmittedData<'a> {
     /// The state after all durable records.
     pub durable: &'a Stored,
     /// The records submitted after the durable ones. Any prefix of them may survive a crash.
@@ -31,13 +31,13 @@ impl Invariant for Storage {
     }
 
     fn observe(&mut self, _: &Truth, event: &Event<'_>) -> Result<(), String> {
-        let Event::Found { node, given, found } = event else { return Ok(()) };
+        let Event::Recovered { node, given, found } = event else { return Ok(()) };
         let found = found.map_err(|why| format!("server {node} cannot be started: {why}"))?;
         find(given, found).map_err(|what| format!("server {node}: {what}"))
     }
 }
 
-fn find(given: &Given<'_>, found: &Stored) -> Result<(), String> {
+fn find(given: &SubmittedData<'_>, found: &Stored) -> Result<(), String> {
     if let Some(snapshot) = found.log.snapshot() {
         let known = given.snapshots.get(&snapshot.index);
         if !known.is_some_and(|known| equal(known, snapshot)) {

@@ -11,12 +11,12 @@ use super::{Event, Invariant, Truth, fingerprint};
 /// Tracks each subscriber's view.
 #[derive(Default)]
 pub(super) struct Subscriptions {
-    watchers: BTreeMap<usize, Known>,
+    watchers: BTreeMap<usize, View>,
 }
 
 /// The online users according to the events that a subscriber has received.
 #[derive(Default)]
-struct Known {
+struct View {
     revision: Revision,
     online: BTreeMap<(Username, Device), (u16, Revision)>,
 }
@@ -48,7 +48,7 @@ impl Invariant for Subscriptions {
     }
 }
 
-impl Known {
+impl View {
     fn begin(&mut self, truth: &Truth, directory: &Directory) -> Result<(), String> {
         let revision = directory.revision();
         if revision < self.revision {
@@ -81,7 +81,7 @@ impl Known {
             directory::Event::Disconnected { .. } => {
                 self.online.remove(&key);
             }
-            directory::Event::Said(_) | directory::Event::Deleted(_) => {}
+            directory::Event::Message(_) | directory::Event::Deleted(_) => {}
         }
         self.compare(truth)
     }

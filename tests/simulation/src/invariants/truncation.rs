@@ -32,12 +32,14 @@ impl Invariant for Truncation {
             }
             Event::Record { node, record: Record::Adopt(adopt) } => {
                 let commit = self.commit.get(node).copied().unwrap_or_default();
-                let kept = match &adopt.base {
+                let retained = match &adopt.base {
                     Base::Keep(last) => *last,
                     Base::Snapshot(snapshot) => snapshot.index,
                 };
-                if kept < commit {
-                    return Err(format!("server {node} truncates to {kept}, committed {commit}"));
+                if retained < commit {
+                    return Err(format!(
+                        "server {node} truncates to {retained}, committed {commit}"
+                    ));
                 }
             }
             _ => {}

@@ -31,7 +31,7 @@ pub struct Truth {
     pub online: BTreeMap<Revision, (u64, Index)>,
     /// Clients whose sessions expired and that the simulator has yet to check.
     pub ended: Vec<String>,
-    begins_with: Directory,
+    initial: Directory,
 }
 
 impl Truth {
@@ -43,10 +43,10 @@ impl Truth {
 
     /// Creates a reference model with an empty log and the given initial directory.
     #[must_use]
-    pub fn of(begins_with: Directory) -> Self {
+    pub fn of(initial: Directory) -> Self {
         let (log, committed_in, states, outcomes) = Default::default();
         let (changes, online, ended) = Default::default();
-        let first_revision = begins_with.revision();
+        let first_revision = initial.revision();
         Self {
             log,
             committed_in,
@@ -56,7 +56,7 @@ impl Truth {
             first_revision,
             online,
             ended,
-            begins_with,
+            initial,
         }
     }
 
@@ -75,25 +75,25 @@ impl Truth {
     /// The committed entry at `index`.
     #[must_use]
     pub fn entry(&self, index: Index) -> Option<&Arc<Entry>> {
-        self.log.get(place(index)?)
+        self.log.get(offset_of(index)?)
     }
 
     /// The epoch in which the entry at `index` was first seen committed.
     #[must_use]
     pub fn committed_in(&self, index: Index) -> Option<Epoch> {
-        self.committed_in.get(place(index)?).copied()
+        self.committed_in.get(offset_of(index)?).copied()
     }
 
     /// The directory after applying the entry at `index`.
     #[must_use]
     pub fn state(&self, index: Index) -> Option<&Directory> {
-        self.states.get(place(index)?)
+        self.states.get(offset_of(index)?)
     }
 
     /// The outcome of the command at `index`.
     #[must_use]
     pub fn outcome(&self, index: Index) -> Option<&Outcome> {
-        self.outcomes.get(place(index)?)?.as_ref()
+        self.outcomes.get(offset_of(index)?)?.as_ref()
     }
 
     /// The revision after applying the entry at `index`.
@@ -126,7 +126,7 @@ impl Truth {
         let index = self.last().next();
         let mut state = match self.states.last() {
             Some(state) => state.clone(),
-            None => self.begins_with.clone(),
+            None => self.initial.clone(),
         };
         let mut outcome = None;
         match &entry.op {
@@ -164,7 +164,7 @@ impl Truth {
 }
 
 /// Converts a 1-based log index to a vector offset.
-fn place(index: Index) -> Option<usize> {
+fn offset_of(index: Index) -> Option<usize> {
     usize::try_from(index.0.checked_sub(1)?).ok()
 }
 

@@ -20,11 +20,13 @@ impl<W: World> Sim<W> {
                 self.counts.add(if result.is_ok() { Count::Call } else { Count::FailedCall });
                 self.observe(&Event::Called { id, result })?;
             }
-            if self.breaking && self.world.sends_webhooks(node) && self.random.one_in(4) {
+            if self.injecting_faults && self.world.sends_webhooks(node) && self.random.one_in(4) {
                 self.send_webhook(node)?;
             }
         }
-        let Some(node) = self.any_running().filter(|_| self.breaking) else { return Ok(()) };
+        let Some(node) = self.any_running().filter(|_| self.injecting_faults) else {
+            return Ok(());
+        };
         let call = match self.random.below(8) {
             0 => {
                 let subject = user(self.random.below(USERS));

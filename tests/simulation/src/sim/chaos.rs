@@ -1,6 +1,6 @@
 //! Injects faults into a simulated cluster, and heals them.
 
-use super::storing::Fate;
+use super::storing::DiskOutcome;
 use super::{Count, Kind, Next, Outcome, Sim};
 use rollcall_replica::consensus::{MemberChange, RoleKind, Unchanged};
 use rollcall_replica::{Input, Replica};
@@ -8,7 +8,7 @@ use rollcall_shared::id::NodeId;
 
 /// A kind of fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Trouble {
+pub(crate) enum FaultKind {
     Crash,
     Pause,
     Cut,
@@ -22,64 +22,64 @@ pub(crate) enum Trouble {
     Change,
 }
 
-const TROUBLES: [Trouble; 11] = [
-    Trouble::Crash,
-    Trouble::Pause,
-    Trouble::Cut,
-    Trouble::Heal,
-    Trouble::Flap,
-    Trouble::LoseDisk,
-    Trouble::Shutdown,
-    Trouble::SlowDisks,
-    Trouble::FailedDisk,
-    Trouble::FullDisk,
-    Trouble::Change,
+const FAULT_KINDS: [FaultKind; 11] = [
+    FaultKind::Crash,
+    FaultKind::Pause,
+    FaultKind::Cut,
+    FaultKind::Heal,
+    FaultKind::Flap,
+    FaultKind::LoseDisk,
+    FaultKind::Shutdown,
+    FaultKind::SlowDisks,
+    FaultKind::FailedDisk,
+    FaultKind::FullDisk,
+    FaultKind::Change,
 ];
 
 impl Sim {
-    pub(super) fn plan_troubles(&mut self) {
-        for trouble in TROUBLES {
-            self.again(trouble);
+    pub(super) fn schedule_faults(&mut self) {
+        for fault in FAULT_KINDS {
+            self.schedule_fault(fault);
         }
     }
 
-    fn again(&mut self, trouble: Trouble) {
-        let troubles = &self.plan.troubles;
-        let mean = match trouble {
-            Trouble::Crash => troubles.crash,
-            Trouble::Pause => troubles.pause,
-            Trouble::Cut => troubles.cut,
-            Trouble::Heal => troubles.heal,
-            Trouble::Flap => troubles.flap,
-            Trouble::LoseDisk => troubles.lose_disk,
-            Trouble::Shutdown => troubles.shutdown,
-            Trouble::SlowDisks => troubles.slow_disks,
-            Trouble::FailedDisk => troubles.failed_disk,
-            Trouble::FullDisk => troubles.full_disk,
-            Trouble::Change => troubles.change,
+    fn schedule_fault(&mut self, fault: FaultKind) {
+        let faults = &self.plan.faults;
+        let mean = match fault {
+            FaultKind::Crash => faults.crash,
+            FaultKind::Pause => faults.pause,
+            FaultKind::Cut => faults.cut,
+            FaultKind::Heal => faults.heal,
+            FaultKind::Flap => faults.flap,
+            FaultKind::LoseDisk => faults.lose_disk,
+            FaultKind::Shutdown => faults.shutdown,
+            FaultKind::SlowDisks => faults.slow_disks,
+            FaultKind::FailedDisk => faults.failed_disk,
+            FaultKind::FullDisk => faults.full_disk,
+            FaultKind::Change => faults.change,
         };
-        self.some_time(mean, Next::Trouble(trouble));
+        self.schedule_randomly(mean, Next::Fault(fault));
     }
 
-    pub(super) fn trouble(&mut self, trouble: Trouble) -> Outcome {
-        if !self.breaking {
+    pub(super) fn inject_fault(&mut self, fault: FaultKind) -> Outcome {
+        if !self.injecting_faults {
             return Ok(());
         }
-        self.again(trouble);
+        self.schedule_fault(fault);
         let node = self.victim();
-        match trouble {
-            Trouble::Crash => {
+        match fault {
+            FaultKind::Crash => {
                 self.note(|| format!("{node} crashes"));
-                self.crash(node, Fate::Kept)?;
+                self.crash(node, DiskOutcome::Intact)?;
             }
-            Trouble::LoseDisk => {
+            FaultKind::LoseDisk => {
                 // Losing a disk during bootstrap can create two histories (R26), after which most invariants no
                 // longer apply.
-                if self.plan.kind == Kind::FirstStart || self.all_have_begun() {
+                if self.plan.kind == Kind::FirstStart || self.is_bootstrapped() {
                     self.lose_disk(node)?;
                 }
             }
-            Trouble::Pause => {
+            FaultKind::Pause => {
                 self.counts.add(Count::Pause);
                 let until = self.now + self.random.between(1_000, 900_000);
                 if let Some(server) = self.world.servers.get_mut(&node) {
@@ -87,9 +87,9 @@ impl Sim {
                 }
                 self.note(|| format!("{node} is suspended until {until}"));
             }
-            Trouble::Cut => self.cut(node),
-            Trouble::Heal => self.heal(),
-            Trouble::Flap => {
+            FaultKind::Cut => self.cut(node),
+            FaultKind::Heal => self.heal(),
+            FaultKind::Flap => {
                 let links = self.world.servers.get(&node).map(|server| server.links.clone());
                 let links: Vec<_> = links.into_iter().flatten().collect();
                 if let Some(&(peer, link)) = self.random.pick(&links) {
@@ -100,14 +100,14 @@ impl Sim {
                     self.at(at, Next::LinkDown { node: peer, peer: node, link });
                 }
             }
-            Trouble::Shutdown => {
+            FaultKind::Shutdown => {
                 self.note(|| format!("{node} shall shut down"));
                 self.shut_down(node)?;
             }
-            Trouble::FailedDisk => self.fail_disk(node)?,
-            Trouble::FullDisk => self.fill_disk(node),
-            Trouble::Change => self.change_members(node)?,
-            Trouble::SlowDisks => {
+            FaultKind::FailedDisk => self.fail_disk(node)?,
+            FaultKind::FullDisk => self.fill_disk(node),
+            FaultKind::Change => self.change_members(node)?,
+            FaultKind::SlowDisks => {
                 self.counts.add(Count::SlowDisks);
                 self.world.slow_until = self.now + self.random.between(1, 800_000);
             }
@@ -131,21 +131,21 @@ impl Sim {
         self.note(|| format!("{node} is asked for {change:?}: {changed:?}"));
         match changed {
             Ok(_) => self.drain(node),
-            Err(Unchanged::HandsOver) => self.tell(node, Input::HandOver),
+            Err(Unchanged::HandsOver) => self.submit(node, Input::HandOver),
             Err(_) => Ok(()),
         }
     }
 
     /// Stops a server that was removed from the cluster. It stays down, restarts with its disk, or restarts empty.
-    pub(super) fn leave_for_good(&mut self, node: u32) -> Outcome {
-        if !self.breaking || self.random.one_in(2) {
-            self.crash(node, Fate::Kept)?;
+    pub(super) fn handle_removal(&mut self, node: u32) -> Outcome {
+        if !self.injecting_faults || self.random.one_in(2) {
+            self.crash(node, DiskOutcome::Intact)?;
             self.world.servers.remove(&node);
         } else if self.random.one_in(2) {
-            self.crash(node, Fate::Kept)?;
+            self.crash(node, DiskOutcome::Intact)?;
         } else {
             let lost = self.world.lost_disks;
-            self.crash(node, Fate::Lost)?;
+            self.crash(node, DiskOutcome::Lost)?;
             // A non-member's disk does not count as lost.
             self.world.lost_disks = lost;
         }
@@ -162,7 +162,7 @@ impl Sim {
         if replica.consensus().role() == RoleKind::Leader {
             self.world.handing_over = Some(replica.consensus().epoch());
         }
-        self.tell(node, Input::Shutdown)
+        self.submit(node, Input::Shutdown)
     }
 
     /// Picks a random server, with a bias toward the leader.
@@ -175,7 +175,7 @@ impl Sim {
         if self.random.one_in(2) { leader.unwrap_or(any) } else { any }
     }
 
-    fn all_have_begun(&self) -> bool {
+    fn is_bootstrapped(&self) -> bool {
         self.world
             .servers
             .values()
@@ -226,11 +226,11 @@ impl Sim {
     /// Stops injecting faults, heals the network and disks, and restarts stopped servers.
     pub(super) fn heal_all(&mut self) {
         self.heal();
-        self.breaking = false;
+        self.injecting_faults = false;
         self.world.slow_until = 0;
         for server in self.world.servers.values_mut() {
             server.disk.stop_failing();
-            server.disk.make_room();
+            server.disk.free_space();
         }
         for node in 1..=self.plan.members {
             let at = self.now + self.random.between(1, 50_000);

@@ -42,18 +42,18 @@ pub struct Operation {
     /// The client id that servers see.
     pub id: ClientId,
     pub request: RequestId,
-    pub ask: Ask,
+    pub body: Request,
     /// When the request was first sent.
     pub invoked: u64,
     /// Whether this repeats a completed request under the same request id.
     pub repeats: bool,
     /// When the client retries if no response has arrived.
-    pub(super) again_at: u64,
+    pub(super) retry_at: u64,
 }
 
 /// A client request.
 #[derive(Clone, Debug)]
-pub enum Ask {
+pub enum Request {
     Write(Write),
     /// A lookup of all online users.
     Read,
@@ -61,7 +61,7 @@ pub enum Ask {
 
 /// The response to a client request.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum Response {
     /// The result of a write.
     Written(Written),
     /// The result of a read.
@@ -73,4 +73,4 @@ pub enum Answer {
 }
 
 /// How long a client waits for a response before retrying.
-pub(super) const LATE: Duration = Duration::from_millis(700);
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_millis(700);

@@ -10,8 +10,8 @@ use rollcall_replica::consensus::ids::{Epoch, PeerLink};
 use rollcall_replica::{ClientInput, Directory, Format, Input};
 use rollcall_shared::id::NodeId;
 
-use super::chaos::Trouble;
-use super::lives::Lives;
+use super::chaos::FaultKind;
+use super::incarnations::Incarnations;
 use super::network::Network;
 use super::server::Server;
 use super::{Outcome, Plan, Sim, World};
@@ -24,7 +24,7 @@ pub(crate) struct Cluster {
     pub(super) network: Network,
     pub(super) slow_until: u64,
     pub(super) lost_disks: u32,
-    pub(super) lives: Lives,
+    pub(super) incarnations: Incarnations,
     /// The highest epoch whose leader settled, and the time when it did.
     pub(super) settled: Option<(Epoch, u64)>,
     /// The servers on which a partition trial has opened a probe connection.
@@ -46,11 +46,11 @@ pub(crate) enum Next {
     /// A server's fsync completes.
     Synced { node: u32, process: u64 },
     /// A server performs one step of background storage work.
-    Keep { node: u32, process: u64 },
+    StorageStep { node: u32, process: u64 },
     /// A server learns that its disk has failed.
     DiskFailed { node: u32, process: u64 },
     /// A full disk has free space again.
-    Room { node: u32 },
+    SpaceFreed { node: u32 },
     /// A peer connection opens at one end.
     LinkUp { node: u32, peer: u32, link: PeerLink },
     /// One end of a peer connection learns that it has closed.
@@ -64,7 +64,7 @@ pub(crate) enum Next {
     /// A subscriber takes its next step.
     Watcher { watcher: usize },
     /// Inject a fault.
-    Trouble(Trouble),
+    Fault(FaultKind),
 }
 
 impl World for Cluster {
@@ -77,7 +77,7 @@ impl World for Cluster {
             network: Network::default(),
             slow_until: 0,
             lost_disks: 0,
-            lives: Lives::default(),
+            incarnations: Incarnations::default(),
             settled: None,
             probed: BTreeSet::new(),
             led: None,
@@ -98,7 +98,7 @@ impl World for Cluster {
         Next::Watcher { watcher }
     }
 
-    fn set_out(sim: &mut Sim<Self>) {
+    fn schedule_start(sim: &mut Sim<Self>) {
         for node in 1..=sim.plan.members {
             let at = sim.random.below(200_000);
             sim.at(at, Next::Start { node });
@@ -108,8 +108,8 @@ impl World for Cluster {
         }
     }
 
-    fn plan_troubles(sim: &mut Sim<Self>) {
-        sim.plan_troubles();
+    fn schedule_faults(sim: &mut Sim<Self>) {
+        sim.schedule_faults();
     }
 
     fn handle(sim: &mut Sim<Self>, next: Next) -> Outcome {
@@ -121,14 +121,14 @@ impl World for Cluster {
         sim.lose_informed_minority()?;
         sim.heal_all();
         sim.settle()?;
-        if sim.is_settled() && !sim.world.lives.several {
-            sim.try_out()?;
+        if sim.is_settled() && !sim.world.incarnations.several {
+            sim.run_trial()?;
         }
         Ok(())
     }
 
-    fn tell(sim: &mut Sim<Self>, node: u32, input: ClientInput) -> Outcome {
-        sim.tell(node, Input::Client(input))
+    fn submit(sim: &mut Sim<Self>, node: u32, input: ClientInput) -> Outcome {
+        sim.submit(node, Input::Client(input))
     }
 
     fn call(
@@ -158,7 +158,7 @@ impl World for Cluster {
         matches!(&self.servers[&node].replica, Some(replica) if replica.sends_webhooks())
     }
 
-    fn tell_later(sim: &mut Sim<Self>, node: u32, input: ClientInput) {
+    fn submit_deferred(sim: &mut Sim<Self>, node: u32, input: ClientInput) {
         let now = sim.now;
         let Some(server) = sim.world.servers.get_mut(&node) else { return };
         let local = server.clock.local(now);
@@ -181,16 +181,16 @@ impl World for Cluster {
         Some(self.servers.get(&node)?.replica.as_ref()?.directory())
     }
 
-    fn says_all(&self) -> bool {
+    fn supports_all_requests(&self) -> bool {
         self.servers.values().all(|server| server.format == Format::NEWEST)
     }
 
-    fn shows(&self, node: u32, now: u64) -> bool {
-        let shown = self.servers.get(&node).and_then(|server| {
+    fn is_readable(&self, node: u32, now: u64) -> bool {
+        let published = self.servers.get(&node).and_then(|server| {
             let (until, _) = server.readable?;
             Some(server.clock.local(now) < until && server.paused_until.is_none())
         });
-        shown == Some(true)
+        published == Some(true)
     }
 }
 
@@ -201,11 +201,11 @@ impl Sim {
         loop {
             let until = self.now + 100_000;
             self.run_until(until)?;
-            if self.world.lives.several {
+            if self.world.incarnations.several {
                 return Ok(());
             }
             if self.is_settled() {
-                return self.check_told();
+                return self.check_session_numbers();
             }
             if self.now > bound {
                 if self.must_progress() {
@@ -235,11 +235,11 @@ impl Sim {
             Next::Arrive { from, to } => self.arrive(from, to),
             Next::Wake { node } => self.wake(node),
             Next::Synced { node, process } => self.synced(node, process),
-            Next::Keep { node, process } => self.keep(node, process),
+            Next::StorageStep { node, process } => self.storage_step(node, process),
             Next::DiskFailed { node, process } => self.disk_failed(node, process),
-            Next::Room { node } => {
+            Next::SpaceFreed { node } => {
                 if let Some(server) = self.world.servers.get_mut(&node) {
-                    server.disk.make_room();
+                    server.disk.free_space();
                 }
                 Ok(())
             }
@@ -249,7 +249,7 @@ impl Sim {
                 {
                     server.links.insert(peer, link);
                     let format = self.common_format(node, peer);
-                    self.tell(node, Input::PeerUp { peer: NodeId(peer), link, format })?;
+                    self.submit(node, Input::PeerUp { peer: NodeId(peer), link, format })?;
                 }
                 Ok(())
             }
@@ -261,7 +261,7 @@ impl Sim {
             Next::Start { node } => self.start(node),
             Next::Client { client } => self.client_step(client),
             Next::Watcher { watcher } => self.watch(watcher),
-            Next::Trouble(trouble) => self.trouble(trouble),
+            Next::Fault(trouble) => self.inject_fault(trouble),
         }
     }
 
@@ -279,7 +279,7 @@ impl Sim {
     }
 
     /// Passes an input to a server and processes its outputs.
-    pub(super) fn tell(&mut self, node: u32, input: Input) -> Outcome {
+    pub(super) fn submit(&mut self, node: u32, input: Input) -> Outcome {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         let now = server.clock.local(self.now);
         let Some(replica) = &mut server.replica else { return Ok(()) };
@@ -301,16 +301,16 @@ impl Next {
             Self::Arrive { to: node, .. }
             | Self::Wake { node }
             | Self::Synced { node, .. }
-            | Self::Keep { node, .. }
+            | Self::StorageStep { node, .. }
             | Self::DiskFailed { node, .. }
             | Self::LinkUp { node, .. }
             | Self::LinkDown { node, .. } => Some(node),
             Self::Dial { .. }
             | Self::Start { .. }
-            | Self::Room { .. }
+            | Self::SpaceFreed { .. }
             | Self::Client { .. }
             | Self::Watcher { .. }
-            | Self::Trouble(_) => None,
+            | Self::Fault(_) => None,
         }
     }
 }

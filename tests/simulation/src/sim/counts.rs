@@ -129,7 +129,7 @@ counted! {
     /// A gateway's lease expired for lack of heartbeats.
     PlaceLost: "places lost",
     /// A gateway rejoined the log.
-    JoinedAnew: "joined anew",
+    Rejoined: "joined anew",
     /// The log store appended a duplicate batch.
     BatchAgain: "batches again",
     /// The log store trimmed entries.

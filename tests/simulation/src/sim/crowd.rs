@@ -7,7 +7,7 @@ use rollcall_shared::id::{ClientId, RequestId};
 use rollcall_shared::meta::Data;
 use rollcall_shared::wire::Presence;
 
-use super::client::{Answer, Ask, Client, ClientLink, LATE, Operation};
+use super::client::{Client, ClientLink, Operation, RETRY_TIMEOUT, Request, Response};
 use super::{Count, Outcome, Sim, World, backend};
 use crate::invariants::{Event, observe, online};
 use crate::random::Random;
@@ -34,22 +34,22 @@ impl<W: World> Sim<W> {
             return Ok(());
         }
         if let Some(open) = known.open.clone() {
-            if open.again_at <= self.now {
-                return self.ask_again(client, open);
+            if open.retry_at <= self.now {
+                return self.retry_request(client, open);
             }
             return Ok(());
         }
-        if !self.breaking {
+        if !self.injecting_faults {
             // After the faults heal, each client sends one last request.
-            if known.next_request > CONTENT {
+            if known.next_request > FINAL_REQUEST {
                 return Ok(());
             }
             let Some(known) = self.clients.get_mut(client) else { return Ok(()) };
-            known.next_request += CONTENT;
+            known.next_request += FINAL_REQUEST;
         } else if self.random.one_in(self.plan.drops) {
             return self.drop_link(client);
         }
-        self.ask(client)
+        self.start_request(client)
     }
 
     /// Drops the client's connection silently, sometimes for longer than the grace period.
@@ -66,24 +66,24 @@ impl<W: World> Sim<W> {
         let Some(link) = known.link.take() else { return Ok(()) };
         known.unlinked_at = now;
         self.note(|| format!("client {client} drops its link to {}", link.node));
-        W::tell(self, link.node, ClientInput::Unlinked { link: link.link })
+        W::submit(self, link.node, ClientInput::Unlinked { link: link.link })
     }
 
-    fn ask(&mut self, client: usize) -> Outcome {
+    fn start_request(&mut self, client: usize) -> Outcome {
         let name = NAMES[usize::try_from(self.random.below(NAMES.len() as u64)).unwrap_or(0)];
         let kind = self.random.below(12);
         let to = NAMES[usize::try_from(self.random.below(NAMES.len() as u64)).unwrap_or(0)];
         let to = self.random.one_in(2).then(|| to.parse().expect("names are valid"));
         let invoked = self.now;
-        let all_are_new = self.world.says_all();
+        let all_are_new = self.world.supports_all_requests();
         let Some(known) = self.clients.get_mut(client) else { return Ok(()) };
         let request = RequestId(known.next_request);
         known.next_request += 1;
         // Use the client id as the device, so that clients never conflict.
         let device = known.id.as_str().parse().expect("client ids are devices");
         let username = name.parse().expect("names are valid");
-        let ask = match kind {
-            0..=2 => Ask::Write(Write::Sequence { count: 1 }),
+        let body = match kind {
+            0..=2 => Request::Write(Write::Sequence { count: 1 }),
             3..=5 => {
                 known.port = known.port.wrapping_add(1).max(1);
                 // Omit the address sometimes, but only if no server runs the old version, which would block the
@@ -91,15 +91,15 @@ impl<W: World> Sim<W> {
                 let has_address = known.port % 8 > 0 || !all_are_new;
                 let ip = has_address.then_some([10, 0, 0, 1].into());
                 let presence = Presence { ip, port: Some(known.port), ..Presence::default() };
-                Ask::Write(Write::Connect { username, device, presence, issued_at_s: None })
+                Request::Write(Write::Connect { username, device, presence, issued_at_s: None })
             }
-            6 => Ask::Write(Write::Disconnect { username, device }),
+            6 => Request::Write(Write::Disconnect { username, device }),
             // The old format does not support messages.
             7..=8 if all_are_new => {
                 let data = Data::trusted(&known.next_request.to_string());
                 // The previous request may be a read, which never gets a result.
                 let after = (kind == 8).then(|| RequestId(request.0 - 1));
-                Ask::Write(Write::Say {
+                Request::Write(Write::SendMessage {
                     username,
                     device,
                     to,
@@ -109,41 +109,41 @@ impl<W: World> Sim<W> {
                     options: Default::default(),
                 })
             }
-            _ => Ask::Read,
+            _ => Request::Read,
         };
         let (id, repeats) = (known.id.clone(), false);
-        let operation = Operation { client, id, request, ask, invoked, repeats, again_at: 0 };
-        self.observe(&Event::Asked { operation: &operation })?;
+        let operation = Operation { client, id, request, body, invoked, repeats, retry_at: 0 };
+        self.observe(&Event::Requested { operation: &operation })?;
         self.note(|| format!("client {client} asks {operation:?}"));
         self.send_request(operation)
     }
 
     /// Retries a timed-out request on a new connection, with the same request id.
-    fn ask_again(&mut self, client: usize, operation: Operation) -> Outcome {
+    fn retry_request(&mut self, client: usize, operation: Operation) -> Outcome {
         let now = self.now;
         if let Some(known) = self.clients.get_mut(client)
             && let Some(link) = known.link.take()
         {
             known.unlinked_at = now;
-            W::tell(self, link.node, ClientInput::Unlinked { link: link.link })?;
+            W::submit(self, link.node, ClientInput::Unlinked { link: link.link })?;
         }
         self.send_request(operation)
     }
 
     fn send_request(&mut self, mut operation: Operation) -> Outcome {
         let client = operation.client;
-        let late = u64::try_from(LATE.as_micros()).unwrap_or(u64::MAX);
-        operation.again_at = self.now + late;
+        let late = u64::try_from(RETRY_TIMEOUT.as_micros()).unwrap_or(u64::MAX);
+        operation.retry_at = self.now + late;
         if let Some(known) = self.clients.get_mut(client) {
             known.open = Some(operation.clone());
         }
         let Some(ClientLink { node, link, .. }) = self.link_of(client)? else { return Ok(()) };
-        match operation.ask {
-            Ask::Write(write) => {
+        match operation.body {
+            Request::Write(write) => {
                 self.write(client, (node, link), operation.request, write)?;
                 self.write_more(client)
             }
-            Ask::Read => {
+            Request::Read => {
                 self.last_read += 1;
                 // Encode the client's index in the read id, to route the response.
                 let read = ReadId(self.last_read * READERS + client as u64);
@@ -152,11 +152,11 @@ impl<W: World> Sim<W> {
                 {
                     open.request = RequestId(read.0);
                 }
-                if self.world.shows(node, self.now) && self.random.one_in(2) {
+                if self.world.is_readable(node, self.now) && self.random.one_in(2) {
                     self.counts.add(Count::ReadAtOnce);
                     return self.read(node, read);
                 }
-                W::tell(self, node, ClientInput::Read { read })
+                W::submit(self, node, ClientInput::Read { read })
             }
         }
     }
@@ -175,12 +175,12 @@ impl<W: World> Sim<W> {
                 .map_err(|(property, what)| self.failure(property, what))?;
         }
         let issued_at_s = self.plan.has_backend().then(|| backend::issued_at_s(request.0));
-        W::tell(self, node, ClientInput::Write { link, request, write, issued_at_s })
+        W::submit(self, node, ClientInput::Write { link, request, write, issued_at_s })
     }
 
     /// Sometimes pipelines more writes behind the pending one, without waiting for their results.
     fn write_more(&mut self, client: usize) -> Outcome {
-        if !self.random.one_in(FOLLOWED) {
+        if !self.random.one_in(PIPELINED) {
             return Ok(());
         }
         for _ in 0..self.random.between(1, 3) {
@@ -206,10 +206,10 @@ impl<W: World> Sim<W> {
         known.link = Some(made);
         let id = known.id.clone();
         let principal = self.principal(client, &id);
-        W::tell(self, node, ClientInput::Linked { link, client: id, principal })?;
+        W::submit(self, node, ClientInput::Linked { link, client: id, principal })?;
         if self.random.one_in(2) {
             let request = RequestId(HELLO + link.0);
-            W::tell(self, node, ClientInput::Open { link, request })?;
+            W::submit(self, node, ClientInput::Open { link, request })?;
         }
         Ok(self.clients.get(client).and_then(|known| known.link))
     }
@@ -240,7 +240,7 @@ impl<W: World> Sim<W> {
     }
 
     /// Handles a server's output for its clients.
-    pub(super) fn heard(&mut self, node: u32, output: &ClientOutput) -> Outcome {
+    pub(super) fn handle_client_output(&mut self, node: u32, output: &ClientOutput) -> Outcome {
         match output {
             ClientOutput::Opened { link, session, .. } => {
                 self.answered_link(node, *link);
@@ -255,10 +255,10 @@ impl<W: World> Sim<W> {
                 let of = |known: &Client| known.link.is_some_and(|l| l.link == *link);
                 let client = self.clients.iter().position(of);
                 let open = client.and_then(|client| self.clients[client].open.clone());
-                if let Some(open) = open
-                    .filter(|open| open.request == *request && matches!(open.ask, Ask::Write(_)))
-                {
-                    return self.take_answer(&open, &Answer::Written(written.clone()));
+                if let Some(open) = open.filter(|open| {
+                    open.request == *request && matches!(open.body, Request::Write(_))
+                }) {
+                    return self.handle_response(&open, &Response::Written(written.clone()));
                 }
             }
             ClientOutput::Refused { link, request, .. } => {
@@ -267,7 +267,7 @@ impl<W: World> Sim<W> {
                         && let Some(open) = &mut client.open
                         && open.request == *request
                     {
-                        open.again_at = self.now;
+                        open.retry_at = self.now;
                     }
                 }
             }
@@ -309,7 +309,7 @@ impl<W: World> Sim<W> {
             }
         }
         // The server notices the closed socket later.
-        W::tell_later(self, node, ClientInput::Unlinked { link });
+        W::submit_deferred(self, node, ClientInput::Unlinked { link });
         Ok(())
     }
 
@@ -317,20 +317,20 @@ impl<W: World> Sim<W> {
         let client = usize::try_from(read.0 % READERS).unwrap_or(0);
         let open = self.clients.get(client).and_then(|known| known.open.clone());
         let Some(open) = open.filter(|open| open.request.0 == read.0) else { return Ok(()) };
-        if !matches!(open.ask, Ask::Read) {
+        if !matches!(open.body, Request::Read) {
             return Ok(());
         }
         let Some(directory) = self.world.directory(node) else { return Ok(()) };
-        let answer = Answer::Read { revision: directory.revision(), state: online(directory) };
-        self.take_answer(&open, &answer)
+        let answer = Response::Read { revision: directory.revision(), state: online(directory) };
+        self.handle_response(&open, &answer)
     }
 
-    fn take_answer(&mut self, operation: &Operation, answer: &Answer) -> Outcome {
+    fn handle_response(&mut self, operation: &Operation, answer: &Response) -> Outcome {
         self.counts.add(match answer {
-            Answer::Written(Written::Applied(_)) if operation.repeats => Count::Repeat,
-            Answer::Written(Written::Applied(_)) => Count::Write,
-            Answer::Written(_) => Count::NotApplied,
-            Answer::Read { .. } => Count::Read,
+            Response::Written(Written::Applied(_)) if operation.repeats => Count::Repeat,
+            Response::Written(Written::Applied(_)) => Count::Write,
+            Response::Written(_) => Count::NotApplied,
+            Response::Read { .. } => Count::Read,
         });
         self.trace.debug(answer);
         if let Some(known) = self.clients.get_mut(operation.client) {
@@ -338,32 +338,32 @@ impl<W: World> Sim<W> {
         }
         self.note(|| format!("client {} is answered {answer:?}", operation.client));
         self.observe(&Event::Answered { operation, answer })?;
-        self.ask_once_more(operation, answer)
+        self.maybe_repeat_request(operation, answer)
     }
 
     /// Retries a write whose session ended in the meantime (R23). Also repeats this or a much older write at
     /// random, as if its response had been lost.
-    fn ask_once_more(&mut self, operation: &Operation, answer: &Answer) -> Outcome {
+    fn maybe_repeat_request(&mut self, operation: &Operation, answer: &Response) -> Outcome {
         let Some(known) = self.clients.get_mut(operation.client) else { return Ok(()) };
         let again = match answer {
-            Answer::Read { .. } => None,
-            Answer::Written(Written::NotCurrent) => Some(operation),
-            Answer::Written(_) if self.random.one_in(REPEATS) => Some(operation),
-            Answer::Written(_) if self.random.one_in(REPEATS_EARLIEST) => known.earliest.as_ref(),
-            Answer::Written(_) => {
+            Response::Read { .. } => None,
+            Response::Written(Written::NotCurrent) => Some(operation),
+            Response::Written(_) if self.random.one_in(REPEATS) => Some(operation),
+            Response::Written(_) if self.random.one_in(REPEATS_EARLIEST) => known.earliest.as_ref(),
+            Response::Written(_) => {
                 known.earliest.get_or_insert_with(|| operation.clone());
                 None
             }
         };
-        let Some(again) = again.filter(|_| self.breaking) else { return Ok(()) };
-        let again = Operation { repeats: true, again_at: self.now, ..again.clone() };
+        let Some(again) = again.filter(|_| self.injecting_faults) else { return Ok(()) };
+        let again = Operation { repeats: true, retry_at: self.now, ..again.clone() };
         known.open = Some(again.clone());
-        self.observe(&Event::Asked { operation: &again })
+        self.observe(&Event::Requested { operation: &again })
     }
 }
 
 /// One in this many writes is followed by pipelined writes.
-const FOLLOWED: u64 = 4;
+const PIPELINED: u64 = 4;
 /// One in this many completed writes is repeated.
 const REPEATS: u64 = 12;
 /// After one in this many completed writes, the client repeats its very first write.
@@ -373,6 +373,6 @@ const NAMES: [&str; 6] = ["ann", "bob", "cat", "dan", "eve", "fay"];
 /// An upper bound on the clients and subscribers in a run, used to encode their index in read ids.
 pub(super) const READERS: u64 = 64;
 /// Added to a client's request id once the faults have healed, to mark its last request.
-const CONTENT: u64 = 1 << 40;
+const FINAL_REQUEST: u64 = 1 << 40;
 /// The base for the request ids of `Hello`, which are not checked.
 const HELLO: u64 = 1 << 50;

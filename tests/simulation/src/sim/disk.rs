@@ -15,9 +15,9 @@ use rollcall_storage::{
     Cut, Failed, Folder as _, Journal, OpenError, Recovered, Settings, recover,
 };
 
-use super::keeper::Keeper;
 use super::plan::Plan;
-use crate::invariants::{Given, same};
+use super::snapshot_thread::SnapshotThread;
+use crate::invariants::{SubmittedData, same};
 use crate::random::Random;
 
 /// A server's files, and a model of their expected contents.
@@ -27,7 +27,7 @@ pub(super) struct Disk {
     /// Submitted records that are not durable yet. The first of them may be in an fsync.
     waiting: VecDeque<Record>,
     /// Number of records that this process submitted. `done` counts the durable ones.
-    given: u64,
+    submitted: u64,
     done: u64,
     /// How many records the fsync in flight covers, and whether it has anything to write.
     syncing: Option<(usize, bool)>,
@@ -36,7 +36,7 @@ pub(super) struct Disk {
     /// A separate generator, so that disk activity does not change other random choices.
     pub(super) random: Random,
     pub(super) journal: Option<Journal<Memory>>,
-    pub(super) keeper: Keeper,
+    pub(super) snapshot_thread: SnapshotThread,
     /// Whether an operation has failed, after which the disk does nothing more.
     pub(super) broken: bool,
     /// Whether an I/O failure has been injected. `full` is set while space is limited.
@@ -44,7 +44,7 @@ pub(super) struct Disk {
     full: bool,
     /// The durable state and unsynced records of a process that was killed without a power loss. Its unsynced
     /// writes are visible, but are lost if the power fails before the next process opens the directory.
-    doubt: Option<(Stored, VecDeque<Record>)>,
+    unsynced_after_kill: Option<(Stored, VecDeque<Record>)>,
     pub(super) killed: bool,
     /// Whether the last process exited after an operation had failed or may have failed.
     gave_up: bool,
@@ -67,23 +67,23 @@ pub(super) struct Synced {
 
 impl Disk {
     pub(super) fn new(node: u32, plan: &Plan) -> Self {
-        let (waiting, syncing, folder, journal, keeper) = Default::default();
+        let (waiting, syncing, folder, journal, snapshot_thread) = Default::default();
         let (doubt, last_group, snapshots) = Default::default();
         Self {
             durable: Stored::empty(NodeId(node)),
             waiting,
-            given: 0,
+            submitted: 0,
             done: 0,
             syncing,
             folder,
             settings: plan.storage,
             random: Random::new(plan.seed.rotate_left(24) ^ u64::from(node)),
             journal,
-            keeper,
+            snapshot_thread,
             broken: false,
             fails: false,
             full: false,
-            doubt,
+            unsynced_after_kill: doubt,
             killed: false,
             gave_up: false,
             last_group,
@@ -102,7 +102,7 @@ impl Disk {
 
     /// Submits a record. Returns whether that started an fsync.
     pub(super) fn write(&mut self, record: Record) -> Result<bool, Failed> {
-        self.given += 1;
+        self.submitted += 1;
         self.remember(&record);
         self.waiting.push_back(record.clone());
         if let Some(journal) = self.journal.as_mut().filter(|_| !self.broken) {
@@ -132,14 +132,14 @@ impl Disk {
             return Ok(false);
         }
         let before = self.folder.operations();
-        let wrote = journal.gathered() > 0;
+        let wrote = journal.buffered() > 0;
         self.syncing = Some((self.waiting.len(), wrote));
         // The new group replaces the marker.
         self.marked &= !wrote;
         journal.write()?;
         // A group takes one write operation, so more mean that a new segment was started.
         if self.folder.operations() > before + 1 {
-            self.keeper.rolled += 1;
+            self.snapshot_thread.rolled += 1;
         }
         Ok(true)
     }
@@ -192,8 +192,8 @@ impl Disk {
     pub(super) fn opened(&mut self, stored: &Stored) {
         self.durable = stored.clone();
         self.waiting.clear();
-        (self.given, self.done, self.syncing) = (0, 0, None);
-        self.doubt = None;
+        (self.submitted, self.done, self.syncing) = (0, 0, None);
+        self.unsynced_after_kill = None;
         self.last_group.clear();
         self.marked = false;
         let base = stored.log.snapshot_index();
@@ -203,7 +203,7 @@ impl Disk {
     /// Ends the process and clears injected failures. The machine loses power if `power` is set, and otherwise at
     /// random.
     pub(super) fn crash(&mut self, power: bool) {
-        (self.journal, self.keeper) = Default::default();
+        (self.journal, self.snapshot_thread) = Default::default();
         self.gave_up = self.broken || self.fails;
         (self.broken, self.fails) = (false, false);
         self.folder.fail_at(None);
@@ -231,7 +231,7 @@ impl Disk {
     }
 
     /// Runs recovery to see what a restart would find.
-    pub(super) fn look(&self) -> Result<Recovered, OpenError> {
+    pub(super) fn try_recover(&self) -> Result<Recovered, OpenError> {
         // Opening a file syncs it, so use a copy. After a failed sync, the unwritten data stays visible only until
         // the file is opened.
         let copy = (self.killed && !self.gave_up).then(|| self.folder.copy());
@@ -239,19 +239,19 @@ impl Disk {
     }
 
     /// The data that recovery must find after a crash, and the data that it may find.
-    pub(super) fn must_have(&self) -> Given<'_> {
-        let given = self.doubt.as_ref().map(|(durable, waiting)| (durable, waiting));
+    pub(super) fn must_have(&self) -> SubmittedData<'_> {
+        let given = self.unsynced_after_kill.as_ref().map(|(durable, waiting)| (durable, waiting));
         let (durable, waiting) = given.unwrap_or((&self.durable, &self.waiting));
-        Given { durable, waiting: Some(waiting), snapshots: &self.snapshots }
+        SubmittedData { durable, waiting: Some(waiting), snapshots: &self.snapshots }
     }
 
     /// The data that a restart must find, because recovery found it right after the crash.
-    pub(super) const fn must_still_have(&self) -> Given<'_> {
-        Given { durable: &self.durable, waiting: None, snapshots: &self.snapshots }
+    pub(super) const fn must_still_have(&self) -> SubmittedData<'_> {
+        SubmittedData { durable: &self.durable, waiting: None, snapshots: &self.snapshots }
     }
 
     /// Updates the model to the state recovered after a crash.
-    pub(super) fn is_left_with(&mut self, found: Stored) {
+    pub(super) fn set_recovered(&mut self, found: Stored) {
         let flying = match self.syncing.take() {
             Some((count, true)) if same(&self.durable, &found).is_err() => count,
             _ => 0,
@@ -263,9 +263,9 @@ impl Disk {
         let durable = std::mem::replace(&mut self.durable, found);
         let waiting = std::mem::take(&mut self.waiting);
         if self.killed {
-            self.doubt.get_or_insert((durable, waiting));
+            self.unsynced_after_kill.get_or_insert((durable, waiting));
         } else {
-            self.doubt = None;
+            self.unsynced_after_kill = None;
         }
     }
 
@@ -280,7 +280,7 @@ impl Disk {
         (self.durable, self.folder) = (durable, folder);
         self.waiting.clear();
         self.syncing = None;
-        self.doubt = None;
+        self.unsynced_after_kill = None;
         self.last_group.clear();
         self.snapshots.clear();
         self.full = false;
@@ -302,13 +302,13 @@ impl Disk {
     /// Limits the free space to less than 8 KiB.
     pub(super) fn fill(&mut self) {
         let room = self.folder.bytes() + self.random.below(8 << 10);
-        self.folder.set_room(Some(room));
+        self.folder.set_capacity(Some(room));
         self.full = true;
     }
 
     /// Removes the space limit.
-    pub(super) fn make_room(&mut self) {
-        self.folder.set_room(None);
+    pub(super) fn free_space(&mut self) {
+        self.folder.set_capacity(None);
         self.full = false;
     }
 

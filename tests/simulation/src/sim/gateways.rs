@@ -4,13 +4,13 @@
 //! reference implementation and check the guarantees to clients.
 
 mod duties;
+mod faults;
 mod log;
-mod mail;
 mod process;
-mod reading;
-mod rest;
+mod quiescence;
+mod reference;
+mod requests;
 mod snapshots;
-mod troubles;
 
 use std::collections::BTreeMap;
 
@@ -24,22 +24,22 @@ use super::server::Clock;
 use super::{Count, Outcome, Plan, Sim, World};
 use crate::invariants::{self, Invariant};
 use crate::random::Random;
-use duties::Duties;
+use duties::Obligations;
+use faults::FaultKind;
 use log::Log;
-use mail::Mail;
 use process::Machine;
-use reading::Reading;
-use rest::SecondLinks;
-use troubles::Trouble;
+use quiescence::SecondLinks;
+use reference::Reference;
+use requests::StoreRequests;
 
 /// The simulated gateways and their log store.
 pub(crate) struct Gateways {
     settings: LogSettings,
     machines: BTreeMap<u32, Machine>,
     log: Log,
-    mail: Mail,
-    reading: Reading,
-    duties: Duties,
+    requests: StoreRequests,
+    reference: Reference,
+    duties: Obligations,
     second_links: SecondLinks,
     last_process: u64,
 }
@@ -58,23 +58,23 @@ pub(crate) enum Next {
     /// A gateway's timer may be due.
     Wake { node: u32 },
     /// A gateway receives the next log entries.
-    Hear { node: u32, process: u64 },
+    Receive { node: u32, process: u64 },
     /// A gateway finishes writing a snapshot to its disk.
-    Kept { node: u32, process: u64 },
+    SnapshotSaved { node: u32, process: u64 },
     /// A coordinator's snapshot or trim task finishes.
     Maintained { node: u32, process: u64 },
     /// A gateway loads a snapshot from the log store or another gateway.
     Load { node: u32, process: u64 },
     /// A gateway's request reaches the log store.
-    Land { letter: u64, attempt: u32 },
+    Request { request: u64, attempt: u32 },
     /// The log store's response reaches a gateway.
-    Answer { node: u32, letter: u64, value: u64 },
+    Response { node: u32, request: u64, value: u64 },
     /// A gateway retries a request, unless its response has arrived.
-    Repeat { node: u32, letter: u64 },
+    Retry { node: u32, request: u64 },
     /// The log store renews or expires a gateway's lease.
     Lease { process: u64, joined: Position },
     /// Inject a fault.
-    Trouble(Trouble),
+    Fault(FaultKind),
 }
 
 impl World for Gateways {
@@ -86,9 +86,9 @@ impl World for Gateways {
             machines: (1..=plan.members).map(machine).collect(),
             settings: plan.log,
             log: Log::default(),
-            mail: Mail::default(),
-            reading: Reading::default(),
-            duties: Duties::default(),
+            requests: StoreRequests::default(),
+            reference: Reference::default(),
+            duties: Obligations::default(),
             second_links: SecondLinks::default(),
             last_process: 0,
         }
@@ -106,8 +106,8 @@ impl World for Gateways {
         Next::Watcher { watcher }
     }
 
-    fn set_out(sim: &mut Sim<Self>) {
-        sim.truth = Reading::begins_with();
+    fn schedule_start(sim: &mut Sim<Self>) {
+        sim.truth = Reference::initial_truth();
         for node in 1..=sim.plan.members {
             let at = sim.random.below(200_000);
             sim.at(at, Next::Start { node });
@@ -118,13 +118,13 @@ impl World for Gateways {
         }
     }
 
-    fn plan_troubles(sim: &mut Sim<Self>) {
-        sim.plan_troubles();
+    fn schedule_faults(sim: &mut Sim<Self>) {
+        sim.schedule_faults();
     }
 
     fn handle(sim: &mut Sim<Self>, next: Next) -> Outcome {
         if let Some(node) = next.node()
-            && sim.sleeps(node, next)?
+            && sim.defer_if_paused(node, next)?
         {
             return Ok(());
         }
@@ -134,29 +134,29 @@ impl World for Gateways {
             Next::Watcher { watcher } => sim.watch(watcher),
             Next::Start { node } => sim.start(node),
             Next::Wake { node } => sim.wake(node),
-            Next::Hear { node, process } => sim.hear(node, process),
-            Next::Kept { node, process } => sim.kept(node, process),
+            Next::Receive { node, process } => sim.deliver_entries(node, process),
+            Next::SnapshotSaved { node, process } => sim.snapshot_saved(node, process),
             Next::Maintained { node, process } => sim.maintained(node, process),
             Next::Load { node, process } => sim.load(node, process),
-            Next::Land { letter, attempt } => sim.land(letter, attempt),
-            Next::Answer { letter, value, .. } => sim.answer(letter, value),
-            Next::Repeat { letter, .. } => {
-                sim.send_again(letter);
+            Next::Request { request, attempt } => sim.execute_store_request(request, attempt),
+            Next::Response { request, value, .. } => sim.deliver_store_response(request, value),
+            Next::Retry { request, .. } => {
+                sim.send_again(request);
                 Ok(())
             }
-            Next::Lease { process, joined } => sim.look_at_lease(process, joined),
-            Next::Trouble(trouble) => sim.trouble(trouble),
+            Next::Lease { process, joined } => sim.check_lease(process, joined),
+            Next::Fault(trouble) => sim.inject_fault(trouble),
         }
     }
 
     fn finish(sim: &mut Sim<Self>) -> Outcome {
         sim.heal_all();
         sim.settle()?;
-        sim.come_to_rest()
+        sim.check_quiescence()
     }
 
-    fn tell(sim: &mut Sim<Self>, node: u32, input: ClientInput) -> Outcome {
-        sim.take_in(node, input);
+    fn submit(sim: &mut Sim<Self>, node: u32, input: ClientInput) -> Outcome {
+        sim.handle_client_input(node, input);
         // Sometimes let more input arrive before the outputs are polled.
         if sim.random.one_in(8) {
             sim.at(sim.now, Next::Wake { node });
@@ -192,8 +192,8 @@ impl World for Gateways {
         matches!(&self.machines[&node].gateway, Some(gateway) if gateway.sends_webhooks())
     }
 
-    fn tell_later(sim: &mut Sim<Self>, node: u32, input: ClientInput) {
-        sim.take_in(node, input);
+    fn submit_deferred(sim: &mut Sim<Self>, node: u32, input: ClientInput) {
+        sim.handle_client_input(node, input);
     }
 
     fn running(&self) -> Vec<u32> {
@@ -211,19 +211,19 @@ impl Next {
     const fn node(self) -> Option<u32> {
         match self {
             Self::Wake { node }
-            | Self::Hear { node, .. }
-            | Self::Kept { node, .. }
+            | Self::Receive { node, .. }
+            | Self::SnapshotSaved { node, .. }
             | Self::Maintained { node, .. }
             | Self::Load { node, .. }
-            | Self::Answer { node, .. }
-            | Self::Repeat { node, .. } => Some(node),
+            | Self::Response { node, .. }
+            | Self::Retry { node, .. } => Some(node),
             Self::Client { .. }
             | Self::Second { .. }
             | Self::Watcher { .. }
             | Self::Start { .. }
-            | Self::Land { .. }
+            | Self::Request { .. }
             | Self::Lease { .. }
-            | Self::Trouble(_) => None,
+            | Self::Fault(_) => None,
         }
     }
 }

@@ -15,7 +15,7 @@ impl Sim {
                 continue;
             }
             self.note(|| format!("{from} -> {to} {:?}", frame.message));
-            self.tell(to, Input::Received { peer: NodeId(from), link, frame })?;
+            self.submit(to, Input::Received { peer: NodeId(from), link, frame })?;
         }
         Ok(())
     }
@@ -24,7 +24,7 @@ impl Sim {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         if server.links.get(&peer) == Some(&link) {
             server.links.remove(&peer);
-            self.tell(node, Input::PeerDown { peer: NodeId(peer), link })?;
+            self.submit(node, Input::PeerDown { peer: NodeId(peer), link })?;
         }
         self.dial_later(node, peer);
         Ok(())
@@ -80,7 +80,7 @@ impl Sim {
         }
         let delay = self.random.between(20, 20 + self.plan.delay);
         let wire = OnWire { at: self.now + delay, ..wire };
-        if self.breaking && self.random.one_in(self.plan.damage) {
+        if self.injecting_faults && self.random.one_in(self.plan.damage) {
             self.counts.add(Count::Damage);
             match self.random.below(3) {
                 // Lose, duplicate or reorder the frame. TCP never does this, and the replica must detect it.

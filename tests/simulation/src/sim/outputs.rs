@@ -6,10 +6,10 @@ use rollcall_replica::consensus::entry::Op;
 use rollcall_replica::consensus::ids::Index;
 use rollcall_replica::consensus::journal::{Base, Record};
 use rollcall_replica::consensus::{RoleKind, StopReason};
-use rollcall_replica::directory::Outcome as Done;
+use rollcall_replica::directory::Outcome as Applied;
 
 use super::network::OnWire;
-use super::storing::Fate;
+use super::storing::DiskOutcome;
 use super::{Count, Failure, Next, Outcome, Sim, World};
 use crate::invariants::{Event, observe};
 
@@ -25,23 +25,23 @@ impl Sim {
             let output = replica.poll_output();
             let commit = replica.consensus().commit();
             if let Some(Output::Store(record)) = &output {
-                server.keep(record);
+                server.track_record(record);
             }
             if let Some(replica) = server
                 .replica
                 .as_ref()
-                .filter(|_| commit != server.commit && !self.world.lives.several)
+                .filter(|_| commit != server.commit && !self.world.incarnations.several)
             {
                 let since = std::mem::replace(&mut server.commit, commit);
                 let before = self.truth.last();
                 let agreed = self.truth.committed(node, (replica, since), &server.log);
                 agreed.map_err(|what| self.failure("1: committed logs agree", what))?;
-                self.look_at_committed(before)?;
+                self.check_committed(before)?;
             }
             let Some(output) = output else { break };
-            if self.breaking && self.random.one_in(self.plan.crash_within) {
+            if self.injecting_faults && self.random.one_in(self.plan.crash_within) {
                 self.note(|| format!("{node} crashes before {output:?}"));
-                return self.crash(node, Fate::Kept);
+                return self.crash(node, DiskOutcome::Intact);
             }
             self.do_output(node, output)?;
         }
@@ -57,9 +57,9 @@ impl Sim {
         if replica.applied() < consensus.commit() {
             self.counts.add(Count::Behind);
         }
-        let gone_on = consensus.copies_gone_on_with();
-        let before = std::mem::replace(&mut server.gone_on, gone_on);
-        self.counts.add_all(Count::GoneOn, gone_on - before);
+        let resumed = consensus.resumed_transfers();
+        let before = std::mem::replace(&mut server.resumed_transfers, resumed);
+        self.counts.add_all(Count::GoneOn, resumed - before);
         observe(&mut self.invariants, &self.truth, &Event::Step { node, process, replica })
             .map_err(|(property, what)| failure(property, what))?;
         let local = server.clock.local(self.now);
@@ -100,7 +100,7 @@ impl Sim {
     }
 
     /// Reports the entries committed after `before` to the invariants.
-    pub(super) fn look_at_committed(&mut self, before: Index) -> Outcome {
+    pub(super) fn check_committed(&mut self, before: Index) -> Outcome {
         let mut index = before.next();
         while index <= self.truth.last() {
             self.observe(&Event::Committed { index })?;
@@ -108,19 +108,20 @@ impl Sim {
             index = index.next();
         }
         if self.truth.last() > before {
-            self.look_at_read_points()?;
+            self.check_read_points()?;
         }
         self.check_ended()
     }
 
     /// Checks that every server that may answer reads locally has all committed entries.
-    pub(super) fn look_at_read_points(&mut self) -> Outcome {
+    pub(super) fn check_read_points(&mut self) -> Outcome {
         for (&node, server) in &self.world.servers {
             let now = server.clock.local(self.now);
             let point = server.replica.as_ref().and_then(|it| it.consensus().read_point(now));
             // Reads from published state check only its deadline.
-            let shown = server.readable.filter(|(until, _)| now < *until).map(|shown| shown.1);
-            for point in point.into_iter().chain(shown) {
+            let published =
+                server.readable.filter(|(until, _)| now < *until).map(|published| published.1);
+            for point in point.into_iter().chain(published) {
                 observe(&mut self.invariants, &self.truth, &Event::ReadPoint { node, point })
                     .map_err(|(property, what)| self.failure(property, what))?;
             }
@@ -129,7 +130,7 @@ impl Sim {
     }
 
     pub(super) fn do_output(&mut self, node: u32, output: Output) -> Outcome {
-        self.trace.said(self.now, node, &output);
+        self.trace.add_output(self.now, node, &output);
         match output {
             Output::Send { peer, link, frame } => {
                 self.send(node, peer.0, OnWire { link, frame, at: 0 });
@@ -139,7 +140,7 @@ impl Sim {
                 self.close(node, peer.0, link);
             }
             Output::Store(record) => {
-                self.look_at_lives(node, &record)?;
+                self.check_incarnations(node, &record)?;
                 self.observe(&Event::Record { node, record: &record })?;
                 self.count_record(&record);
                 self.note(|| format!("{node} stores {}", brief(&record)));
@@ -149,16 +150,16 @@ impl Sim {
                 self.note(|| format!("{node} stops: {why:?}"));
                 if let Some(replica) =
                     self.world.servers.get(&node).and_then(|s| s.replica.as_ref())
-                    && !self.world.lives.several
+                    && !self.world.incarnations.several
                 {
-                    let said = Event::Said { node, output: &Output::Stop(why), replica };
-                    observe(&mut self.invariants, &self.truth, &said)
+                    let event = Event::Output { node, output: &Output::Stop(why), replica };
+                    observe(&mut self.invariants, &self.truth, &event)
                         .map_err(|(property, what)| self.failure(property, what))?;
                 }
                 if why == StopReason::Removed {
-                    self.leave_for_good(node)?;
+                    self.handle_removal(node)?;
                 } else {
-                    self.crash(node, Fate::Kept)?;
+                    self.crash(node, DiskOutcome::Intact)?;
                 }
             }
             Output::Members(members) => {
@@ -171,11 +172,11 @@ impl Sim {
                 else {
                     return Ok(());
                 };
-                let said = Event::Said { node, output: &output, replica };
-                observe(&mut self.invariants, &self.truth, &said)
+                let event = Event::Output { node, output: &output, replica };
+                observe(&mut self.invariants, &self.truth, &event)
                     .map_err(|(property, what)| self.failure(property, what))?;
                 match &output {
-                    Output::Client(output) => self.heard(node, output)?,
+                    Output::Client(output) => self.handle_client_output(node, output)?,
                     Output::Changed(change) => self.changed(node, change)?,
                     Output::Installed { revision } => self.installed(node, *revision)?,
                     _ => {}
@@ -203,9 +204,9 @@ impl<W: World> Sim<W> {
             self.counts.add(Count::Admission);
         }
         match self.truth.outcome(index) {
-            Some(Done::Expired(true)) => self.counts.add(Count::Expiry),
-            Some(Done::Set) => self.counts.add(Count::Reset),
-            Some(Done::Opened(Opened::Live { generation, .. })) if generation.0 == index.0 => {
+            Some(Applied::Expired(true)) => self.counts.add(Count::Expiry),
+            Some(Applied::Set) => self.counts.add(Count::Reset),
+            Some(Applied::Opened(Opened::Live { generation, .. })) if generation.0 == index.0 => {
                 self.counts.add(Count::Opening);
             }
             _ => {}

@@ -62,7 +62,7 @@ pub struct Plan {
     /// Number of servers.
     pub members: u32,
     /// Number of initial members, which have the lowest ids. The other servers may join later.
-    pub begins_with: u32,
+    pub initial_members: u32,
     /// Number of clients.
     pub clients: u32,
     /// Number of subscribers.
@@ -70,7 +70,7 @@ pub struct Plan {
     /// Number of changes that a server retains for resuming subscribers.
     pub history: usize,
     /// How long faults are injected, in microseconds of simulated time.
-    pub break_for: u64,
+    pub fault_duration: u64,
     /// Maximum network delay, in microseconds.
     pub delay: u64,
     /// Maximum duration of an fsync, in microseconds.
@@ -81,7 +81,7 @@ pub struct Plan {
     pub storage: Settings,
     /// One in this many disk losses is a file corruption instead.
     pub rot: u64,
-    pub troubles: Troubles,
+    pub faults: FaultIntervals,
     /// One in this many peer messages is lost, duplicated or reordered. 0 means never.
     pub damage: u64,
     /// A server crashes at one in this many outputs. 0 means never.
@@ -111,11 +111,11 @@ pub struct Plan {
 }
 
 /// Parameters of gateways and their log store. Times are in microseconds, except fault intervals, which are in
-/// milliseconds as in [`Troubles`].
+/// milliseconds as in [`FaultIntervals`].
 #[derive(Clone, Copy, Debug)]
 pub struct LogSettings {
     /// How long a client request waits for the log store.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// How long a gateway may be isolated from the log store before it closes its client connections.
     pub cutoff: Duration,
     /// How long a gateway's lease lasts without a heartbeat.
@@ -131,14 +131,14 @@ pub struct LogSettings {
     /// Mean time between periods in which a gateway receives no entries.
     pub lag: u64,
     /// Mean time between log store outages.
-    pub away: u64,
+    pub outage: u64,
     /// Mean time between trims by an operator.
-    pub forget: u64,
+    pub trim: u64,
 }
 
 /// Mean time between faults of each kind, in milliseconds. 0 disables a fault.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Troubles {
+pub struct FaultIntervals {
     /// A server crashes and restarts later.
     pub crash: u64,
     /// A server is paused for a while.
@@ -203,14 +203,14 @@ impl Plan {
             Kind::Members => plan.of_members(members, &mut random),
         }
         if kind != Kind::Members {
-            plan.begins_with = plan.members;
+            plan.initial_members = plan.members;
         }
         // Use a separate generator, so that disk parameters do not change the rest of the plan.
         plan.of_disks(&mut Random::new(seed.rotate_left(32)));
         let steps = [1, 2, 7, 40, ReplicaConfig::APPLY_AT_ONCE];
         let mut random = Random::new(seed.rotate_left(48));
         plan.apply_at_once = *random.pick(&steps).unwrap_or(&1);
-        plan.of_copies(&mut Random::new(seed.rotate_left(16)));
+        plan.of_transfers(&mut Random::new(seed.rotate_left(16)));
         plan.resets = Random::new(seed.rotate_left(8)).one_in(4);
         // The old version does not support membership changes.
         plan.upgrades =
@@ -222,16 +222,16 @@ impl Plan {
         // Small clusters have the most interesting ties; large ones are slow to simulate.
         let sizes = [1, 2, 2, 3, 3, 3, 3, 4, 4, 4, 4, 5, 5, 6, 7];
         let drawn = *random.pick(&sizes).unwrap_or(&3);
-        let troubles = Troubles {
-            crash: often(random, 1_200, 2),
-            pause: often(random, 1_500, 3),
-            cut: often(random, 700, 2),
+        let faults = FaultIntervals {
+            crash: random_interval(random, 1_200, 2),
+            pause: random_interval(random, 1_500, 3),
+            cut: random_interval(random, 700, 2),
             heal: random.between(300, 1_500),
-            flap: often(random, 400, 3),
-            lose_disk: often(random, 4_000, 6),
-            shutdown: often(random, 2_500, 4),
-            slow_disks: often(random, 3_000, 4),
-            failed_disk: often(random, 2_500, 5),
+            flap: random_interval(random, 400, 3),
+            lose_disk: random_interval(random, 4_000, 6),
+            shutdown: random_interval(random, 2_500, 4),
+            slow_disks: random_interval(random, 3_000, 4),
+            failed_disk: random_interval(random, 2_500, 5),
             full_disk: 0,
             change: 0,
         };
@@ -248,17 +248,17 @@ impl Plan {
             seed,
             kind: Kind::General,
             members: members.unwrap_or(drawn),
-            begins_with: 0,
+            initial_members: 0,
             clients: random.between(1, 5).try_into().unwrap_or(1),
             watchers: random.between(0, 2).try_into().unwrap_or(1),
             history: *random.pick(&[2, 8, 40]).unwrap_or(&8),
-            break_for: random.between(1_000, 6_000) * 1_000,
+            fault_duration: random.between(1_000, 6_000) * 1_000,
             delay: *random.pick(&[200, 2_000, 20_000, 120_000]).unwrap_or(&200),
             fsync: *random.pick(&[1, 200, 5_000, 60_000, 250_000]).unwrap_or(&200),
             in_memory: random.one_in(12),
             storage: Settings::default(),
             rot: 0,
-            troubles,
+            faults,
             damage: if random.one_in(4) { random.between(200, 5_000) } else { 0 },
             crash_within: if random.one_in(3) { random.between(300, 6_000) } else { 0 },
             drops: 25,
@@ -298,7 +298,7 @@ impl Plan {
         self.storage = Settings { segment_bytes, snapshot_after, rewrite_bytes };
         self.rot = random.between(2, 4);
         if !matches!(self.kind, Kind::FirstStart | Kind::Sessions | Kind::Leases) {
-            self.troubles.full_disk = often(random, 3_000, 4);
+            self.faults.full_disk = random_interval(random, 3_000, 4);
         }
     }
 
@@ -310,13 +310,13 @@ impl Plan {
 
     /// Picks the snapshot chunk size, usually so small that even a small snapshot has many chunks, down to one item
     /// each.
-    fn of_copies(&mut self, random: &mut Random) {
+    fn of_transfers(&mut self, random: &mut Random) {
         let sizes = [0, 700, 1_024, 4_096, Config::PIECE_BYTES];
         self.piece_bytes = *random.pick(&sizes).unwrap_or(&0);
         if self.kind == Kind::Snapshots && random.one_in(2) {
             // Make snapshot transfers slow enough to be interrupted by disconnects and leader changes.
             self.delay = *random.pick(&[5_000, 20_000]).unwrap_or(&5_000);
-            self.troubles.flap = random.between(50, 400);
+            self.faults.flap = random.between(50, 400);
         }
         if self.kind == Kind::Restored || self.has_backend() && self.delay > 200 {
             // The state is so large that one item per chunk would take many seconds.
@@ -330,60 +330,60 @@ impl Plan {
         self.delay = *random.pick(&[200, 2_000, 20_000, 60_000]).unwrap_or(&2_000);
         self.fsync = *random.pick(&[1, 200, 20_000]).unwrap_or(&200);
         (self.in_memory, self.damage, self.crash_within) = (false, 0, 0);
-        self.troubles = Troubles {
-            pause: often(random, 600, 3),
+        self.faults = FaultIntervals {
+            pause: random_interval(random, 600, 3),
             cut: random.between(150, 700),
             heal: random.between(200, 900),
-            flap: often(random, 200, 2),
-            shutdown: often(random, 400, 2),
-            ..Troubles::default()
+            flap: random_interval(random, 200, 2),
+            shutdown: random_interval(random, 400, 2),
+            ..FaultIntervals::default()
         };
     }
 
     fn of_sessions(&mut self, random: &mut Random) {
         self.clients = random.between(4, 8).try_into().unwrap_or(4);
         self.drops = random.between(3, 8);
-        self.break_for = random.between(3_000, 8_000) * 1_000;
+        self.fault_duration = random.between(3_000, 8_000) * 1_000;
         self.timings.grace = Duration::from_millis(*random.pick(&[50, 200, 600]).unwrap_or(&200));
         (self.delay, self.fsync) = (*random.pick(&[200, 5_000, 20_000]).unwrap_or(&200), 200);
         self.in_memory = false;
-        self.troubles = Troubles {
-            crash: often(random, 800, 2),
-            pause: often(random, 1_000, 2),
-            cut: often(random, 1_000, 2),
+        self.faults = FaultIntervals {
+            crash: random_interval(random, 800, 2),
+            pause: random_interval(random, 1_000, 2),
+            cut: random_interval(random, 1_000, 2),
             heal: random.between(500, 3_000),
-            flap: often(random, 400, 2),
-            shutdown: often(random, 1_200, 2),
-            ..Troubles::default()
+            flap: random_interval(random, 400, 2),
+            shutdown: random_interval(random, 1_200, 2),
+            ..FaultIntervals::default()
         };
     }
 
     fn of_first_start(&mut self, random: &mut Random) {
-        self.break_for = random.between(500, 2_500) * 1_000;
+        self.fault_duration = random.between(500, 2_500) * 1_000;
         self.in_memory = random.one_in(3);
         self.crash_within = random.between(10, 200);
-        self.troubles = Troubles {
-            crash: often(random, 200, 2),
-            cut: often(random, 400, 3),
+        self.faults = FaultIntervals {
+            crash: random_interval(random, 200, 2),
+            cut: random_interval(random, 400, 3),
             heal: random.between(100, 800),
-            flap: often(random, 150, 3),
-            lose_disk: often(random, 300, 2),
-            slow_disks: often(random, 800, 3),
-            ..Troubles::default()
+            flap: random_interval(random, 150, 3),
+            lose_disk: random_interval(random, 300, 2),
+            slow_disks: random_interval(random, 800, 3),
+            ..FaultIntervals::default()
         };
     }
 
     fn of_restored(&mut self, random: &mut Random) {
-        self.break_for = random.between(200, 2_000) * 1_000;
+        self.fault_duration = random.between(200, 2_000) * 1_000;
         (self.in_memory, self.crash_within) = (false, random.between(20, 400));
-        self.troubles = Troubles {
-            crash: often(random, 300, 2),
-            pause: often(random, 300, 2),
-            cut: often(random, 400, 3),
+        self.faults = FaultIntervals {
+            crash: random_interval(random, 300, 2),
+            pause: random_interval(random, 300, 2),
+            cut: random_interval(random, 400, 3),
             heal: random.between(100, 800),
-            flap: often(random, 150, 3),
-            slow_disks: often(random, 800, 3),
-            ..Troubles::default()
+            flap: random_interval(random, 150, 3),
+            slow_disks: random_interval(random, 800, 3),
+            ..FaultIntervals::default()
         };
     }
 
@@ -391,20 +391,20 @@ impl Plan {
         self.snapshot_every = random.between(1, 6);
         self.clients = random.between(3, 6).try_into().unwrap_or(3);
         (self.delay, self.fsync) = (*random.pick(&[200, 5_000]).unwrap_or(&200), 200);
-        self.troubles.cut = random.between(200, 800);
-        self.troubles.heal = random.between(800, 3_000);
-        self.troubles.lose_disk = often(random, 1_500, 3);
+        self.faults.cut = random.between(200, 800);
+        self.faults.heal = random.between(800, 3_000);
+        self.faults.lose_disk = random_interval(random, 1_500, 3);
     }
 
     fn of_hand_over(&mut self, random: &mut Random) {
-        self.troubles.shutdown = random.between(100, 500);
+        self.faults.shutdown = random.between(100, 500);
         self.in_memory = false;
         self.delay = *random.pick(&[200, 2_000, 20_000]).unwrap_or(&200);
     }
 
     fn of_lost_disks(&mut self, random: &mut Random) {
-        self.troubles.lose_disk = random.between(300, 1_500);
-        self.troubles.crash = often(random, 500, 2);
+        self.faults.lose_disk = random.between(300, 1_500);
+        self.faults.crash = random_interval(random, 500, 2);
         self.in_memory = random.one_in(4);
         self.crash_within = if random.one_in(2) { random.between(50, 1_000) } else { 0 };
         self.delay = *random.pick(&[200, 2_000, 20_000]).unwrap_or(&200);
@@ -416,36 +416,36 @@ impl Plan {
             members.unwrap_or_else(|| *random.pick(&[1, 2, 2, 3, 3, 4, 5]).unwrap_or(&3));
         self.clients = random.between(2, 6).try_into().unwrap_or(3);
         self.drops = *random.pick(&[4, 12, 40]).unwrap_or(&12);
-        self.break_for = random.between(3_000, 15_000) * 1_000;
+        self.fault_duration = random.between(3_000, 15_000) * 1_000;
         self.delay = *random.pick(&[200, 2_000, 20_000, 60_000]).unwrap_or(&2_000);
         self.timings.grace =
             Duration::from_millis(*random.pick(&[300, 900, 2_500]).unwrap_or(&900));
-        self.troubles = Troubles {
-            crash: often(random, 2_000, 2),
-            pause: often(random, 2_000, 2),
-            cut: often(random, 2_000, 2),
-            shutdown: often(random, 3_000, 3),
-            ..Troubles::default()
+        self.faults = FaultIntervals {
+            crash: random_interval(random, 2_000, 2),
+            pause: random_interval(random, 2_000, 2),
+            cut: random_interval(random, 2_000, 2),
+            shutdown: random_interval(random, 3_000, 3),
+            ..FaultIntervals::default()
         };
     }
 
     fn of_members(&mut self, members: Option<u32>, random: &mut Random) {
         self.members = members.unwrap_or_else(|| *random.pick(&[2, 3, 4, 4, 5, 6]).unwrap_or(&4));
         let first = random.between(1, self.members.into());
-        self.begins_with = u32::try_from(first).unwrap_or(1);
-        self.break_for = random.between(2_000, 8_000) * 1_000;
+        self.initial_members = u32::try_from(first).unwrap_or(1);
+        self.fault_duration = random.between(2_000, 8_000) * 1_000;
         self.delay = *random.pick(&[200, 2_000, 20_000]).unwrap_or(&200);
         self.fsync = *random.pick(&[1, 200, 5_000, 60_000]).unwrap_or(&200);
         self.in_memory = false;
-        self.troubles.change = random.between(50, 500);
-        self.troubles.lose_disk = often(random, 3_000, 4);
+        self.faults.change = random.between(50, 500);
+        self.faults.lose_disk = random_interval(random, 3_000, 4);
         // Select no trial, because trials assume a fixed membership.
         self.trial = 9;
     }
 
     fn of_liveness(&mut self, random: &mut Random) {
-        self.troubles.flap = random.between(20, 150);
-        self.troubles.slow_disks = often(random, 500, 2);
+        self.faults.flap = random.between(20, 150);
+        self.faults.slow_disks = random_interval(random, 500, 2);
         self.fsync = *random.pick(&[5_000, 60_000, 250_000]).unwrap_or(&60_000);
         self.delay = *random.pick(&[2_000, 20_000, 120_000]).unwrap_or(&2_000);
     }
@@ -455,21 +455,21 @@ impl LogSettings {
     fn new(random: &mut Random) -> Self {
         let millis = Duration::from_millis;
         Self {
-            patience: millis(*random.pick(&[100, 1_000, 1_000]).unwrap_or(&1_000)),
+            timeout: millis(*random.pick(&[100, 1_000, 1_000]).unwrap_or(&1_000)),
             cutoff: millis(*random.pick(&[900, 2_000, 5_000]).unwrap_or(&2_000)),
             lease: *random.pick(&[300_000, 300_000, 1_000_000, 3_000_000]).unwrap_or(&1_000_000),
             stride: *random.pick(&[1, 30, 400]).unwrap_or(&30),
             repeat: random.between(50_000, 500_000),
             late: *random.pick(&[0, 5, 30]).unwrap_or(&5),
             lost: *random.pick(&[0, 5, 30]).unwrap_or(&5),
-            lag: often(random, 1_500, 2),
-            away: often(random, 3_000, 2),
-            forget: often(random, 1_000, 2),
+            lag: random_interval(random, 1_500, 2),
+            outage: random_interval(random, 3_000, 2),
+            trim: random_interval(random, 1_000, 2),
         }
     }
 }
 
 /// With probability `1 / odds`, a fault interval near `mean`. Otherwise 0, which disables the fault.
-const fn often(random: &mut Random, mean: u64, odds: u64) -> u64 {
+const fn random_interval(random: &mut Random, mean: u64, odds: u64) -> u64 {
     if random.one_in(odds) { random.between(mean / 3, mean * 3) } else { 0 }
 }

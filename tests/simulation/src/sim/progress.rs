@@ -9,7 +9,7 @@ use rollcall_replica::consensus::journal::Stored;
 use rollcall_shared::id::NodeId;
 
 use super::server::Server;
-use super::storing::Fate;
+use super::storing::DiskOutcome;
 use super::{Count, Outcome, Sim};
 
 impl Sim {
@@ -34,7 +34,7 @@ impl Sim {
             && applied.all(|other| other == first)
             && self.world.servers.values().any(led)
             && self.clients.iter().all(|client| client.open.is_none())
-            && self.all_watchers_are_told()
+            && self.all_watchers_are_current()
     }
 
     /// Whether enough disks are intact for the protocol to guarantee progress.
@@ -85,7 +85,7 @@ impl Sim {
         for node in informed.into_iter().skip(1).take((members.count() - 1) / 2) {
             self.counts.add(Count::MissedChange);
             self.note(|| format!("{node} is lost permanently"));
-            self.crash(node, Fate::Kept)?;
+            self.crash(node, DiskOutcome::Intact)?;
             self.world.servers.remove(&node);
         }
         Ok(())
@@ -111,7 +111,7 @@ impl Sim {
         };
         let servers: Vec<_> = self.world.servers.iter().map(state).collect();
         let waiting = self.clients.iter().filter(|client| client.open.is_some()).count();
-        let told = self.all_watchers_are_told();
-        format!("{waiting} clients wait; all subscribers told: {told}; {}", servers.join("; "))
+        let current = self.all_watchers_are_current();
+        format!("{waiting} clients wait; all subscribers told: {current}; {}", servers.join("; "))
     }
 }

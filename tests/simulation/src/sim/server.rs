@@ -14,9 +14,9 @@ use rollcall_shared::id::{NodeId, Revision};
 use rollcall_shared::time::Instant;
 
 use super::disk::Disk;
-use super::lives;
+use super::incarnations;
 use super::plan::{Kind, Plan};
-use super::storing::Fate;
+use super::storing::DiskOutcome;
 use super::{Count, Next, Outcome, Sim};
 use crate::invariants::Event;
 use crate::random::Random;
@@ -29,7 +29,7 @@ pub(super) struct Server {
     /// Identifies the current process start.
     pub(super) process: u64,
     /// The number of resumed snapshot transfers that the replica last reported.
-    pub(super) gone_on: u64,
+    pub(super) resumed_transfers: u64,
     pub(super) disk: Disk,
     /// The newest format that the server's version supports.
     pub(super) format: Format,
@@ -89,14 +89,14 @@ impl Server {
     pub(super) fn new(id: u32, plan: &Plan, random: &mut Random) -> Self {
         let rate = Clock::rate(plan, random);
         let mut disk = Disk::new(id, plan);
-        if plan.kind == Kind::Restored && id == plan.begins_with {
-            disk.restore(lives::earlier(random));
+        if plan.kind == Kind::Restored && id == plan.initial_members {
+            disk.restore(incarnations::random_backup(random));
         }
         Self {
             replica: None,
-            joins: id > plan.begins_with,
+            joins: id > plan.initial_members,
             process: 0,
-            gone_on: 0,
+            resumed_transfers: 0,
             disk,
             format: if plan.upgrades && random.one_in(2) { Format::FIRST } else { Format::NEWEST },
             clock: Clock { offset: random.below(1_000_000_000), rate },
@@ -111,7 +111,7 @@ impl Server {
     }
 
     /// Applies a journal record to the simulator's copy of this server's log.
-    pub(super) fn keep(&mut self, record: &Record) {
+    pub(super) fn track_record(&mut self, record: &Record) {
         let (first, entries) = match record {
             Record::Append { first, entries } => (*first, entries),
             Record::Adopt(adopt) => {
@@ -145,7 +145,7 @@ impl Sim {
         }
         let Some(stored) = self.open_disk(node)? else { return Ok(()) };
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
-        if server.format < Format::NEWEST && self.breaking && self.random.one_in(2) {
+        if server.format < Format::NEWEST && self.injecting_faults && self.random.one_in(2) {
             server.format = Format::NEWEST;
             self.counts.add(Count::Upgrade);
         }
@@ -162,8 +162,8 @@ impl Sim {
             timings.grace /= *self.random.pick(&[1, 1, 3]).unwrap_or(&1);
         }
         // A joining server is configured with all servers. The others learn of changes from the log.
-        let told = if server.joins { self.plan.members } else { self.plan.begins_with };
-        let servers = (1..=told).map(|id| (NodeId(id), format!("ws://{id}")));
+        let configured = if server.joins { self.plan.members } else { self.plan.initial_members };
+        let servers = (1..=configured).map(|id| (NodeId(id), format!("ws://{id}")));
         let consensus = ConsensusConfig {
             me: NodeId(node),
             members: Members::of(servers.collect()).expect("1 to 7 members"),
@@ -179,11 +179,17 @@ impl Sim {
             piece_bytes: self.plan.piece_bytes,
         };
         let snapshot_every = self.plan.snapshot_every;
-        let (patience, apply_at_once) = (Config::PATIENCE, self.plan.apply_at_once);
+        let (patience, apply_at_once) = (Config::TIMEOUT, self.plan.apply_at_once);
         let messages = self.plan.messages;
         let compaction = self.plan.compaction();
-        let config =
-            Config { consensus, patience, snapshot_every, compaction, apply_at_once, messages };
+        let config = Config {
+            consensus,
+            timeout: patience,
+            snapshot_every,
+            compaction,
+            apply_at_once,
+            messages,
+        };
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         let now = server.clock.local(self.now);
         let replica = Replica::new(now, config, stored.clone());
@@ -194,7 +200,7 @@ impl Sim {
             server.log.insert(index, Arc::clone(entry));
             index = index.next();
         }
-        (server.process, server.gone_on) = (process, 0);
+        (server.process, server.resumed_transfers) = (process, 0);
         server.wake_at = None;
         let started = Event::Started { node, stored: &stored, replica: &replica };
         self.observe(&started)?;
@@ -213,7 +219,7 @@ impl Sim {
 
     /// Kills a server process between two outputs, closes its peer and client connections, and schedules its
     /// restart.
-    pub(super) fn crash(&mut self, node: u32, fate: Fate) -> Outcome {
+    pub(super) fn crash(&mut self, node: u32, fate: DiskOutcome) -> Outcome {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         if server.replica.take().is_none() {
             return Ok(());
@@ -222,8 +228,8 @@ impl Sim {
         server.readable = None;
         server.paused_until = None;
         let links = std::mem::take(&mut server.links);
-        let forgets = self.plan.in_memory && self.breaking;
-        self.stop_disk(node, if forgets { Fate::Lost } else { fate })?;
+        let forgets = self.plan.in_memory && self.injecting_faults;
+        self.stop_disk(node, if forgets { DiskOutcome::Lost } else { fate })?;
         self.world.network.drop_of(node);
         for (peer, link) in links {
             if !self.world.network.is_cut(node, peer) {
@@ -235,7 +241,7 @@ impl Sim {
         self.drop_watchers_of(node);
         // Sometimes restart before the peers notice the crash.
         let most = if self.random.one_in(3) { 30_000 } else { 1_500_000 };
-        let back = if self.breaking { self.random.between(1_000, most) } else { 1_000 };
+        let back = if self.injecting_faults { self.random.between(1_000, most) } else { 1_000 };
         self.at(self.now + back, Next::Start { node });
         Ok(())
     }

@@ -11,9 +11,9 @@ use crate::invariants::{Event, observe, same};
 
 /// What happens to a disk when its server's process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum DiskOutcome {
     /// Durable data survives.
-    Kept,
+    Intact,
     /// All data is lost.
     Lost,
     /// Durable data survives, but one file is corrupted.
@@ -27,7 +27,7 @@ impl Sim {
         match server.disk.write(record) {
             Ok(true) => {
                 self.begin_sync(node);
-                self.plan_keeping(node);
+                self.schedule_storage_step(node);
             }
             Ok(false) => {}
             Err(failed) => self.operation_failed(node, &failed),
@@ -60,46 +60,46 @@ impl Sim {
         if synced.again {
             self.begin_sync(node);
         }
-        self.plan_keeping(node);
-        self.tell(node, Input::Stored { through })?;
-        if self.breaking && self.random.one_in(30) {
+        self.schedule_storage_step(node);
+        self.submit(node, Input::Stored { through })?;
+        if self.injecting_faults && self.random.one_in(30) {
             // A duplicate, stale or invalid durability notification must have no effect.
             self.counts.add(Count::WrongSync);
             let wrong = *self.random.pick(&[through.0, through.0 / 2, 0, u64::MAX]).unwrap_or(&0);
-            self.tell(node, Input::Stored { through: Lsn(wrong) })?;
+            self.submit(node, Input::Stored { through: Lsn(wrong) })?;
         }
         Ok(())
     }
 
     /// Performs one step of a server's background storage work.
-    pub(super) fn keep(&mut self, node: u32, process: u64) -> Outcome {
+    pub(super) fn storage_step(&mut self, node: u32, process: u64) -> Outcome {
         let Some(server) = self.running(node, process) else { return Ok(()) };
         let done = server.disk.step();
         let crashes = server.disk.random.one_in(CRASH_WITHIN);
         match done {
             // Crash here on purpose, while the step's writes are unsynced. Random crashes rarely hit this window.
-            Ok(()) if crashes && self.breaking && self.plan.troubles.crash > 0 => {
+            Ok(()) if crashes && self.injecting_faults && self.plan.faults.crash > 0 => {
                 self.note(|| format!("{node} crashes behind its journal"));
-                return self.crash(node, Fate::Kept);
+                return self.crash(node, DiskOutcome::Intact);
             }
-            Ok(()) => self.plan_keeping(node),
+            Ok(()) => self.schedule_storage_step(node),
             Err(failed) => self.operation_failed(node, &failed),
         }
         Ok(())
     }
 
-    fn plan_keeping(&mut self, node: u32) {
+    fn schedule_storage_step(&mut self, node: u32) {
         let Some(server) = self.world.servers.get_mut(&node) else { return };
         let process = server.process;
-        let keeper = &mut server.disk.keeper;
+        let thread = &mut server.disk.snapshot_thread;
         let (rolled, written) =
-            (std::mem::take(&mut keeper.rolled), std::mem::take(&mut keeper.written));
+            (std::mem::take(&mut thread.rolled), std::mem::take(&mut thread.written));
         let step = server.disk.plan_step();
         let wait = if step { server.disk.random.between(1, self.plan.fsync + 200) } else { 0 };
         self.counts.add_all(Count::Roll, rolled);
         self.counts.add_all(Count::SnapshotWritten, written);
         if step {
-            self.at(self.now + wait, Next::Keep { node, process });
+            self.at(self.now + wait, Next::StorageStep { node, process });
         }
     }
 
@@ -115,15 +115,15 @@ impl Sim {
         let Some(server) = self.world.servers.get_mut(&node) else { return };
         server.disk.broken = true;
         let process = server.process;
-        let heard = server.disk.random.below(2_000);
-        self.at(self.now + heard, Next::DiskFailed { node, process });
+        let delay = server.disk.random.below(2_000);
+        self.at(self.now + delay, Next::DiskFailed { node, process });
     }
 
     pub(super) fn disk_failed(&mut self, node: u32, process: u64) -> Outcome {
         if self.running(node, process).is_none() {
             return Ok(());
         }
-        self.tell(node, Input::StorageFailed)
+        self.submit(node, Input::StorageFailed)
     }
 
     /// Injects a disk failure: either a stall, or an error in one of the next operations.
@@ -132,7 +132,7 @@ impl Sim {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         if server.disk.random.one_in(4) {
             self.note(|| format!("the disk of {node} hangs"));
-            return self.tell(node, Input::StorageFailed);
+            return self.submit(node, Input::StorageFailed);
         }
         server.disk.fail_within(12);
         self.note(|| format!("the disk of {node} is about to fail"));
@@ -145,7 +145,7 @@ impl Sim {
         server.disk.fill();
         let until = self.now + server.disk.random.between(1_000, 1_500_000);
         self.note(|| format!("the disk of {node} is full until {until}"));
-        self.at(until, Next::Room { node });
+        self.at(until, Next::SpaceFreed { node });
     }
 
     /// Crashes a server and erases or corrupts its disk. Detected corruption counts as a lost disk.
@@ -153,22 +153,22 @@ impl Sim {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         if server.disk.random.one_in(self.plan.rot) {
             self.note(|| format!("{node} crashes and its disk is damaged"));
-            return self.crash(node, Fate::Damaged);
+            return self.crash(node, DiskOutcome::Damaged);
         }
         self.note(|| format!("{node} crashes and loses its disk"));
-        self.crash(node, Fate::Lost)
+        self.crash(node, DiskOutcome::Lost)
     }
 
     /// Applies a crash to a server's disk and checks what survives.
-    pub(super) fn stop_disk(&mut self, node: u32, fate: Fate) -> Outcome {
+    pub(super) fn stop_disk(&mut self, node: u32, fate: DiskOutcome) -> Outcome {
         if let Some(server) = self.world.servers.get_mut(&node) {
-            server.disk.crash(fate == Fate::Damaged);
+            server.disk.crash(fate == DiskOutcome::Damaged);
         }
-        self.look_at_disk(node)?;
+        self.check_recovery(node)?;
         let lost = match fate {
-            Fate::Kept => false,
-            Fate::Lost => true,
-            Fate::Damaged => self.damage_disk(node)?,
+            DiskOutcome::Intact => false,
+            DiskOutcome::Lost => true,
+            DiskOutcome::Damaged => self.damage_disk(node)?,
         };
         if lost && let Some(server) = self.world.servers.get_mut(&node) {
             server.disk.lose();
@@ -183,19 +183,23 @@ impl Sim {
     }
 
     /// Runs recovery right after a crash, so that the model is current while the server is down.
-    fn look_at_disk(&mut self, node: u32) -> Outcome {
+    fn check_recovery(&mut self, node: u32) -> Outcome {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
-        let found = server.disk.look();
+        let found = server.disk.try_recover();
         if let Some(log) = &mut self.log {
             let ended = if server.disk.killed { "process" } else { "power" };
             log.push(format!("{:>10} {node} lost its {ended}", self.now));
         }
         let given = server.disk.must_have();
-        let shown = found.as_ref().map(|found| &found.stored);
-        observe(&mut self.invariants, &self.truth, &Event::Found { node, given, found: shown })
-            .map_err(|(property, what)| self.failure(property, what))?;
+        let recovered = found.as_ref().map(|found| &found.stored);
+        observe(
+            &mut self.invariants,
+            &self.truth,
+            &Event::Recovered { node, given, found: recovered },
+        )
+        .map_err(|(property, what)| self.failure(property, what))?;
         if let (Some(server), Ok(found)) = (self.world.servers.get_mut(&node), found) {
-            server.disk.is_left_with(found.stored);
+            server.disk.set_recovered(found.stored);
         }
         Ok(())
     }
@@ -211,17 +215,17 @@ impl Sim {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(false) };
         let disk = &mut server.disk;
         let Some(file) = disk.damage() else { return Ok(false) };
-        let found = disk.look();
+        let found = disk.try_recover();
         let (before, unproven) = (&disk.durable, disk.unproven());
-        let shown = found.as_ref().map(|found| &found.stored);
-        let damaged = Event::Damaged { node, file: &file, before, unproven, found: shown };
+        let recovered = found.as_ref().map(|found| &found.stored);
+        let damaged = Event::Damaged { node, file: &file, before, unproven, found: recovered };
         observe(&mut self.invariants, &self.truth, &damaged)
             .map_err(|(property, what)| self.failure(property, what))?;
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(false) };
         let disk = &mut server.disk;
-        let (count, says, lost) = match found {
+        let (count, description, lost) = match found {
             Ok(found) if same(&disk.durable, &found.stored).is_ok() => {
-                disk.is_left_with(found.stored);
+                disk.set_recovered(found.stored);
                 (Count::DamageHarmless, "which changes nothing".to_owned(), false)
             }
             Ok(_) => (Count::TailLost, "which looks like a torn tail".to_owned(), true),
@@ -237,7 +241,7 @@ impl Sim {
             }
         };
         self.counts.add(count);
-        self.note(|| format!("{file} of {node} is damaged: {says}"));
+        self.note(|| format!("{file} of {node} is damaged: {description}"));
         Ok(lost)
     }
 
@@ -246,7 +250,7 @@ impl Sim {
     pub(super) fn open_disk(&mut self, node: u32) -> Result<Option<Stored>, Failure> {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(None) };
         let disk = &mut server.disk;
-        if self.breaking && disk.random.one_in(12) {
+        if self.injecting_faults && disk.random.one_in(12) {
             // Simulate a power or disk failure during recovery.
             disk.fail_within(14);
         }
@@ -258,13 +262,13 @@ impl Sim {
             let back = disk.random.between(1_000, 300_000);
             self.note(|| format!("{node} does not start: {failed}"));
             self.counts.add(Count::BrokenOpening);
-            self.look_at_disk(node)?;
+            self.check_recovery(node)?;
             self.at(self.now + back, Next::Start { node });
             return Ok(None);
         }
         let given = disk.must_still_have();
         let found = opened.as_ref().map(|(stored, _)| stored);
-        let event = Event::Found { node, given, found };
+        let event = Event::Recovered { node, given, found };
         let looked = observe(&mut self.invariants, &self.truth, &event);
         if let Ok((stored, _)) = &opened {
             disk.stop_failing();

@@ -15,7 +15,7 @@ impl Trace {
         Self(0xcbf2_9ce4_8422_2325)
     }
 
-    pub(super) fn said(&mut self, now: u64, node: u32, output: &Output) {
+    pub(super) fn add_output(&mut self, now: u64, node: u32, output: &Output) {
         (now, node).hash(self);
         match output {
             Output::Send { peer, link, frame } => (peer, link, frame).hash(self),

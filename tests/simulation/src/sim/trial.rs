@@ -10,7 +10,7 @@ use rollcall_replica::{ClientInput, Input, LinkId};
 use rollcall_shared::id::RequestId;
 
 use super::crowd::READERS;
-use super::storing::Fate;
+use super::storing::DiskOutcome;
 use super::{Count, Outcome, Sim};
 use crate::invariants::Event;
 
@@ -38,7 +38,7 @@ pub enum Cut {
 
 impl Sim {
     /// Runs the trial that the plan selects, if any.
-    pub(super) fn try_out(&mut self) -> Outcome {
+    pub(super) fn run_trial(&mut self) -> Outcome {
         self.plan.delay = self.plan.delay.min(QUICK);
         self.plan.fsync = self.plan.fsync.min(QUICK);
         match self.plan.trial % 10 {
@@ -75,7 +75,7 @@ impl Sim {
         let now = self.now;
         self.run_until(now + 1_000_000)?;
         // A cluster that has not served a client yet may need all its servers (R26).
-        let may = self.plan.members > 1 && self.world.lives.served.is_some();
+        let may = self.plan.members > 1 && self.world.incarnations.served.is_some();
         let leader = self.leader_of_all().filter(|_| may);
         let Some((leader, epoch)) = leader else {
             self.counts.add(Count::NoTrial);
@@ -86,7 +86,7 @@ impl Sim {
         self.observe(&Event::TrialBegins { trial: &trial })?;
         let long = matches!(trial.cut, Cut::Leader(_));
         self.probe_for(if long { 3_000_000 } else { 1_000_000 })?;
-        self.observe(&Event::TrialCounts)?;
+        self.observe(&Event::TrialSettled)?;
         self.probe_for(1_500_000)?;
         self.observe(&Event::TrialEnds)?;
         self.end_probes()?;
@@ -156,7 +156,7 @@ impl Sim {
         }
         self.last_read += 1;
         let number = self.last_read;
-        self.tell(
+        self.submit(
             node,
             Input::Client(ClientInput::Read { read: ReadId(number * READERS + PROBES) }),
         )?;
@@ -165,10 +165,10 @@ impl Sim {
             let client: rollcall_shared::id::ClientId =
                 format!("probe-{node}").parse().expect("a client id");
             let principal = Principal::Client(client.clone());
-            self.tell(node, Input::Client(ClientInput::Linked { link, client, principal }))?;
+            self.submit(node, Input::Client(ClientInput::Linked { link, client, principal }))?;
         }
         let (request, write) = (RequestId(number), Write::Sequence { count: 1 });
-        self.tell(
+        self.submit(
             node,
             Input::Client(ClientInput::Write { link, request, write, issued_at_s: None }),
         )
@@ -176,7 +176,7 @@ impl Sim {
 
     fn end_probes(&mut self) -> Outcome {
         for node in std::mem::take(&mut self.world.probed) {
-            self.tell(
+            self.submit(
                 node,
                 Input::Client(ClientInput::Unlinked {
                     link: LinkId(PROBE_LINKS + u64::from(node)),
@@ -199,17 +199,17 @@ impl Sim {
         let all = self.random.one_in(2);
         for client in 0..self.clients.len() {
             if all || self.random.one_in(2) {
-                self.stay_away(client, goes)?;
+                self.disconnect_permanently(client, goes)?;
             }
         }
         if let Some(node) = goes {
             self.note(|| format!("{node} crashes while clients are away"));
-            self.crash(node, Fate::Kept)?;
+            self.crash(node, DiskOutcome::Intact)?;
         }
         let mut until = self.now;
         loop {
             until = self.last_leader_since(until);
-            if self.now > until + self.outlives() {
+            if self.now > until + self.max_session_linger() {
                 break;
             }
             let now = self.now;
@@ -220,7 +220,7 @@ impl Sim {
     }
 
     /// Disconnects a client permanently, unless the coming crash of its server will do so.
-    fn stay_away(&mut self, client: usize, goes: Option<u32>) -> Outcome {
+    fn disconnect_permanently(&mut self, client: usize, goes: Option<u32>) -> Outcome {
         let Some(known) = self.clients.get_mut(client) else { return Ok(()) };
         if known.link.is_some_and(|link| Some(link.node) == goes) {
             known.away_until = u64::MAX;

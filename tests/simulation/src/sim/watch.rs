@@ -10,7 +10,7 @@ use rollcall_replica::{Change, ClientInput, History, Past, directory};
 use rollcall_shared::id::Revision;
 use rollcall_shared::wire::Filter;
 
-use super::client::LATE;
+use super::client::RETRY_TIMEOUT;
 use super::crowd::READERS;
 use super::{Count, Outcome, Sim, World};
 use crate::invariants::{Event, observe};
@@ -18,19 +18,19 @@ use crate::invariants::{Event, observe};
 /// A subscriber to all users.
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
-    place: Place,
+    phase: Phase,
     /// The last revision processed, or `None` to start with a snapshot.
     since: Option<Revision>,
 }
 
 /// The state of a subscriber's subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Place {
+enum Phase {
     /// Not connected to any server.
     #[default]
-    Nowhere,
+    Disconnected,
     /// The subscribe request is waiting for a read point.
-    Asking {
+    Subscribing {
         node: u32,
         read: ReadId,
         until: u64,
@@ -64,33 +64,33 @@ impl<W: World> Sim<W> {
     pub(super) fn open_front(&mut self, node: u32, revision: Revision) -> Outcome {
         let history = History::new(revision, self.plan.history, usize::MAX);
         self.fronts.insert(node, Front { history, ready: Vec::new() });
-        self.observe(&Event::Shows { node, revision })
+        self.observe(&Event::Published { node, revision })
     }
 
     pub(super) fn watch(&mut self, watcher: usize) -> Outcome {
         let pause = self.random.between(1_000, 60_000);
         self.at(self.now + pause, W::watcher(watcher));
         let Some(known) = self.watchers.get_mut(watcher) else { return Ok(()) };
-        match known.place {
-            Place::Nowhere => self.subscribe(watcher),
-            Place::Asking { until, .. } => {
+        match known.phase {
+            Phase::Disconnected => self.subscribe(watcher),
+            Phase::Subscribing { until, .. } => {
                 if until <= self.now {
-                    known.place = Place::Nowhere;
+                    known.phase = Phase::Disconnected;
                 }
                 Ok(())
             }
-            Place::Subscribed { .. } if self.breaking && self.random.one_in(MOVES) => {
-                known.place = Place::Nowhere;
+            Phase::Subscribed { .. } if self.injecting_faults && self.random.one_in(MOVES) => {
+                known.phase = Phase::Disconnected;
                 if self.random.one_in(FORGETS) {
                     known.since = None;
                 }
                 self.note(|| format!("watcher {watcher} moves"));
                 Ok(())
             }
-            Place::Subscribed { node, feed: Feed::CatchingUp(after) } => {
+            Phase::Subscribed { node, feed: Feed::CatchingUp(after) } => {
                 self.catch_up(watcher, node, after)
             }
-            Place::Subscribed { feed: Feed::Live, .. } => Ok(()),
+            Phase::Subscribed { feed: Feed::Live, .. } => Ok(()),
         }
     }
 
@@ -99,11 +99,11 @@ impl<W: World> Sim<W> {
         let Some(node) = self.any_running() else { return Ok(()) };
         self.last_read += 1;
         let read = ReadId(self.last_read * READERS + WATCHERS + watcher as u64);
-        let until = self.now + u64::try_from(LATE.as_micros()).unwrap_or(u64::MAX);
+        let until = self.now + u64::try_from(RETRY_TIMEOUT.as_micros()).unwrap_or(u64::MAX);
         if let Some(known) = self.watchers.get_mut(watcher) {
-            known.place = Place::Asking { node, read, until };
+            known.phase = Phase::Subscribing { node, read, until };
         }
-        W::tell(self, node, ClientInput::Read { read })
+        W::submit(self, node, ClientInput::Read { read })
     }
 
     /// Marks a subscription's read point as reached. It starts once the server's outputs are drained.
@@ -124,8 +124,8 @@ impl<W: World> Sim<W> {
         while let Some(read) = self.fronts.get_mut(&node).and_then(|front| front.ready.pop()) {
             let watcher = usize::try_from(read.0 % READERS - WATCHERS).unwrap_or(0);
             let Some(known) = self.watchers.get_mut(watcher) else { continue };
-            let asked = matches!(known.place, Place::Asking { read: asked, .. } if asked == read);
-            if !asked {
+            let requested = matches!(known.phase, Phase::Subscribing { read: requested, .. } if requested == read);
+            if !requested {
                 continue;
             }
             let Some(Front { history, .. }) = self.fronts.get(&node) else { continue };
@@ -137,25 +137,27 @@ impl<W: World> Sim<W> {
             }
             let since = known.since;
             let messages = directory.users().messages();
-            let kept = since.filter(|since| {
-                let is_whole = !messages.lacks_some_after(*since, &Filter::All, None);
+            let resumable = since.filter(|since| {
+                let is_whole = !messages.has_gap_after(*since, &Filter::All, None);
                 if !is_whole {
                     self.counts.add(Count::Forgotten);
                 }
                 history.floor() <= *since && *since <= now && is_whole
             });
-            known.since = Some(kept.unwrap_or(now));
-            let feed = Feed::CatchingUp(kept.unwrap_or(now));
-            known.place = Place::Subscribed { node, feed };
-            self.counts.add(match (since, kept) {
+            known.since = Some(resumable.unwrap_or(now));
+            let feed = Feed::CatchingUp(resumable.unwrap_or(now));
+            known.phase = Phase::Subscribed { node, feed };
+            self.counts.add(match (since, resumable) {
                 (None, _) => Count::Subscription,
                 (Some(_), Some(_)) => Count::Recovered,
                 (Some(_), None) => Count::NotRecovered,
             });
-            let event = Event::Subscribed { watcher, recovered: kept, directory };
+            let event = Event::Subscribed { watcher, recovered: resumable, directory };
             observe(&mut self.invariants, &self.truth, &event)
                 .map_err(|(property, what)| self.failure(property, what))?;
-            self.note(|| format!("{node} subscribes watcher {watcher} from {since:?}: {kept:?}"));
+            self.note(|| {
+                format!("{node} subscribes watcher {watcher} from {since:?}: {resumable:?}")
+            });
         }
         Ok(())
     }
@@ -166,7 +168,7 @@ impl<W: World> Sim<W> {
             let Some(Front { history, .. }) = self.fronts.get(&node) else { return Ok(()) };
             let Some(directory) = self.world.directory(node) else { return Ok(()) };
             let messages = directory.users().messages();
-            if after < history.floor() || messages.lacks_some_after(after, &Filter::All, None) {
+            if after < history.floor() || messages.has_gap_after(after, &Filter::All, None) {
                 self.note(|| format!("watcher {watcher} is too slow"));
                 self.counts.add(Count::Overtaken);
                 self.unsubscribe(watcher);
@@ -174,7 +176,7 @@ impl<W: World> Sim<W> {
             }
             let next = history.after(after, messages).next().map(|next| match next {
                 Past::Changed(change) => Arc::clone(change),
-                Past::Said(said) => Arc::new(Arc::clone(said).into()),
+                Past::Message(stored) => Arc::new(Arc::clone(stored).into()),
             });
             let Some(change) = next else {
                 self.feed(watcher, Feed::Live);
@@ -188,7 +190,7 @@ impl<W: World> Sim<W> {
     }
 
     fn feed(&mut self, watcher: usize, next: Feed) {
-        if let Some(Watcher { place: Place::Subscribed { feed, .. }, .. }) =
+        if let Some(Watcher { phase: Phase::Subscribed { feed, .. }, .. }) =
             self.watchers.get_mut(watcher)
         {
             *feed = next;
@@ -197,13 +199,13 @@ impl<W: World> Sim<W> {
 
     fn unsubscribe(&mut self, watcher: usize) {
         if let Some(known) = self.watchers.get_mut(watcher) {
-            known.place = Place::Nowhere;
+            known.phase = Phase::Disconnected;
         }
     }
 
     fn push(&mut self, watcher: usize, change: &Change) -> Outcome {
         self.counts.add(Count::Push);
-        if matches!(change.event, directory::Event::Said(_)) {
+        if matches!(change.event, directory::Event::Message(_)) {
             self.counts.add(Count::Message);
         }
         if let Some(known) = self.watchers.get_mut(watcher) {
@@ -219,8 +221,8 @@ impl<W: World> Sim<W> {
         let Some(front) = self.fronts.get_mut(&node) else { return Ok(()) };
         front.history.push(Arc::new(change.clone()));
         for watcher in 0..self.watchers.len() {
-            let live = Place::Subscribed { node, feed: Feed::Live };
-            if self.watchers.get(watcher).is_some_and(|known| known.place == live) {
+            let live = Phase::Subscribed { node, feed: Feed::Live };
+            if self.watchers.get(watcher).is_some_and(|known| known.phase == live) {
                 self.push(watcher, change)?;
             }
         }
@@ -233,18 +235,18 @@ impl<W: World> Sim<W> {
         if let Some(front) = self.fronts.get_mut(&node)
             && front.history.newest() != revision
         {
-            front.history.begin_anew(revision);
+            front.history.reset(revision);
             self.drop_watchers_of(node);
         }
-        self.observe(&Event::Shows { node, revision })
+        self.observe(&Event::Published { node, revision })
     }
 
     /// Disconnects all subscribers of a server.
     pub(super) fn drop_watchers_of(&mut self, node: u32) {
         for watcher in &mut self.watchers {
-            match watcher.place {
-                Place::Subscribed { node: there, .. } if there == node => {
-                    watcher.place = Place::Nowhere;
+            match watcher.phase {
+                Phase::Subscribed { node: there, .. } if there == node => {
+                    watcher.phase = Phase::Disconnected;
                 }
                 _ => {}
             }
@@ -252,7 +254,7 @@ impl<W: World> Sim<W> {
     }
 
     /// Whether every subscriber has received all committed changes.
-    pub(super) fn all_watchers_are_told(&self) -> bool {
+    pub(super) fn all_watchers_are_current(&self) -> bool {
         let newest = self.truth.revision(self.truth.last());
         self.watchers.iter().all(|watcher| watcher.since == Some(newest))
     }

@@ -1,20 +1,20 @@
 //! Tests that each ledger rule accepts correct histories and rejects incorrect ones.
 
-use super::{messages::KEPT, *};
+use super::{messages::RETAINED, *};
 
 fn numbers(first: u64, count: u64) -> Value {
     json!({ "first": first, "count": count })
 }
 
 /// A response at `revision` in which `ann` has `value`, written at revision `written`.
-fn picture(value: u64, written: u64, revision: u64) -> Value {
+fn snapshot(value: u64, written: u64, revision: u64) -> Value {
     let (ip, port) = address_of(value);
     let address = json!({ "device": "default", "ip": ip, "port": port, "revision": written });
     let users = json!([{ "username": "ann", "addresses": [address] }]);
     json!({ "users": users, "unknown": [], "revision": revision })
 }
 
-fn nobody(revision: u64) -> Value {
+fn empty_lookup(revision: u64) -> Value {
     json!({ "users": [], "unknown": ["ann"], "revision": revision })
 }
 
@@ -35,12 +35,12 @@ fn written(revisions: &[u64]) -> Ledger {
 }
 
 fn feed_from(revision: u64) -> Feed {
-    let gaps = [Act::Registers, Act::Says].map(|act| (act, 0..revision + 1));
+    let gaps = [WriteKind::Registration, WriteKind::Message].map(|act| (act, 0..revision + 1));
     Feed { since: revision, gaps: gaps.into(), ..Feed::default() }
 }
 
 #[track_caller]
-fn finds(verdict: Verdict, fault: &str) {
+fn assert_violation(verdict: Verdict, fault: &str) {
     let found = verdict.expect_err("it is a fault");
     assert!(found.contains(fault), "{found}");
 }
@@ -57,13 +57,13 @@ fn values_round_trip_through_addresses() {
 #[test]
 fn duplicate_and_stale_sequence_numbers_are_rejected() {
     let mut ledger = Ledger::default();
-    let (first, second) = (ledger.ask_number(), ledger.ask_number());
-    ledger.take_numbers(first, &numbers(5, 2)).expect("they are new");
+    let (first, second) = (ledger.highest_number(), ledger.highest_number());
+    ledger.check_numbers(first, &numbers(5, 2)).expect("they are new");
     // The second request started before the first was answered, so it may get lower numbers.
-    ledger.take_numbers(second, &numbers(3, 2)).expect("they are new");
-    finds(ledger.take_numbers(second, &numbers(4, 1)), "twice");
-    let late = ledger.ask_number();
-    finds(ledger.take_numbers(late, &numbers(2, 1)), "when 6 was out");
+    ledger.check_numbers(second, &numbers(3, 2)).expect("they are new");
+    assert_violation(ledger.check_numbers(second, &numbers(4, 1)), "twice");
+    let late = ledger.highest_number();
+    assert_violation(ledger.check_numbers(late, &numbers(2, 1)), "when 6 was out");
 }
 
 #[test]
@@ -72,26 +72,26 @@ fn lookup_must_include_previously_observed_writes() {
     let early = ledger.lookup();
     let write = ledger.write("ann");
     // A lookup may see a write in flight, after which no later lookup may miss it.
-    ledger.answer(&early, &picture(2, 20, 20)).expect("it is current");
-    ledger.answer(&early, &picture(3, 30, 30)).expect("it is newer");
-    ledger.answer(&early, &picture(2, 20, 25)).expect("both were sent at once");
+    ledger.check_lookup(&early, &snapshot(2, 20, 20)).expect("it is current");
+    ledger.check_lookup(&early, &snapshot(3, 30, 30)).expect("it is newer");
+    ledger.check_lookup(&early, &snapshot(2, 20, 25)).expect("both were sent at once");
     let late = ledger.lookup();
-    finds(ledger.answer(&late, &picture(2, 20, 30)), "when 3 was known");
-    finds(ledger.answer(&late, &picture(3, 30, 29)), "when 30 was known");
-    finds(ledger.answer(&late, &nobody(30)), "ann = 0");
-    finds(ledger.answer(&late, &picture(4, 40, 40)), "nobody wrote");
-    finds(ledger.acknowledge(&write, &json!({ "revision": 31 })), "at 31 and at 30");
+    assert_violation(ledger.check_lookup(&late, &snapshot(2, 20, 30)), "when 3 was known");
+    assert_violation(ledger.check_lookup(&late, &snapshot(3, 30, 29)), "when 30 was known");
+    assert_violation(ledger.check_lookup(&late, &empty_lookup(30)), "ann = 0");
+    assert_violation(ledger.check_lookup(&late, &snapshot(4, 40, 40)), "nobody wrote");
+    assert_violation(ledger.acknowledge(&write, &json!({ "revision": 31 })), "at 31 and at 30");
 }
 
 #[test]
 fn revisions_must_increase_with_writes() {
     let mut ledger = written(&[10]);
     let write = ledger.write("ann");
-    finds(ledger.acknowledge(&write, &json!({ "revision": 10 })), "when 10 was known");
+    assert_violation(ledger.acknowledge(&write, &json!({ "revision": 10 })), "when 10 was known");
     let lookup = ledger.lookup();
-    finds(ledger.answer(&lookup, &picture(1, 11, 20)), "at 11 and at 10");
-    finds(ledger.answer(&lookup, &picture(2, 9, 20)), "between");
-    finds(ledger.answer(&lookup, &picture(2, 30, 20)), "in a state of 20");
+    assert_violation(ledger.check_lookup(&lookup, &snapshot(1, 11, 20)), "at 11 and at 10");
+    assert_violation(ledger.check_lookup(&lookup, &snapshot(2, 9, 20)), "between");
+    assert_violation(ledger.check_lookup(&lookup, &snapshot(2, 30, 20)), "in a state of 20");
 }
 
 #[test]
@@ -99,10 +99,10 @@ fn subscriber_must_receive_each_change_once_and_in_order() {
     let mut ledger = written(&[10, 20, 30]);
     let mut feed = feed_from(10);
     ledger.push(&mut feed, &push("UserUpdated", 2, 20)).expect("it is next");
-    finds(ledger.compare(&feed), "not told of Some((30,");
+    assert_violation(ledger.compare(&feed), "not told of Some((30,");
     for again in [20, 15] {
         let verdict = ledger.push(&mut feed, &push("UserUpdated", 3, again)).map(|_| ());
-        finds(verdict, "after one at 20");
+        assert_violation(verdict, "after one at 20");
     }
     ledger.push(&mut feed, &push("UserUpdated", 3, 30)).expect("it is next");
     ledger.compare(&feed).expect("it was told everything");
@@ -111,7 +111,7 @@ fn subscriber_must_receive_each_change_once_and_in_order() {
     ledger.compare(&late).expect("it began later");
     let mut hasty = feed_from(10);
     let verdict = ledger.push(&mut hasty, &push("UserUpdated", 3, 30)).map(|_| ());
-    finds(verdict, "before Some((20,");
+    assert_violation(verdict, "before Some((20,");
 }
 
 #[test]
@@ -121,15 +121,18 @@ fn missed_change_is_detected_once_it_is_acknowledged() {
     let mut feed = feed_from(10);
     ledger.push(&mut feed, &push("UserUpdated", 2, 30)).expect("nobody can tell yet");
     ledger.acknowledge(&bob, &json!({ "revision": 20 })).expect("it was sent before");
-    finds(ledger.compare(&feed), "not told of Some((20,");
+    assert_violation(ledger.compare(&feed), "not told of Some((20,");
 }
 
 #[test]
 fn two_writes_at_one_revision_are_rejected() {
     let mut ledger = written(&[10]);
-    let (bob, ann) = (ledger.write("bob"), ledger.say("ann"));
+    let (bob, ann) = (ledger.write("bob"), ledger.send_message("ann"));
     ledger.acknowledge(&bob, &json!({ "revision": 20 })).expect("it is next");
-    finds(ledger.acknowledge(&ann, &json!({ "revision": 20 })), "both ann said 1 and bob = 1");
+    assert_violation(
+        ledger.acknowledge(&ann, &json!({ "revision": 20 })),
+        "both ann said 1 and bob = 1",
+    );
 }
 
 #[test]
@@ -137,10 +140,10 @@ fn unexpected_presence_event_types_are_rejected() {
     let mut ledger = written(&[10, 20]);
     let mut feed = feed_from(5);
     for message in [push("UserUpdated", 1, 10), push("UserConnected", 2, 20)] {
-        finds(ledger.push(&mut feed, &message).map(|_| ()), "odd");
+        assert_violation(ledger.push(&mut feed, &message).map(|_| ()), "odd");
     }
     let left = push("UserDisconnected", 2, 30);
-    finds(ledger.push(&mut feed, &left).map(|_| ()), "nobody left");
+    assert_violation(ledger.push(&mut feed, &left).map(|_| ()), "nobody left");
 }
 
 #[test]
@@ -150,7 +153,7 @@ fn lookup_must_include_previously_pushed_changes() {
     let mut feed = feed_from(10);
     ledger.push(&mut feed, &push("UserUpdated", 2, 20)).expect("it is next");
     let lookup = ledger.lookup();
-    finds(ledger.answer(&lookup, &picture(1, 10, 20)), "when 2 was known");
+    assert_violation(ledger.check_lookup(&lookup, &snapshot(1, 10, 20)), "when 2 was known");
     ledger.acknowledge(&write, &json!({ "revision": 20 })).expect("it was sent before");
     ledger.compare(&feed).expect("it was told everything");
 }
@@ -163,9 +166,12 @@ fn resume_must_continue_at_since_or_return_a_current_snapshot() {
     let recovered = json!({ "revision": 20, "recovered": true, "users": [] });
     ledger.subscribed(&mut feed, &lookup, &recovered).expect("it goes on");
     let elsewhere = json!({ "revision": 30, "recovered": true, "users": [] });
-    finds(ledger.subscribed(&mut feed, &lookup, &elsewhere), "recovered from 20");
-    finds(ledger.subscribed(&mut feed, &lookup, &picture(2, 20, 20)), "a picture at 20");
-    ledger.subscribed(&mut feed, &lookup, &picture(3, 30, 30)).expect("it is current");
+    assert_violation(ledger.subscribed(&mut feed, &lookup, &elsewhere), "recovered from 20");
+    assert_violation(
+        ledger.subscribed(&mut feed, &lookup, &snapshot(2, 20, 20)),
+        "a picture at 20",
+    );
+    ledger.subscribed(&mut feed, &lookup, &snapshot(3, 30, 30)).expect("it is current");
     // Changes covered by the snapshot need not be pushed.
     ledger.compare(&feed).expect("it was told everything");
 }
@@ -183,14 +189,14 @@ fn push_message(value: u64, revision: u64) -> Value {
 }
 
 /// A new subscriber's `Subscribed` payload, with no users online.
-fn told(messages: impl IntoIterator<Item = Value>, revision: u64) -> Value {
+fn subscribed(messages: impl IntoIterator<Item = Value>, revision: u64) -> Value {
     let messages: Vec<_> = messages.into_iter().collect();
     json!({ "users": [], "messages": messages, "revision": revision })
 }
 
 /// The `Subscribed` payload for a subscriber that missed too much to resume.
-fn told_again(messages: impl IntoIterator<Item = Value>, revision: u64, lost: bool) -> Value {
-    let mut payload = told(messages, revision);
+fn resubscribed(messages: impl IntoIterator<Item = Value>, revision: u64, lost: bool) -> Value {
+    let mut payload = subscribed(messages, revision);
     payload["recovered"] = json!(false);
     if lost {
         payload["messages_lost"] = json!(true);
@@ -199,10 +205,10 @@ fn told_again(messages: impl IntoIterator<Item = Value>, revision: u64, lost: bo
 }
 
 /// A ledger in which `ann` sent one message at each of `revisions`.
-fn said(revisions: impl IntoIterator<Item = u64>) -> Ledger {
+fn with_messages(revisions: impl IntoIterator<Item = u64>) -> Ledger {
     let mut ledger = Ledger::default();
     for revision in revisions {
-        let message = ledger.say("ann");
+        let message = ledger.send_message("ann");
         ledger.acknowledge(&message, &json!({ "revision": revision })).expect("it is in order");
     }
     ledger
@@ -218,27 +224,27 @@ fn subscribes(ledger: &mut Ledger, since: u64, payload: &Value) -> Verdict {
 
 #[test]
 fn retried_message_must_keep_its_revision() {
-    let mut ledger = said([10]);
-    let message = ledger.say("ann");
-    finds(ledger.acknowledge(&message, &json!({ "revision": 10 })), "when 10 was known");
+    let mut ledger = with_messages([10]);
+    let message = ledger.send_message("ann");
+    assert_violation(ledger.acknowledge(&message, &json!({ "revision": 10 })), "when 10 was known");
     for _ in 0..2 {
         ledger.acknowledge(&message, &json!({ "revision": 20 })).expect("it is the same");
     }
-    finds(ledger.acknowledge(&message, &json!({ "revision": 21 })), "at 21 and at 20");
+    assert_violation(ledger.acknowledge(&message, &json!({ "revision": 21 })), "at 21 and at 20");
     assert_eq!(ledger.messages(), 2);
 }
 
 #[test]
 fn messages_must_arrive_once_and_in_order_with_changes() {
-    let mut ledger = said([10, 30]);
+    let mut ledger = with_messages([10, 30]);
     let write = ledger.write("ann");
     ledger.acknowledge(&write, &json!({ "revision": 40 })).expect("it is next");
     let mut feed = feed_from(5);
     ledger.push(&mut feed, &push_message(1, 10)).expect("it is next");
-    finds(ledger.push(&mut feed, &push_message(1, 10)).map(|_| ()), "after one at 10");
-    finds(ledger.push(&mut feed, &push_message(1, 20)).map(|_| ()), "at 20 and at 10");
+    assert_violation(ledger.push(&mut feed, &push_message(1, 10)).map(|_| ()), "after one at 10");
+    assert_violation(ledger.push(&mut feed, &push_message(1, 20)).map(|_| ()), "at 20 and at 10");
     let change = push("UserConnected", 1, 40);
-    finds(ledger.push(&mut feed.clone(), &change).map(|_| ()), "before Some((30,");
+    assert_violation(ledger.push(&mut feed.clone(), &change).map(|_| ()), "before Some((30,");
     ledger.push(&mut feed, &push_message(2, 30)).expect("it is next");
     ledger.push(&mut feed, &change).expect("it is next");
     ledger.compare(&feed).expect("it was told everything");
@@ -246,73 +252,86 @@ fn messages_must_arrive_once_and_in_order_with_changes() {
 
 #[test]
 fn altered_or_unsent_messages_are_rejected() {
-    let mut ledger = said([10]);
-    let mut hears = |field: &str, value: Value| {
+    let mut ledger = with_messages([10]);
+    let mut receive = |field: &str, value: Value| {
         let mut push = push_message(1, 10);
         push["payload"][field] = value;
         ledger.push(&mut feed_from(5), &push).map(|_| ())
     };
-    hears("sent_at_ms", json!(7)).expect("it is what was said");
-    finds(hears("sent_at_ms", json!(8)), "said at 7 ms before");
-    finds(hears("data", json!([1, "y"])), "nobody said this");
-    finds(hears("data", messages::data_of(2)), "ann said 2, which nobody wrote");
-    finds(hears("username", json!("bob")), "nobody has that name");
-    finds(hears("device", json!("phone")), "nobody said this");
-    finds(hears("to", json!("ann")), "nobody said this");
+    receive("sent_at_ms", json!(7)).expect("it is what was said");
+    assert_violation(receive("sent_at_ms", json!(8)), "said at 7 ms before");
+    assert_violation(receive("data", json!([1, "y"])), "nobody said this");
+    assert_violation(receive("data", messages::data_of(2)), "ann said 2, which nobody wrote");
+    assert_violation(receive("username", json!("bob")), "nobody has that name");
+    assert_violation(receive("device", json!("phone")), "nobody said this");
+    assert_violation(receive("to", json!("ann")), "nobody said this");
 }
 
 #[test]
 fn new_subscriber_must_receive_the_newest_messages() {
-    let all = 2 + KEPT as u64;
-    let mut ledger = said(1..=all);
+    let all = 2 + RETAINED as u64;
+    let mut ledger = with_messages(1..=all);
     let newest = |from: u64| (from..=all).map(|n| message(n, n));
-    subscribes(&mut ledger, 0, &told(newest(3), all)).expect("they are as many as it may ask for");
-    finds(subscribes(&mut ledger, 0, &told(newest(2), all)), "1001 messages");
-    finds(subscribes(&mut ledger, 0, &told(newest(4), all)), "Some((3,");
+    subscribes(&mut ledger, 0, &subscribed(newest(3), all))
+        .expect("they are as many as it may ask for");
+    assert_violation(subscribes(&mut ledger, 0, &subscribed(newest(2), all)), "1001 messages");
+    assert_violation(subscribes(&mut ledger, 0, &subscribed(newest(4), all)), "Some((3,");
     let gap = newest(2).filter(|message| message["revision"] != 500);
-    finds(subscribes(&mut ledger, 0, &told(gap, all)), "Some((500,");
-    finds(subscribes(&mut ledger, 0, &told([], all)), "among 0 messages");
+    assert_violation(subscribes(&mut ledger, 0, &subscribed(gap, all)), "Some((500,");
+    assert_violation(subscribes(&mut ledger, 0, &subscribed([], all)), "among 0 messages");
 }
 
 #[test]
 fn resuming_subscriber_must_receive_all_retained_messages() {
-    let mut ledger = said([10, 20, 30]);
+    let mut ledger = with_messages([10, 20, 30]);
     let both = || [message(2, 20), message(3, 30)];
-    subscribes(&mut ledger, 10, &told_again(both(), 30, false)).expect("it is all");
-    finds(subscribes(&mut ledger, 10, &told_again(both(), 30, true)), "nothing is lost after 10");
-    finds(subscribes(&mut ledger, 20, &told_again(both(), 30, false)), "after one at 20");
+    subscribes(&mut ledger, 10, &resubscribed(both(), 30, false)).expect("it is all");
+    assert_violation(
+        subscribes(&mut ledger, 10, &resubscribed(both(), 30, true)),
+        "nothing is lost after 10",
+    );
+    assert_violation(
+        subscribes(&mut ledger, 20, &resubscribed(both(), 30, false)),
+        "after one at 20",
+    );
     let [second, third] = both();
-    finds(subscribes(&mut ledger, 10, &told_again([third.clone(), second], 30, false)), "at 30");
+    assert_violation(
+        subscribes(&mut ledger, 10, &resubscribed([third.clone(), second], 30, false)),
+        "at 30",
+    );
     for lost in [false, true] {
-        let late = told_again([third.clone()], 30, lost);
-        finds(subscribes(&mut ledger, 10, &late), "Some((20,");
+        let late = resubscribed([third.clone()], 30, lost);
+        assert_violation(subscribes(&mut ledger, 10, &late), "Some((20,");
     }
     // With `recovered`, missed messages must be pushed instead of listed in the reply.
-    let mut twice = told([third], 20);
+    let mut twice = subscribed([third], 20);
     twice["recovered"] = json!(true);
-    finds(subscribes(&mut ledger, 20, &twice), "recovered from 20");
+    assert_violation(subscribes(&mut ledger, 20, &twice), "recovered from 20");
 }
 
 #[test]
 fn only_old_messages_may_be_lost_and_the_loss_must_be_reported() {
-    let all = 10 + KEPT as u64;
-    let mut ledger = said(1..=all);
+    let all = 10 + RETAINED as u64;
+    let mut ledger = with_messages(1..=all);
     let newest = |from: u64| (from..=all).map(|n| message(n, n));
-    subscribes(&mut ledger, 2, &told_again(newest(6), all, true)).expect("it says so");
-    finds(subscribes(&mut ledger, 2, &told_again(newest(6), all, false)), "lost: false");
-    finds(
-        subscribes(&mut ledger, 2, &told_again(newest(12), all, true)),
+    subscribes(&mut ledger, 2, &resubscribed(newest(6), all, true)).expect("it says so");
+    assert_violation(
+        subscribes(&mut ledger, 2, &resubscribed(newest(6), all, false)),
+        "lost: false",
+    );
+    assert_violation(
+        subscribes(&mut ledger, 2, &resubscribed(newest(12), all, true)),
         "among 999 messages, lost: true",
     );
 }
 
 #[test]
 fn message_missing_from_a_snapshot_is_detected_once_acknowledged() {
-    let mut ledger = said([10]);
-    let late = ledger.say("ann");
+    let mut ledger = with_messages([10]);
+    let late = ledger.send_message("ann");
     let (mut feed, lookup) = (feed_from(10), ledger.lookup());
-    let picture = told_again([], 30, false);
-    ledger.subscribed(&mut feed, &lookup, &picture).expect("nobody can tell yet");
+    let reply = resubscribed([], 30, false);
+    ledger.subscribed(&mut feed, &lookup, &reply).expect("nobody can tell yet");
     ledger.acknowledge(&late, &json!({ "revision": 20 })).expect("it was sent before");
-    finds(ledger.compare(&feed), "not told of Some((20,");
+    assert_violation(ledger.compare(&feed), "not told of Some((20,");
 }

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use rollcall_tests::chance::Chance;
+use rollcall_tests::rng::SeededRng;
 use serde_json::{Value, json};
 
 /// The steps of all clients.
@@ -52,15 +52,15 @@ impl Trace {
     pub(crate) fn new(seed: u64, clients: usize, length: Duration) -> Self {
         let part = |index| {
             // Each client has its own random sequence, independent of the others.
-            let mut chance =
-                Chance::new(seed ^ (index as u64 + 1).wrapping_mul(0xA076_1D64_78BD_642F));
-            Part::new(index, &mut chance).play(length)
+            let mut rng =
+                SeededRng::new(seed ^ (index as u64 + 1).wrapping_mul(0xA076_1D64_78BD_642F));
+            StepGenerator::new(index, &mut rng).play(length)
         };
         Self { clients: (0..clients).map(part).collect() }
     }
 
     /// The registrations that remain once all grace periods have passed.
-    pub(crate) fn left_over(&self) -> BTreeMap<(String, String), Registration> {
+    pub(crate) fn final_registrations(&self) -> BTreeMap<(String, String), Registration> {
         let mut people = BTreeMap::new();
         for steps in &self.clients {
             let mut standing = None;
@@ -94,59 +94,61 @@ pub(crate) fn usernames() -> Vec<String> {
 }
 
 /// The generator of one client's steps.
-struct Part<'a> {
-    chance: &'a mut Chance,
+struct StepGenerator<'a> {
+    rng: &'a mut SeededRng,
     index: usize,
     /// How many times the client has switched to a new client id.
     generation: usize,
     here: Registration,
-    mood: Mood,
+    state: ClientState,
     steps: Vec<Step>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Mood {
+enum ClientState {
     Away,
     Registered,
     Connected,
 }
 
-impl<'a> Part<'a> {
-    fn new(index: usize, chance: &'a mut Chance) -> Self {
-        let here = registration(index, 0, chance);
-        Self { chance, index, generation: 0, here, mood: Mood::Away, steps: Vec::new() }
+impl<'a> StepGenerator<'a> {
+    fn new(index: usize, rng: &'a mut SeededRng) -> Self {
+        let here = registration(index, 0, rng);
+        Self { rng, index, generation: 0, here, state: ClientState::Away, steps: Vec::new() }
     }
 
     fn play(mut self, length: Duration) -> Vec<Step> {
-        let mut at = Duration::from_millis(self.chance.below(2000));
+        let mut at = Duration::from_millis(self.rng.below(2000));
         while at < length {
             let action = self.next();
             self.steps.push(Step { at, action });
             // Most pauses are short, and a few exceed the grace period.
-            let pause = if self.chance.below(12) == 0 { 4000 } else { 1200 };
-            at += Duration::from_millis(20 + self.chance.below(pause));
+            let pause = if self.rng.below(12) == 0 { 4000 } else { 1200 };
+            at += Duration::from_millis(20 + self.rng.below(pause));
         }
         self.steps
     }
 
     fn next(&mut self) -> Action {
-        match (self.mood, self.chance.below(10)) {
-            (Mood::Away, kind) => self.come_back(kind),
-            (Mood::Registered, 0..4) => {
+        match (self.state, self.rng.below(10)) {
+            (ClientState::Away, kind) => self.come_back(kind),
+            (ClientState::Registered, 0..4) => {
                 self.relocate();
                 Action::Move(self.here.clone())
             }
-            (Mood::Registered, 4) => {
-                self.mood = Mood::Connected;
+            (ClientState::Registered, 4) => {
+                self.state = ClientState::Connected;
                 Action::Leave
             }
-            (Mood::Registered | Mood::Connected, 5..7) => {
-                self.mood = Mood::Away;
+            (ClientState::Registered | ClientState::Connected, 5..7) => {
+                self.state = ClientState::Away;
                 Action::Drop
             }
-            (Mood::Registered, _) | (Mood::Connected, 7..) => Action::LookUp(self.names()),
-            (Mood::Connected, _) => {
-                self.mood = Mood::Registered;
+            (ClientState::Registered, _) | (ClientState::Connected, 7..) => {
+                Action::LookUp(self.names())
+            }
+            (ClientState::Connected, _) => {
+                self.state = ClientState::Registered;
                 self.relocate();
                 Action::Join(self.here.clone())
             }
@@ -157,45 +159,45 @@ impl<'a> Part<'a> {
     fn come_back(&mut self, kind: u64) -> Action {
         if kind < 3 {
             self.generation += 1;
-            self.here = registration(self.index, self.generation, self.chance);
+            self.here = registration(self.index, self.generation, self.rng);
         } else if kind < 7 {
             self.relocate();
         }
-        self.mood = Mood::Registered;
+        self.state = ClientState::Registered;
         let id = format!("client-{}-{}-of-a-trace", self.index, self.generation);
         Action::Connect(id, self.here.clone())
     }
 
     fn relocate(&mut self) {
         let Registration { username, device, .. } = self.here.clone();
-        let place = registration(self.index, self.generation, self.chance);
+        let place = registration(self.index, self.generation, self.rng);
         self.here = Registration { username, device, ..place };
     }
 
     fn names(&mut self) -> Vec<String> {
-        let count = 1 + self.chance.below(8);
-        (0..count).map(|_| username(self.chance.below(NAMES))).collect()
+        let count = 1 + self.rng.below(8);
+        (0..count).map(|_| username(self.rng.below(NAMES))).collect()
     }
 }
 
 /// A random registration whose username may be shared but whose device is unique.
-fn registration(index: usize, generation: usize, chance: &mut Chance) -> Registration {
-    let bits = chance.draw();
+fn registration(index: usize, generation: usize, rng: &mut SeededRng) -> Registration {
+    let bits = rng.draw();
     let ip = if bits & 1 == 0 {
         IpAddr::from([203, 0, 113, (bits >> 8) as u8])
     } else {
         IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, (bits >> 16) as u16, (bits >> 32) as u16])
     };
-    let meta = match chance.below(4) {
-        0 => Some(json!({ "room": chance.below(40), "mood": "<b>café</b> & \"tea\" 🫖" })),
+    let meta = match rng.below(4) {
+        0 => Some(json!({ "room": rng.below(40), "mood": "<b>café</b> & \"tea\" 🫖" })),
         1 => Some(json!({ "nested": { "list": [1, null, true, -5] }, "empty": {} })),
         _ => None,
     };
     Registration {
-        username: username(chance.below(NAMES)),
+        username: username(rng.below(NAMES)),
         device: format!("device-{index}-{generation}"),
         ip,
-        port: 1 + chance.below(65_535) as u16,
+        port: 1 + rng.below(65_535) as u16,
         meta,
     }
 }

@@ -249,7 +249,7 @@ async fn a_revocation_lasts_for_its_longest_ttl() {
     })
     .await;
     assert_revoked(&server, &without_iat("ann")).await;
-    server.says("claim `iat` is missing").await;
+    server.wait_for_log("claim `iat` is missing").await;
 }
 
 #[tokio::test]

@@ -151,7 +151,7 @@ async fn a_denial_is_logged_only_if_no_new_token_resolves_it() {
             client.call("Hello", json!({ "token": member(name, &[room]) })).await;
         }
     }
-    server.says("permission denied for bob at 127.0.0.1: ConnectUser").await;
-    server.says("permission denied for eve at 127.0.0.1: Subscribe").await;
+    server.wait_for_log("permission denied for bob at 127.0.0.1: ConnectUser").await;
+    server.wait_for_log("permission denied for eve at 127.0.0.1: Subscribe").await;
     assert!(!server.log().contains("permission denied for ann"), "{}", server.log());
 }

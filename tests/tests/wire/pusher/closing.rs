@@ -136,7 +136,7 @@ async fn the_limits_of_an_address_and_a_connection_apply() {
 #[tokio::test]
 async fn a_reload_closes_only_the_sockets_whose_credentials_are_gone() {
     let server = Server::with_auth(&[1, 2, 3].map(|id| app(id, "")).concat(), &[], &PATIENT);
-    let mut kept = Socket::open(&server).await;
+    let mut surviving = Socket::open(&server).await;
     let closed = [Socket::open_with(&server, 2, "").await, Socket::open_with(&server, 3, "").await];
     server.rewrite(
         CONFIG,
@@ -146,9 +146,9 @@ async fn a_reload_closes_only_the_sockets_whose_credentials_are_gone() {
     for mut socket in closed {
         assert_eq!(socket.link.close_code().await, Some(4100));
     }
-    kept.join("private-a", None).await;
-    kept.whisper("private-a", json!(1)).await;
-    kept.expect_nothing().await;
+    surviving.join("private-a", None).await;
+    surviving.whisper("private-a", json!(1)).await;
+    surviving.expect_nothing().await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use tokio::time::Instant;
 use tonic::{Code, Status, client::Grpc, metadata::AsciiMetadataValue, transport::Channel};
 
-use super::{PATIENCE_MAX, in_time, send};
+use super::{TIMEOUT_MAX, send, with_timeout};
 use crate::{error::reason, etcd::messages::Authenticate, secret::Secret, settings::Settings};
 
 /// The credentials and the current token, shared by all connections.
@@ -43,9 +43,11 @@ impl Login {
         if let Some(token) = &mut *self.token() {
             if token.renew_at <= Instant::now() {
                 // One renewal at a time. If it fails, the next starts after its timeout.
-                token.renew_at = Instant::now() + PATIENCE_MAX;
+                token.renew_at = Instant::now() + TIMEOUT_MAX;
                 let (login, connection) = (Arc::clone(self), connection.clone());
-                tokio::spawn(async move { in_time(PATIENCE_MAX, login.log_in(connection)).await });
+                tokio::spawn(
+                    async move { with_timeout(TIMEOUT_MAX, login.log_in(connection)).await },
+                );
             }
             return Ok(token.header.clone());
         }

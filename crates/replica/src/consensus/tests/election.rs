@@ -13,12 +13,12 @@ fn when_the_leader_dies_the_next_id_leads() {
         let mut world = World::started(members);
         let (index, _) = world.write(members).unwrap();
         world.crash(members);
-        world.pass(400);
+        world.advance(400);
         assert_eq!(world.leader(), Some(members - 1), "{members} members");
         let (next, committed) = world.write(members - 1).unwrap();
         assert!(committed && next > index);
         world.start(members);
-        world.pass(600);
+        world.advance(600);
         assert_eq!(world.leader(), Some(members - 1), "a returning server disturbs nobody");
         assert_eq!(world.core(members).commit(), next);
     }
@@ -29,14 +29,14 @@ fn in_an_even_split_only_the_half_with_the_leader_serves() {
     let mut world = World::started(4);
     world.write(4).unwrap();
     world.cut(&[4, 1], &[3, 2]);
-    world.pass(3_000);
+    world.advance(3_000);
     assert_eq!(world.leader(), Some(4));
     assert!(world.write(4).unwrap().1);
     let read = world.read(3);
-    world.pass(1_000);
+    world.advance(1_000);
     assert!(!world.is_read(3, read));
     world.heal();
-    world.pass(1_000);
+    world.advance(1_000);
     assert_eq!(world.leader(), Some(4));
     assert!(!world.is_read(3, read), "it was told that there is no answer");
     let read = world.read(3);
@@ -47,15 +47,15 @@ fn in_an_even_split_only_the_half_with_the_leader_serves() {
 fn of_two_servers_the_leader_works_alone_and_the_follower_never() {
     let mut world = World::started(2);
     world.cut(&[1], &[2]);
-    world.pass(2_000);
+    world.advance(2_000);
     assert!(world.write(2).unwrap().1);
     assert_eq!(world.leader(), Some(2));
     world.crash(2);
-    world.pass(5_000);
+    world.advance(5_000);
     assert_eq!(world.leader(), None);
     world.heal();
     world.start(2);
-    world.pass(2_000);
+    world.advance(2_000);
     assert!(world.leader().is_some());
 }
 
@@ -64,9 +64,9 @@ fn a_partitioned_leader_steps_down_and_answers_nothing() {
     let mut world = World::started(3);
     world.write(3).unwrap();
     world.cut(&[3], &[1, 2]);
-    world.pass(200);
+    world.advance(200);
     let read = world.read(3);
-    world.pass(1_000);
+    world.advance(1_000);
     assert!(!world.is_read(3, read));
     assert_eq!(world.leader(), Some(2));
     assert!(world.write(3).is_none());
@@ -79,11 +79,11 @@ fn a_leader_starts_a_new_epoch_for_a_stuck_follower() {
     let (index, _) = world.write(3).unwrap();
     world.forge(2, 1, Message::Prepare { epoch: Epoch(1) });
     assert_eq!(world.core(1).epoch(), Epoch(1));
-    world.pass(300);
+    world.advance(300);
     assert_eq!(world.leader(), Some(3));
     assert_eq!(world.core(3).epoch(), Epoch(3), "the next one of its own");
     world.crash(2);
-    world.pass(200);
+    world.advance(200);
     let (next, committed) = world.write(3).unwrap();
     assert!(committed && next > index, "server 1 follows again");
 }
@@ -96,7 +96,7 @@ fn a_leader_of_two_starts_a_new_epoch_for_a_stuck_follower() {
     world.crash(1);
     world.server(1).disk.apply(&Record::Promise(Epoch(1)));
     world.start(1);
-    world.pass(1_500);
+    world.advance(1_500);
     assert_eq!(world.leader(), Some(2));
     assert_eq!(world.core(1).stored().established, world.core(2).epoch());
     assert_eq!(world.core(1).commit(), index);
@@ -106,8 +106,8 @@ fn a_leader_of_two_starts_a_new_epoch_for_a_stuck_follower() {
 fn a_leader_that_shuts_down_hands_over() {
     let mut world = World::started(3);
     world.write(3).unwrap();
-    world.tell(3, Input::Shutdown);
-    world.pass(1);
+    world.deliver(3, Input::Shutdown);
+    world.advance(1);
     assert_eq!(world.servers[&3].stopped, Some(StopReason::Shutdown));
     assert_eq!(world.leader(), Some(2));
     assert!(world.write(2).unwrap().1, "all promised: there is no lease to wait for");
@@ -117,19 +117,19 @@ fn a_leader_that_shuts_down_hands_over() {
 fn a_drained_leader_becomes_a_follower() {
     let mut world = World::started(3);
     world.write(3).unwrap();
-    world.tell(3, Input::HandOver);
-    world.pass(1);
+    world.deliver(3, Input::HandOver);
+    world.advance(1);
     assert_eq!(world.leader(), Some(2));
     assert!(world.write(2).unwrap().1, "all promised: there is no lease to wait for");
-    world.pass(2_000);
+    world.advance(2_000);
     assert_eq!((world.leader(), world.core(3).role()), (Some(2), RoleKind::Follower));
     assert_eq!(world.servers[&3].stopped, None);
     // After the transfer, the server can lead again and shuts down normally.
     world.crash(2);
-    world.pass(2_000);
+    world.advance(2_000);
     assert!(world.leader().is_some());
-    world.tell(3, Input::Shutdown);
-    world.pass(2_000);
+    world.deliver(3, Input::Shutdown);
+    world.advance(2_000);
     assert_eq!(world.servers[&3].stopped, Some(StopReason::Shutdown));
 }
 
@@ -137,9 +137,9 @@ fn a_drained_leader_becomes_a_follower() {
 fn a_leader_without_a_successor_keeps_leading() {
     let mut world = World::started(2);
     world.crash(1);
-    world.tell(2, Input::HandOver);
+    world.deliver(2, Input::HandOver);
     assert!(world.core(2).is_handing_over() && world.write(2).is_none());
-    world.pass(1_500);
+    world.advance(1_500);
     assert!(!world.core(2).is_handing_over());
     assert_eq!(world.leader(), Some(2));
     assert!(world.write(2).is_some());
@@ -149,7 +149,7 @@ fn a_leader_without_a_successor_keeps_leading() {
 fn followers_answer_reads_by_their_lease() {
     let mut world = World::started(3);
     let (index, _) = world.write(3).unwrap();
-    world.pass(100);
+    world.advance(100);
     for id in 1..=3 {
         assert_eq!(world.core(id).read_point(world.now), Some(index));
         let (now, read) = (world.now, ReadId(9_000));

@@ -20,9 +20,9 @@ fn command(request: u64, write: Write) -> Command {
     Command::Write { client, generation, request: RequestId(request), write, issued_at_s: None }
 }
 
-fn say(request: u64) -> Command {
+fn largest_message(request: u64) -> Command {
     let name = "x".repeat(limits::USERNAME_BYTES);
-    let write = Write::Say {
+    let write = Write::SendMessage {
         username: name.parse().unwrap(),
         device: "x".repeat(limits::DEVICE_BYTES).parse().unwrap(),
         to: Some(name.parse().unwrap()),
@@ -40,15 +40,16 @@ fn a_full_message_backlog_does_not_block_other_writes() {
     let (leader, now) = (world.leader().unwrap(), world.now);
     // Outputs are not polled here, so nothing is stored or sent.
     let core = world.server(leader).replica.as_mut().unwrap().consensus_mut();
-    let said = (1..).take_while(|request| core.propose(now, say(*request)).is_ok()).count();
-    assert!((500..1000).contains(&said), "{said} messages wait");
+    let accepted =
+        (1..).take_while(|request| core.propose(now, largest_message(*request)).is_ok()).count();
+    assert!((500..1000).contains(&accepted), "{accepted} messages wait");
     assert!(core.propose(now, command(1 << 20, Write::Sequence { count: 1 })).is_ok());
 }
 
 #[test]
 fn every_part_of_a_log_fits_into_a_frame() {
     let (mut log, epoch) = (Log::default(), Epoch(1));
-    let entry = Arc::new(Entry { epoch, op: Op::Command(say(1)) });
+    let entry = Arc::new(Entry { epoch, op: Op::Command(largest_message(1)) });
     for _ in 0..600 {
         log.push(Arc::clone(&entry));
     }
@@ -75,21 +76,21 @@ fn a_server_that_missed_a_thousand_catches_up_frame_by_frame() {
     for id in 1..=3 {
         world.start(id);
     }
-    world.pass(100);
+    world.advance(100);
     let leader = world.leader().unwrap();
     let late = leader % 3 + 1;
     world.crash(late);
     // Let the crashed server's read lease expire, because commits wait for it until then.
-    world.pass(10_000);
+    world.advance(10_000);
     for request in 1..=1000 {
         let now = world.now;
         let core = world.server(leader).replica.as_mut().unwrap().consensus_mut();
-        core.propose(now, say(request)).unwrap();
+        core.propose(now, largest_message(request)).unwrap();
         world.settle();
     }
     world.record = Some(Vec::new());
     world.start(late);
-    world.pass(1000);
+    world.advance(1000);
     assert!(world.core(leader).last() > Index(1000));
     assert_eq!(world.core(late).commit(), world.core(leader).last());
     for frame in world.record.take().unwrap() {

@@ -22,21 +22,21 @@ static RECORDED: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     for id in 1..=3 {
         world.start(id);
     }
-    world.pass(100);
+    world.advance(100);
     world.write(3);
     world.read(1);
     world.cut(&[3], &[1, 2]);
-    world.pass(100);
+    world.advance(100);
     world.heal();
-    world.pass(1_500);
+    world.advance(1_500);
     world.write(2);
     world.crash(1);
     world.lose_disk(1);
     world.start(1);
-    world.pass(500);
-    talk_of_clients(&mut world);
-    world.tell(2, Input::Shutdown);
-    world.pass(500);
+    world.advance(500);
+    generate_client_traffic(&mut world);
+    world.deliver(2, Input::Shutdown);
+    world.advance(500);
     for frame in world.record.take().unwrap() {
         let bytes = wire::encode(Format::NEWEST, &frame).unwrap();
         assert_eq!(wire::decode(Format::NEWEST, &bytes), Ok(frame), "what is written is read");
@@ -46,11 +46,11 @@ static RECORDED: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
 });
 
 /// Generates sessions, forwarded writes, a read point request, and enough entries to require a snapshot transfer.
-fn talk_of_clients(world: &mut World) {
+fn generate_client_traffic(world: &mut World) {
     let link = world.link(1, "client");
     for request in 1..60 {
         let write = Write::Sequence { count: 1 };
-        world.tell(
+        world.deliver(
             1,
             Input::Client(ClientInput::Write {
                 link,
@@ -65,12 +65,12 @@ fn talk_of_clients(world: &mut World) {
     // The restarted server has no lease yet, so it must ask the leader for a read point.
     world.read(1);
     let again = world.link(1, "client");
-    world.tell(1, Input::Client(ClientInput::Open { link: again, request: RequestId(99) }));
-    world.tell(1, Input::Client(ClientInput::Unlinked { link: again }));
+    world.deliver(1, Input::Client(ClientInput::Open { link: again, request: RequestId(99) }));
+    world.deliver(1, Input::Client(ClientInput::Unlinked { link: again }));
     world.crash(1);
     world.lose_disk(1);
     world.start(1);
-    world.pass(500);
+    world.advance(500);
 }
 
 #[test]
@@ -138,7 +138,7 @@ proptest! {
         world.write(3);
         if cut {
             world.cut(&[3], &[1, 2]);
-            world.pass(450);
+            world.advance(450);
             world.heal();
         }
         for (which, at, with, damage) in picks {
@@ -152,7 +152,7 @@ proptest! {
         }
         // Whatever the faulty peer sent, the other servers must keep running after it is gone.
         world.crash(from);
-        world.pass(30_000);
+        world.advance(30_000);
         let others: Vec<u32> = (1..=3).filter(|id| *id != from).collect();
         for id in others {
             prop_assert!(world.servers[&id].replica.is_some());

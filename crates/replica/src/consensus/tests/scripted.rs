@@ -21,10 +21,10 @@ use crate::consensus::{Consensus, Input, Output, RoleKind, StopReason};
 use crate::directory::Bounds;
 
 mod batches;
-mod copies;
 mod followers;
 mod leaders;
 mod silences;
+mod transfers;
 
 /// The server under test, with a disk that completes writes immediately.
 struct Scripted {
@@ -34,7 +34,7 @@ struct Scripted {
     stored: u64,
     disk: Stored,
     /// The messages that the server has sent since the test last took them.
-    said: Vec<(u32, Message)>,
+    sent: Vec<(u32, Message)>,
     closed: Vec<(u32, CloseReason)>,
     read: Vec<ReadId>,
     stopped: Option<StopReason>,
@@ -65,9 +65,9 @@ impl Scripted {
         };
         let (now, disk) = (Instant::from_millis(1_000), Stored::empty(NodeId(me)));
         let core = Consensus::new(now, config, disk.clone());
-        let (links, said, closed, read) = Default::default();
+        let (links, sent, closed, read) = Default::default();
         let mut scripted =
-            Self { now, core, links, stored: 0, disk, said, closed, read, stopped: None };
+            Self { now, core, links, stored: 0, disk, sent, closed, read, stopped: None };
         scripted.drain();
         scripted
     }
@@ -77,16 +77,16 @@ impl Scripted {
         let mut scripted = Self::new(me, members, first_boot(me));
         let leader = members;
         scripted.link(leader);
-        scripted.hear(leader, new_epoch(0, 1 + writes, &[(0, 1)]));
+        scripted.receive(leader, new_epoch(0, 1 + writes, &[(0, 1)]));
         let entries = std::iter::once(init(members)).chain((1..=writes).map(|n| write(0, n)));
         let entries: Vec<_> = entries.collect();
-        scripted.hear(leader, part(0, 1, entries, 1 + writes));
+        scripted.receive(leader, part(0, 1, entries, 1 + writes));
         scripted.take_closed();
         for peer in (1..=members).filter(|peer| *peer != me) {
             scripted.link(peer);
         }
-        scripted.hear(leader, heartbeat(0, 0));
-        scripted.said();
+        scripted.receive(leader, heartbeat(0, 0));
+        scripted.sent();
         assert_eq!(scripted.core.role(), RoleKind::Follower);
         scripted
     }
@@ -95,8 +95,8 @@ impl Scripted {
         std::mem::take(&mut self.closed)
     }
 
-    fn said(&mut self) -> Vec<(u32, Message)> {
-        std::mem::take(&mut self.said)
+    fn sent(&mut self) -> Vec<(u32, Message)> {
+        std::mem::take(&mut self.sent)
     }
 
     /// The settled leader of epoch 0 in a three-server cluster that is in use.
@@ -107,15 +107,15 @@ impl Scripted {
         }
         for peer in [1, 2] {
             scripted.link(peer);
-            scripted.hear(peer, ack(1));
+            scripted.receive(peer, ack(1));
         }
         scripted.write();
         for peer in [1, 2] {
-            scripted.hear(peer, ack(2));
+            scripted.receive(peer, ack(2));
         }
         assert!(scripted.core.is_settled() && scripted.core.commit() == Index(2));
         scripted.take_closed();
-        scripted.said();
+        scripted.sent();
         scripted
     }
 
@@ -148,17 +148,17 @@ impl Scripted {
             promised: Epoch(0),
             members: None,
         };
-        self.hear(peer, Message::Hello(hello));
+        self.receive(peer, Message::Hello(hello));
     }
 
     /// Closes the connection to `peer`.
-    fn lose(&mut self, peer: u32) {
+    fn disconnect(&mut self, peer: u32) {
         let (link, _) = self.links[&peer];
         self.core.handle(self.now, Input::LinkDown { peer: NodeId(peer), link });
         self.drain();
     }
 
-    fn hear(&mut self, peer: u32, message: Message) {
+    fn receive(&mut self, peer: u32, message: Message) {
         let (link, number) = self.links[&peer];
         self.links.insert(peer, (link, number + 1));
         let frame = Frame { number, message };
@@ -166,7 +166,7 @@ impl Scripted {
         self.drain();
     }
 
-    fn pass(&mut self, millis: u64) {
+    fn advance(&mut self, millis: u64) {
         let end = self.now + Duration::from_millis(millis);
         while let Some(at) = self.core.poll_timeout().filter(|at| *at <= end) {
             self.now = self.now.max(at);
@@ -180,7 +180,7 @@ impl Scripted {
         while let Some(output) = self.core.poll_output() {
             assert!(self.stopped.is_none(), "nothing comes after the end, but {output:?} did");
             match output {
-                Output::Send { peer, frame, .. } => self.said.push((peer.0, frame.message)),
+                Output::Send { peer, frame, .. } => self.sent.push((peer.0, frame.message)),
                 Output::Close { peer, why, .. } => self.closed.push((peer.0, why)),
                 Output::Store(record) => {
                     self.disk.apply(&record);
@@ -195,8 +195,8 @@ impl Scripted {
         }
     }
 
-    fn said_to(&mut self, peer: u32, what: impl Fn(&Message) -> bool) -> usize {
-        self.said().iter().filter(|(to, message)| *to == peer && what(message)).count()
+    fn sent_to(&mut self, peer: u32, what: impl Fn(&Message) -> bool) -> usize {
+        self.sent().iter().filter(|(to, message)| *to == peer && what(message)).count()
     }
 }
 

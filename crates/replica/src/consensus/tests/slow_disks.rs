@@ -29,7 +29,7 @@ fn cluster(members: u32, seed: u64) -> World {
     let mut world = World::new(members);
     world.next_process = 100 * seed;
     (1..=members).for_each(|id| world.start(id));
-    world.pass(100);
+    world.advance(100);
     world.write(members).unwrap();
     world.servers.values_mut().for_each(|server| server.syncs = 0);
     world
@@ -51,7 +51,7 @@ fn await_successor(world: &mut World) -> Cost {
             let syncs = world.servers.values().map(|server| server.syncs).max().unwrap();
             return Cost { rounds: epochs.len(), syncs, millis };
         }
-        world.pass(10);
+        world.advance(10);
     }
     panic!("no leader after {} rounds: {:?}", epochs.len(), world.roles());
 }
@@ -129,7 +129,7 @@ fn a_candidate_whose_disk_hangs_after_its_promise_is_replaced() {
         slow_down(&mut world, [members - 1], 10);
         world.crash(members);
         slow_down(&mut world, [members - 1], HUNG_MS);
-        world.pass(20);
+        world.advance(20);
         assert_eq!(world.core(members - 1).stored().established, Epoch(1), "it is adopting");
         let cost = await_successor(&mut world);
         assert!(cost.rounds == 2 && cost.millis <= 700, "{members} servers: {cost:?}");
@@ -142,7 +142,7 @@ fn a_hung_survivor_is_bypassed_when_another_server_returns() {
         let mut world = cluster(3, 0);
         slow_down(&mut world, [hung], HUNG_MS);
         world.crash(3);
-        world.pass(8_000);
+        world.advance(8_000);
         assert_eq!((world.leader(), world.core(2).epoch()), (None, Epoch(1)));
         assert_eq!(world.core(2).election_delays().unwrap().1, delay);
         world.start(3);
@@ -172,11 +172,11 @@ fn a_candidate_retries_when_the_awaited_voter_disconnects() {
     let mut world = cluster(3, 0);
     slow_down(&mut world, [1], HUNG_MS);
     world.crash(3);
-    world.pass(1_000);
+    world.advance(1_000);
     world.crash(1);
     let mut delays = Vec::new();
     for _ in 0..100 {
-        world.pass(10);
+        world.advance(10);
         delays.push(world.core(2).election_delays().unwrap().1);
     }
     delays.dedup();
@@ -188,7 +188,7 @@ fn a_leader_that_hands_over_does_not_compete_with_its_slow_successor() {
     for (members, stall) in [(2, 100), (3, 100), (3, 600), (5, 300)] {
         let mut world = cluster(members, 0);
         slow_down(&mut world, [members - 1], stall);
-        world.tell(members, Input::HandOver);
+        world.deliver(members, Input::HandOver);
         let cost = await_successor(&mut world);
         assert_eq!((world.leader(), cost.rounds), (Some(members - 1), 1), "{stall} ms: {cost:?}");
     }
@@ -203,7 +203,7 @@ fn a_readmitted_server_reports_itself_blank_until_its_vote_is_durable() {
     world.start(1);
     for _ in 0..200 {
         assert_eq!(world.core(1).role() != RoleKind::Blank, world.servers[&1].disk.voter);
-        world.pass(10);
+        world.advance(10);
     }
     assert_eq!(world.core(1).role(), RoleKind::Follower);
 }

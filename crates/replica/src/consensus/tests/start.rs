@@ -19,10 +19,10 @@ fn bootstrap_waits_for_every_server() {
     let mut world = World::new(3);
     world.start(3);
     world.start(2);
-    world.pass(5_000);
+    world.advance(5_000);
     assert_eq!(world.roles(), [None, Some(RoleKind::Blank), Some(RoleKind::Blank)]);
     world.start(1);
-    world.pass(100);
+    world.advance(100);
     assert_eq!(world.leader(), Some(3));
 }
 
@@ -36,14 +36,14 @@ fn the_first_entry_is_kept_until_the_cluster_is_in_use() {
     }
     let begun = |world: &World| world.core(3).entry(Index(1)).is_some();
     while !begun(&world) {
-        world.pass(1);
+        world.advance(1);
     }
     world.crash(1);
-    world.pass(5_000);
+    world.advance(5_000);
     assert!((2..=3).all(|id| world.core(id).entry(Index(1)).is_some()));
     assert_eq!(world.leader(), None, "nobody serves clients before all were there");
     world.start(1);
-    world.pass(5_000);
+    world.advance(5_000);
     assert!((1..=3).all(|id| world.core(id).entry(Index(1)).is_none()));
 }
 
@@ -54,7 +54,7 @@ fn an_unused_cluster_survives_the_loss_of_its_leader() {
     let mut world = World::started(3);
     let leader = world.leader().unwrap();
     world.crash(leader);
-    world.pass(5_000);
+    world.advance(5_000);
     let next = world.leader().unwrap();
     assert_ne!(next, leader);
     assert!(world.write(next).unwrap().1);
@@ -66,7 +66,7 @@ fn all_servers_commit_what_one_leader_writes() {
         let mut world = World::started(members);
         let (index, committed) = world.write(members).unwrap();
         assert!(committed);
-        world.pass(50);
+        world.advance(50);
         assert!((1..=members).all(|id| world.core(id).commit() == index));
     }
 }
@@ -78,12 +78,12 @@ fn a_server_that_lost_its_disk_is_admitted_again() {
     world.crash(1);
     world.lose_disk(1);
     world.start(1);
-    world.pass(600);
+    world.advance(600);
     assert_eq!(world.core(1).role(), RoleKind::Follower);
     assert_eq!(world.core(1).commit(), world.core(3).commit());
     // The readmitted server's vote counts, so the cluster survives the loss of the other follower.
     world.crash(2);
-    world.pass(200);
+    world.advance(200);
     assert!(world.write(3).unwrap().1);
 }
 
@@ -95,11 +95,11 @@ fn an_old_server_stops_when_another_was_admitted_in_its_place() {
     let old = world.server(1).disk.clone();
     world.lose_disk(1);
     world.start(1);
-    world.pass(600);
+    world.advance(600);
     world.crash(1);
     world.server(1).disk = old;
     world.start(1);
-    world.pass(600);
+    world.advance(600);
     assert_eq!(world.servers[&1].stopped, Some(StopReason::Superseded));
 }
 
@@ -113,7 +113,7 @@ fn a_leader_that_restarts_needs_a_new_epoch() {
     for id in 1..=3 {
         world.start(id);
     }
-    world.pass(1_000);
+    world.advance(1_000);
     let leader = world.leader().unwrap();
     assert!(world.core(leader).epoch().0 > 0);
     assert!(world.core(leader).commit() >= index);

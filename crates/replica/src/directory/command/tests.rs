@@ -94,7 +94,7 @@ fn any_applied() -> impl Strategy<Value = Applied> {
 }
 
 /// Asserts that any value decoded from `bytes` round-trips through the encoding.
-fn reads_soundly(bytes: &[u8]) -> Result<(), TestCaseError> {
+fn check_decoded_round_trips(bytes: &[u8]) -> Result<(), TestCaseError> {
     if let Ok(command) = postcard::from_bytes::<Command>(bytes) {
         let again = postcard::to_allocvec(&command).unwrap();
         prop_assert_eq!(postcard::from_bytes::<Command>(&again), Ok(command));
@@ -117,7 +117,7 @@ proptest! {
 
     #[test]
     fn decoding_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        reads_soundly(&bytes)?;
+        check_decoded_round_trips(&bytes)?;
     }
 
     #[test]
@@ -132,7 +132,7 @@ proptest! {
             bytes[at] = byte;
         }
         bytes.truncate(cut.map_or(bytes.len(), |cut| cut.index(bytes.len())));
-        reads_soundly(&bytes)?;
+        check_decoded_round_trips(&bytes)?;
     }
 }
 

@@ -25,12 +25,12 @@ pub struct Builder {
     pub(super) next: Cursor,
 }
 
-/// Why a snapshot chunk was rejected. Except after [`BadPiece::Elsewhere`] and [`BadPiece::Unfinished`], the
+/// Why a snapshot chunk was rejected. Except after [`BadPiece::OutOfSequence`] and [`BadPiece::Unfinished`], the
 /// builder has applied part of the chunk and must be discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadPiece {
     /// The chunk does not start where the previous one ended.
-    Elsewhere,
+    OutOfSequence,
     /// The chunk's items are out of order, or its next cursor is not at its last item.
     Order,
     /// A revision, index or sequence number is impossible: it exceeds its counter or is used twice.
@@ -48,7 +48,7 @@ pub enum BadPiece {
 impl fmt::Display for BadPiece {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Elsewhere => "a snapshot chunk does not follow the previous one",
+            Self::OutOfSequence => "a snapshot chunk does not follow the previous one",
             Self::Order => "snapshot items are out of order",
             Self::Number => "the snapshot contains an invalid number",
             Self::Results => "a session has invalid stored results",
@@ -81,8 +81,8 @@ impl Builder {
     /// # Errors
     /// Returns [`BadPiece`] if the chunk is out of sequence or invalid.
     pub fn push(&mut self, piece: Piece) -> Result<(), BadPiece> {
-        if piece.from != self.next || self.is_whole() {
-            return Err(BadPiece::Elsewhere);
+        if piece.from != self.next || self.is_complete() {
+            return Err(BadPiece::OutOfSequence);
         }
         let mut last = piece.from.0;
         for item in piece.items {
@@ -98,20 +98,20 @@ impl Builder {
                 }
                 Item::Session(session) => self.add_session(session)?,
                 Item::Registration(registration) => self.add_registration(registration)?,
-                Item::Messages(bounds, gone, said) => {
-                    if gone > Revision(0) {
-                        self.check_revision(gone)?;
+                Item::Messages(bounds, evicted, total_bytes) => {
+                    if evicted > Revision(0) {
+                        self.check_revision(evicted)?;
                     }
                     self.directory.users.messages_mut().set_bounds(bounds);
-                    self.directory.users.messages_mut().set_past(gone, said);
+                    self.directory.users.messages_mut().restore_counters(evicted, total_bytes);
                 }
-                Item::Room(name, gone) => {
-                    self.check_revision(gone)?;
-                    self.directory.users.messages_mut().set_gone_of(name.into(), gone);
+                Item::Room(name, evicted) => {
+                    self.check_revision(evicted)?;
+                    self.directory.users.messages_mut().record_eviction(name.into(), evicted);
                 }
                 Item::Message(message) => {
                     self.check_revision(message.revision)?;
-                    self.directory.users.messages_mut().keep(Arc::new(message.said()));
+                    self.directory.users.messages_mut().store(Arc::new(message.into_stored()));
                 }
                 Item::Members(members) => self.directory.members = Some(members),
                 Item::Record(record) => self.add_record(record)?,
@@ -137,7 +137,7 @@ impl Builder {
 
     /// Whether the last chunk has been added.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.next.0 == Place::End
     }
 
@@ -146,21 +146,28 @@ impl Builder {
     /// # Errors
     /// [`BadPiece::Unfinished`] if a chunk is missing.
     pub fn finish(self) -> Result<Directory, BadPiece> {
-        if self.is_whole() { Ok(self.directory) } else { Err(BadPiece::Unfinished) }
+        if self.is_complete() { Ok(self.directory) } else { Err(BadPiece::Unfinished) }
     }
 
     fn add_counters(&mut self, counters: &CountersItem) -> Result<(), BadPiece> {
-        let &CountersItem { first, revision, applied, next_number, earlier, bounds, format } =
-            counters;
-        let all = [revision.0, applied.0, next_number, earlier];
-        if all.into_iter().any(|n| n > COUNTER) || revision < first || next_number == 0 {
+        let &CountersItem {
+            first,
+            revision,
+            applied,
+            next_number,
+            earlier_entries,
+            bounds,
+            format,
+        } = counters;
+        let all = [revision.0, applied.0, next_number, earlier_entries];
+        if all.into_iter().any(|n| n > MAX_COUNTER) || revision < first || next_number == 0 {
             return Err(BadPiece::Number);
         }
         self.directory.users = Users::new(revision);
         self.directory.first = first;
         self.directory.applied = applied;
         self.directory.next_number = next_number;
-        self.directory.earlier = earlier;
+        self.directory.earlier_entries = earlier_entries;
         self.directory.bounds = bounds;
         self.directory.users.format = format;
         Ok(())
@@ -238,11 +245,11 @@ impl Builder {
 
     pub(super) fn check_revision(&self, revision: Revision) -> Result<(), BadPiece> {
         // A restored state keeps revisions from its earlier incarnation, which may precede `first`.
-        let anew = self.directory.first < revision || self.directory.earlier > 0;
-        let fits = anew && revision <= self.directory.revision();
+        let is_above_first = self.directory.first < revision || self.directory.earlier_entries > 0;
+        let fits = is_above_first && revision <= self.directory.revision();
         if fits { Ok(()) } else { Err(BadPiece::Number) }
     }
 }
 
 /// The maximum accepted counter value. It leaves enough headroom that counters never overflow in practice.
-const COUNTER: u64 = 1 << 62;
+const MAX_COUNTER: u64 = 1 << 62;

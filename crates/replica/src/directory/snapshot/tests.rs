@@ -28,7 +28,7 @@ fn run(directory: &mut Directory, commands: &[Command]) -> Vec<(Outcome, Vec<Eff
 }
 
 /// Splits a state into chunks, passing each through its encoding.
-fn cut(directory: &Directory, max_bytes: usize) -> Vec<Piece> {
+fn split_into_chunks(directory: &Directory, max_bytes: usize) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut from = Some(Cursor::start());
     while let Some(cursor) = from {
@@ -63,13 +63,13 @@ proptest! {
     fn snapshot_round_trips_through_chunks(
         commands in any_commands(),
         at in any::<prop::sample::Index>(),
-        grace in prop::sample::select(vec![FIRST_GRACE, Duration::ZERO, Duration::MAX]),
+        grace in prop::sample::select(vec![INITIAL_GRACE, Duration::ZERO, Duration::MAX]),
         max_bytes in 0_usize..4000,
     ) {
         let (before, after) = commands.split_at(at.index(commands.len()));
         let mut directory = state(before);
         directory.grace = grace;
-        let mut again = build(cut(&directory, max_bytes)).unwrap();
+        let mut again = build(split_into_chunks(&directory, max_bytes)).unwrap();
         prop_assert_eq!(&again, &directory);
         prop_assert_eq!(hash(&again), hash(&directory));
         prop_assert_eq!(run(&mut again, after), run(&mut directory, after));
@@ -83,7 +83,7 @@ proptest! {
     ) {
         let (one, other) = (state(&one), state(&other));
         let all = other.piece(&Cursor::start(), usize::MAX).items;
-        for cursor in cut(&one, 0).into_iter().filter_map(|piece| piece.next) {
+        for cursor in split_into_chunks(&one, 0).into_iter().filter_map(|piece| piece.next) {
             let rest = all.iter().filter(|item| item.place() > cursor.0).cloned();
             prop_assert_eq!(other.piece(&cursor, usize::MAX).items, rest.collect::<Vec<_>>());
         }
@@ -107,7 +107,7 @@ proptest! {
         after in any_commands(),
         damage in proptest::collection::vec((any::<prop::sample::Index>(), 1_u8..4), 1..4),
     ) {
-        let mut bytes = postcard::to_allocvec(&cut(&state(&commands), usize::MAX)).unwrap();
+        let mut bytes = postcard::to_allocvec(&split_into_chunks(&state(&commands), usize::MAX)).unwrap();
         // Small increments keep integers small and letters valid, so the bytes usually still decode.
         for (at, by) in damage {
             let at = at.index(bytes.len());
@@ -115,9 +115,9 @@ proptest! {
         }
         let pieces = postcard::from_bytes::<Vec<Piece>>(&bytes);
         if let Some(Ok(mut directory)) = pieces.ok().map(build) {
-            prop_assert_eq!(&build(cut(&directory, 0)).unwrap(), &directory);
+            prop_assert_eq!(&build(split_into_chunks(&directory, 0)).unwrap(), &directory);
             run(&mut directory, &after);
-            prop_assert_eq!(&build(cut(&directory, 0)).unwrap(), &directory);
+            prop_assert_eq!(&build(split_into_chunks(&directory, 0)).unwrap(), &directory);
         }
     }
 }
@@ -152,7 +152,7 @@ fn size_estimates_cover_the_largest_items() {
         revision,
         applied,
         next_number: u64::MAX,
-        earlier: u64::MAX,
+        earlier_entries: u64::MAX,
         bounds: Bounds { registrations: usize::MAX, sessions: usize::MAX },
         format: Format(u32::MAX),
     };
@@ -165,8 +165,8 @@ fn size_estimates_cover_the_largest_items() {
     let others = [Item::Counters(counters), Item::Registration(registration)];
     for item in sessions.into_iter().chain(others) {
         let bytes = postcard::to_allocvec(&item).unwrap().len();
-        let said = item.bytes();
-        assert!((bytes..bytes + 6 * 64).contains(&said), "{bytes} are said to be {said}");
+        let estimate = item.bytes();
+        assert!((bytes..bytes + 6 * 64).contains(&estimate), "{bytes} are said to be {estimate}");
     }
     let (username, device) = names();
     let place = Cursor(Place::Registration(username, device));
@@ -313,14 +313,14 @@ fn builder_rejects_an_invalid_result_window() {
 
 #[test]
 fn snapshot_carries_limits_and_builder_enforces_fixed_ones() {
-    let pieces = || cut(&small(), usize::MAX);
+    let pieces = || split_into_chunks(&small(), usize::MAX);
     assert_eq!(build(pieces()).map(|directory| directory.bounds()), Ok(small().bounds()));
     // A state may exceed its limits if they were lowered later.
     let mut lowered = small();
     let bounds = Bounds { registrations: 2, sessions: 1 };
     let next = lowered.applied().next();
     lowered.apply(next, Command::Bounds(bounds), &mut Vec::new());
-    assert_eq!(build(cut(&lowered, 0)), Ok(lowered.clone()));
+    assert_eq!(build(split_into_chunks(&lowered, 0)), Ok(lowered.clone()));
     let client = Principal::Client("late".parse().unwrap());
     let open = Command::Open { client: "late".parse().unwrap(), principal: client };
     let outcome = lowered.apply(lowered.applied().next(), open, &mut Vec::new());
@@ -356,7 +356,7 @@ fn builder_rejects_too_many_ended_sessions() {
             revision: Revision(0),
             applied,
             next_number: 1,
-            earlier: 0,
+            earlier_entries: 0,
             bounds: Bounds::default(),
             format: Format::FIRST,
         };
@@ -385,7 +385,7 @@ fn builder_rejects_too_many_ended_sessions() {
 
 #[test]
 fn builder_accepts_chunks_only_in_sequence() {
-    let pieces = cut(&small(), 0);
+    let pieces = split_into_chunks(&small(), 0);
     assert_eq!(pieces.len(), 7);
     let mut builder = Builder::default();
     for piece in &pieces {
@@ -393,7 +393,7 @@ fn builder_accepts_chunks_only_in_sequence() {
         assert_eq!(builder.next(), &piece.from);
         let others = pieces.iter().filter(|other| *other != piece);
         for other in others {
-            assert_eq!(builder.push(other.clone()), Err(BadPiece::Elsewhere));
+            assert_eq!(builder.push(other.clone()), Err(BadPiece::OutOfSequence));
         }
         // Reject a next cursor that is not at the chunk's last item.
         for next in [&piece.from, &pieces[0].from, &Cursor(Place::End)] {
@@ -404,9 +404,9 @@ fn builder_accepts_chunks_only_in_sequence() {
         assert_eq!(builder.clone().push(empty), Err(BadPiece::Order));
         assert_eq!(builder.push(piece.clone()), Ok(()));
     }
-    assert!(builder.is_whole());
+    assert!(builder.is_complete());
     for piece in pieces {
-        assert_eq!(builder.push(piece), Err(BadPiece::Elsewhere));
+        assert_eq!(builder.push(piece), Err(BadPiece::OutOfSequence));
     }
     assert_eq!(builder.finish().unwrap(), small());
 }
@@ -423,8 +423,8 @@ proptest! {
             old.apply(next, command, &mut effects);
         }
         let mut again = old;
-        for life in 1..3 {
-            let first = Revision(1_000_000 * life);
+        for incarnation in 1..3 {
+            let first = Revision(1_000_000 * incarnation);
             let mut new = Directory::to_be_loaded(first, Bounds::default());
             let mut index = Index(1);
             for piece in again.pieces() {
@@ -445,7 +445,7 @@ proptest! {
                 index = index.next();
                 new.apply(index, command, &mut effects);
             }
-            prop_assert_eq!(build(cut(&new, 300)), Ok(new.clone()));
+            prop_assert_eq!(build(split_into_chunks(&new, 300)), Ok(new.clone()));
             again = new;
         }
     }

@@ -85,7 +85,7 @@ impl App {
         let (device, to) = (client.parse().unwrap(), to.parse().ok());
         self.write(
             client,
-            Write::Say { username, device, to, data, sent_at_ms: 7, after: None, options },
+            Write::SendMessage { username, device, to, data, sent_at_ms: 7, after: None, options },
         );
     }
 
@@ -102,7 +102,7 @@ impl App {
     pub(super) fn check_snapshot(&self) {
         for max_bytes in [0, 32 << 10] {
             let mut builder = Builder::default();
-            while !builder.is_whole() {
+            while !builder.is_complete() {
                 let piece = self.directory.piece(builder.next(), max_bytes);
                 let bytes = self.directory.format().write(&piece, Vec::new()).unwrap();
                 assert!(max_bytes == 0 || bytes.len() <= max_bytes);

@@ -166,7 +166,7 @@ fn format_3_takes_none_of_the_new_writes() {
     let long = format!("${}", "x".repeat(511));
     assert!(Username::new(&long).is_err());
     let mut named = crate::transcript::parse_write(&["say", "ann/tab", "1"]);
-    if let Write::Say { options, .. } = &mut named {
+    if let Write::SendMessage { options, .. } = &mut named {
         options.transient = true;
     }
     for write in [
@@ -176,7 +176,7 @@ fn format_3_takes_none_of_the_new_writes() {
         Write::Delete { room: "a".parse().unwrap(), revision: Revision(1) },
         Write::EndSession { username: Username::reserved(&long).unwrap(), device: None },
     ] {
-        assert_eq!(write.since(), Format(4));
+        assert_eq!(write.min_format(), Format(4));
     }
     let bounds = MessageBounds { room_bytes: Some(5), ..MessageBounds::default() };
     let proposed =

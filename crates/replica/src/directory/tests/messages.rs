@@ -10,8 +10,8 @@ use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{Filter, Message};
 
 use super::check;
-use crate::directory::messages::LACKING_ROOMS;
-use crate::directory::{MessageBounds, Messages, Said};
+use crate::directory::messages::MAX_TRACKED_EVICTIONS;
+use crate::directory::{MessageBounds, Messages, StoredMessage};
 
 #[test]
 fn sending_requires_a_held_registration_and_an_online_recipient() {
@@ -47,7 +47,12 @@ fn sending_requires_a_held_registration_and_an_online_recipient() {
     );
 }
 
-fn said(revision: u64, username: &str, to: Option<&str>, bytes: usize) -> Arc<Said> {
+fn stored_message(
+    revision: u64,
+    username: &str,
+    to: Option<&str>,
+    bytes: usize,
+) -> Arc<StoredMessage> {
     let message = Message::new(
         Username::new(username).unwrap(),
         Device::default(),
@@ -56,30 +61,32 @@ fn said(revision: u64, username: &str, to: Option<&str>, bytes: usize) -> Arc<Sa
         revision,
     )
     .to(to.map(|to| Username::new(to).unwrap()));
-    Arc::new(Said { message, heard_by: Vec::new(), transient: false, except: None })
+    Arc::new(StoredMessage { message, recipients: Vec::new(), transient: false, except: None })
 }
 
-fn kept(messages: &Messages) -> Vec<u64> {
-    messages.after(Revision(0)).map(|said| said.message.revision.0).collect()
+fn retained_revisions(messages: &Messages) -> Vec<u64> {
+    messages.after(Revision(0)).map(|stored| stored.message.revision.0).collect()
 }
 
-fn lacks(messages: &Messages, prefix: &str, since: u64) -> bool {
-    messages.lacks_some_after(Revision(since), &Filter::Prefix(Prefix::new(prefix).unwrap()), None)
+fn has_gap(messages: &Messages, prefix: &str, since: u64) -> bool {
+    messages.has_gap_after(Revision(since), &Filter::Prefix(Prefix::new(prefix).unwrap()), None)
 }
 
 #[test]
 fn busy_room_evicts_only_its_own_messages() {
     let mut messages = Messages::default();
-    messages.say(said(1, "quiet/ann", None, 10));
+    messages.push(stored_message(1, "quiet/ann", None, 10));
     for revision in 2..=100 {
-        messages.say(said(revision, "loud/bob", None, 16_000));
+        messages.push(stored_message(revision, "loud/bob", None, 16_000));
     }
-    let left = kept(&messages);
+    let left = retained_revisions(&messages);
     assert_eq!((left[0], left.last()), (1, Some(&100)));
     assert!((60..70).contains(&left.len()), "a MiB of them: {}", left.len());
-    assert!(!lacks(&messages, "quiet/", 0) && lacks(&messages, "loud/", 2));
+    assert!(!has_gap(&messages, "quiet/", 0) && has_gap(&messages, "loud/", 2));
     assert!(
-        !lacks(&messages, "loud/", 99) && lacks(&messages, "l", 2) && lacks(&messages, "loud/b", 2)
+        !has_gap(&messages, "loud/", 99)
+            && has_gap(&messages, "l", 2)
+            && has_gap(&messages, "loud/b", 2)
     );
 }
 
@@ -88,15 +95,15 @@ fn resuming_a_quiet_room_does_not_scan_busy_rooms() {
     let mut messages = Messages::default();
     for revision in 1..=100 {
         let name = if revision % 50 == 0 { "quiet/ann" } else { "loud/bob" };
-        messages.say(said(revision, name, None, 10));
+        messages.push(stored_message(revision, name, None, 10));
     }
     let looked_at = Cell::new(0);
-    let hears = |_: &Said| {
+    let accepts = |_: &StoredMessage| {
         looked_at.set(looked_at.get() + 1);
         true
     };
     let quiet = Filter::Usernames(vec![Username::new("quiet/ann").unwrap()]);
-    let found = messages.newest(&quiet, None, Revision(50), usize::MAX, hears);
+    let found = messages.newest(&quiet, None, Revision(50), usize::MAX, accepts);
     assert_eq!((found.len(), looked_at.get()), (1, 1));
 }
 
@@ -104,20 +111,20 @@ fn resuming_a_quiet_room_does_not_scan_busy_rooms() {
 fn history_is_limited_by_total_size_and_age() {
     let mut messages = Messages::default();
     for revision in 1..=10 {
-        messages.say(said(revision, &format!("room-{revision}/ann"), None, 1000));
+        messages.push(stored_message(revision, &format!("room-{revision}/ann"), None, 1000));
     }
-    messages.forget_before(3);
-    assert_eq!(kept(&messages), [3, 4, 5, 6, 7, 8, 9, 10]);
+    messages.evict_before(3);
+    assert_eq!(retained_revisions(&messages), [3, 4, 5, 6, 7, 8, 9, 10]);
     messages.set_bounds(MessageBounds {
         bytes: messages.bytes() / 2 + 50,
         age_ms: 5,
         room_bytes: None,
     });
-    assert_eq!(kept(&messages), [7, 8, 9, 10]);
+    assert_eq!(retained_revisions(&messages), [7, 8, 9, 10]);
     // An eviction marks a gap only in its own room.
-    assert!(lacks(&messages, "room-6/", 5) && !lacks(&messages, "room-6/", 6));
-    assert!(!lacks(&messages, "room-9/", 0) && !lacks(&messages, "other/", 0));
-    assert!(lacks(&messages, "room-", 5) && !lacks(&messages, "room-", 6));
+    assert!(has_gap(&messages, "room-6/", 5) && !has_gap(&messages, "room-6/", 6));
+    assert!(!has_gap(&messages, "room-9/", 0) && !has_gap(&messages, "other/", 0));
+    assert!(has_gap(&messages, "room-", 5) && !has_gap(&messages, "room-", 6));
     messages.set_bounds(MessageBounds { bytes: 0, age_ms: 5, room_bytes: None });
     assert!(messages.is_empty() && messages.bytes() == 0);
 }
@@ -125,15 +132,15 @@ fn history_is_limited_by_total_size_and_age() {
 #[test]
 fn eviction_tracking_is_limited_to_a_fixed_number_of_rooms() {
     let mut messages = Messages::default();
-    let rooms = LACKING_ROOMS as u64 + 10;
+    let rooms = MAX_TRACKED_EVICTIONS as u64 + 10;
     for revision in 1..=rooms {
-        messages.say(said(revision, &format!("room-{revision}/ann"), None, 1));
-        messages.forget_before(revision + 1);
+        messages.push(stored_message(revision, &format!("room-{revision}/ann"), None, 1));
+        messages.evict_before(revision + 1);
     }
-    assert_eq!(messages.rooms_that_lack(Bound::Unbounded).count(), LACKING_ROOMS);
+    assert_eq!(messages.evictions_by_room(Bound::Unbounded).count(), MAX_TRACKED_EVICTIONS);
     // The first ten rooms are no longer tracked individually and share the eviction floor.
-    assert!(lacks(&messages, "room-3/", 9) && !lacks(&messages, "room-3/", 10));
-    assert!(!lacks(&messages, "other/", 10));
+    assert!(has_gap(&messages, "room-3/", 9) && !has_gap(&messages, "room-3/", 10));
+    assert!(!has_gap(&messages, "other/", 10));
 }
 
 proptest! {
@@ -154,15 +161,15 @@ proptest! {
         let mut messages = Messages::default();
         for (revision, (name, is_direct)) in (1..).zip(&names) {
             let to = is_direct.then_some(name.as_str());
-            messages.say(said(revision, if *is_direct { "x" } else { name }, to, 1));
+            messages.push(stored_message(revision, if *is_direct { "x" } else { name }, to, 1));
         }
-        let hears = |said: &Said| match &said.message.to {
+        let accepts = |stored: &StoredMessage| match &stored.message.to {
             Some(to) => *to == inbox,
-            None => filter.matches(&said.message.username),
+            None => filter.matches(&stored.message.username),
         };
         let since = Revision(since);
-        let mut expected: Vec<_> = messages.after(since).filter(|said| hears(said)).cloned().collect();
+        let mut expected: Vec<_> = messages.after(since).filter(|stored| accepts(stored)).cloned().collect();
         expected.drain(..expected.len().saturating_sub(most));
-        prop_assert_eq!(messages.newest(&filter, Some(&inbox), since, most, hears), expected);
+        prop_assert_eq!(messages.newest(&filter, Some(&inbox), since, most, accepts), expected);
     }
 }

@@ -21,7 +21,7 @@ const SUBJECTS: [&str; 2] = ["sam", "tom"];
 /// Test usernames. Some are prefixes of others, and `a\u{10ffff}` sorts last among those that start with `a`.
 const NAMES: [&str; 5] = ["a", "ab", "abc", "b", "a\u{10ffff}"];
 const DEVICES: [&str; 3] = ["phone", "desk", "d"];
-const PLACES: [&str; 3] = ["10.0.0.1:80", "10.0.0.1:81", "10.0.0.1:80 {\"a\":1}"];
+const ADDRESSES: [&str; 3] = ["10.0.0.1:80", "10.0.0.1:81", "10.0.0.1:80 {\"a\":1}"];
 const FIRST: u64 = 1000;
 
 proptest! {
@@ -41,8 +41,8 @@ proptest! {
 /// Generates random commands whose generations and request ids are based on the preceding commands.
 pub(in crate::directory) fn any_commands() -> impl Strategy<Value = Vec<Command>> {
     proptest::collection::vec(any_step(), 1..400).prop_map(|steps| {
-        let (mut model, mut lives) = (Model::default(), BTreeMap::new());
-        let settle = |step| settle(step, &mut model, &mut lives, usize::MAX).0;
+        let (mut model, mut generations) = (Model::default(), BTreeMap::new());
+        let settle = |step| resolve(step, &mut model, &mut generations, usize::MAX).0;
         steps.iter().map(settle).collect()
     })
 }
@@ -51,8 +51,8 @@ pub(in crate::directory) fn any_commands() -> impl Strategy<Value = Vec<Command>
 #[derive(Clone, Debug)]
 enum Step {
     Open { client: usize, subject: Option<usize> },
-    Write { client: usize, number: Number, lives_ago: usize, write: String },
-    Expire { client: usize, lives_ago: usize },
+    Write { client: usize, number: Number, generations_ago: usize, write: String },
+    Expire { client: usize, generations_ago: usize },
 }
 
 /// A request id, relative to the client's highest so far.
@@ -65,7 +65,7 @@ enum Number {
 fn any_step() -> impl Strategy<Value = Step> {
     // Client a writes most, so that its writes fill the window.
     let client = || prop_oneof![4 => Just(0), 2 => Just(1), 1 => Just(2), 1 => Just(3)];
-    let lives_ago = || prop_oneof![20 => Just(0_usize), 1 => 1_usize..3];
+    let generations_ago = || prop_oneof![20 => Just(0_usize), 1 => 1_usize..3];
     // Usually use the client's normal principal: a and b share a subject, c has another, and d has none.
     let open = (client(), 0_usize..12).prop_map(|(client, odd)| {
         let own = [Some(0), Some(0), Some(1), None][client];
@@ -78,24 +78,29 @@ fn any_step() -> impl Strategy<Value = Step> {
         Step::Open { client, subject }
     });
     let number = prop_oneof![6 => (1_u64..4).prop_map(Number::Above), 1 => (0_u64..200).prop_map(Number::Back)];
-    let write = (client(), number, lives_ago(), any_write()).prop_map(
-        |(client, number, lives_ago, write)| Step::Write { client, number, lives_ago, write },
+    let write = (client(), number, generations_ago(), any_write()).prop_map(
+        |(client, number, generations_ago, write)| Step::Write {
+            client,
+            number,
+            generations_ago,
+            write,
+        },
     );
-    let expire =
-        (client(), lives_ago()).prop_map(|(client, lives_ago)| Step::Expire { client, lives_ago });
+    let expire = (client(), generations_ago())
+        .prop_map(|(client, generations_ago)| Step::Expire { client, generations_ago });
     prop_oneof![2 => open, 20 => write, 1 => expire]
 }
 
 fn any_write() -> impl Strategy<Value = String> {
     let (name, device) = (prop::sample::select(&NAMES[..]), prop::sample::select(&DEVICES[..]));
-    let place = prop::sample::select(&PLACES[..]);
+    let address = prop::sample::select(&ADDRESSES[..]);
     let (to, which) = (proptest::option::of(prop::sample::select(&NAMES[..])), 0_usize..13);
-    (name, device, place, to, which).prop_map(|(name, device, place, to, which)| match which {
+    (name, device, address, to, which).prop_map(|(name, device, address, to, which)| match which {
         10.. => {
             let to = to.map_or_else(String::new, |to| format!(" {to}"));
             format!("say {name}/{device} {which}{to}")
         }
-        0..=5 => format!("connect {name}/{device} {place}"),
+        0..=5 => format!("connect {name}/{device} {address}"),
         6..=7 => format!("disconnect {name}/{device}"),
         _ => format!("sequence {}", 1 + which * device.len()),
     })
@@ -110,7 +115,7 @@ struct Model {
     /// Every applied write, as client, request id, verb and outcome.
     writes: Vec<(String, u64, String, String)>,
     /// The revisions of all messages.
-    said: Vec<u64>,
+    message_revisions: Vec<u64>,
     commands: u64,
     changes: u64,
     numbers: u64,
@@ -127,14 +132,14 @@ impl Model {
         self.commands += 1;
         let generation = self.commands;
         let fresh = SessionModel { principal: principal.to_owned(), generation, live: true };
-        let life = self.sessions.entry(client.to_owned()).or_insert(fresh);
-        if life.principal != principal {
+        let session = self.sessions.entry(client.to_owned()).or_insert(fresh);
+        if session.principal != principal {
             return vec!["forbidden".to_owned()];
         }
-        if !life.live {
-            (life.live, life.generation) = (true, generation);
+        if !session.live {
+            (session.live, session.generation) = (true, generation);
         }
-        let generation = life.generation;
+        let generation = session.generation;
         let next = self.highest(client) + 1;
         vec![format!("live #{generation}, next id {next}")]
     }
@@ -149,12 +154,12 @@ impl Model {
         generation: u64,
         id: u64,
         text: &str,
-        room: usize,
+        max_registrations: usize,
     ) -> Vec<String> {
         self.commands += 1;
         let verb = text.split(' ').next().unwrap();
         let not_current = vec!["not current".to_owned()];
-        let Some(life) = self.sessions.get(client) else { return not_current };
+        let Some(session) = self.sessions.get(client) else { return not_current };
         let mut applied: Vec<_> = self.writes.iter().filter(|w| w.0 == client).collect();
         applied.sort_by_key(|w| std::cmp::Reverse(w.1));
         applied.truncate(64);
@@ -164,14 +169,14 @@ impl Model {
         if applied.len() == 64 && id < applied[63].1 {
             return vec!["stale".to_owned()];
         }
-        if !life.live || life.generation != generation {
+        if !session.live || session.generation != generation {
             return not_current;
         }
-        let principal = life.principal.clone();
+        let principal = session.principal.clone();
         let lines = match verb {
-            "connect" => self.connect(client, &principal, text, room),
+            "connect" => self.connect(client, &principal, text, max_registrations),
             "disconnect" => self.disconnect(client, text),
-            "say" => self.say(client, text),
+            "say" => self.send_message(client, text),
             _ => self.sequence(text),
         };
         if lines[0] != "full" {
@@ -180,30 +185,36 @@ impl Model {
         lines
     }
 
-    fn connect(&mut self, client: &str, principal: &str, text: &str, room: usize) -> Vec<String> {
+    fn connect(
+        &mut self,
+        client: &str,
+        principal: &str,
+        text: &str,
+        max_registrations: usize,
+    ) -> Vec<String> {
         let words: Vec<&str> = text.splitn(3, ' ').collect();
-        let (name, place) = (words[1], words[2]);
+        let (name, address) = (words[1], words[2]);
         let standing = self.registrations.get(&key(name)).cloned();
         let mut lines = Vec::new();
-        if let Some((holder, whose, where_to, revision)) = &standing {
-            if whose != principal {
+        if let Some((holder, owner_principal, where_to, revision)) = &standing {
+            if owner_principal != principal {
                 return vec!["ConnectUser: UsernameTaken".to_owned()];
             }
-            if holder == client && where_to == place {
+            if holder == client && where_to == address {
                 return vec![format!("connected {name} @{revision}")];
             }
             if holder != client {
                 lines.push(format!("replaced for {holder}: {name}"));
             }
-        } else if self.registrations.len() >= room {
+        } else if self.registrations.len() >= max_registrations {
             return vec!["full".to_owned()];
         }
         self.changes += 1;
         let revision = FIRST + self.changes;
         let verb = if standing.is_some() { "changes" } else { "appears" };
         lines.insert(0, format!("connected {name} @{revision}"));
-        lines.push(format!("@{revision} {name} {verb}, {place}"));
-        let held = (client.to_owned(), principal.to_owned(), place.to_owned(), revision);
+        lines.push(format!("@{revision} {name} {verb}, {address}"));
+        let held = (client.to_owned(), principal.to_owned(), address.to_owned(), revision);
         self.registrations.insert(key(name), held);
         lines
     }
@@ -220,25 +231,25 @@ impl Model {
         }
     }
 
-    fn say(&mut self, client: &str, text: &str) -> Vec<String> {
+    fn send_message(&mut self, client: &str, text: &str) -> Vec<String> {
         let words: Vec<&str> = text.split(' ').collect();
         if self.registrations.get(&key(words[1])).is_none_or(|held| held.0 != client) {
             return vec!["SendMessage: NotOwner".to_owned()];
         }
-        let heard = words.get(3).map(|to| {
+        let recipients = words.get(3).map(|to| {
             let there = self.registrations.iter().filter(|((name, _), _)| name == to);
             let principals: std::collections::BTreeSet<_> =
                 there.map(|(_, held)| &held.1).collect();
             (to, principals.len())
         });
-        let to = match heard {
+        let to = match recipients {
             Some((_, 0)) => return vec!["SendMessage: NotFound".to_owned()],
             Some((to, count)) => format!(" {to} of {count}"),
             None => String::new(),
         };
         self.changes += 1;
         let revision = FIRST + self.changes;
-        self.said.push(revision);
+        self.message_revisions.push(revision);
         let change = format!("@{revision} {} says {}{to}", words[1], words[2]);
         vec![format!("sent @{revision}"), change]
     }
@@ -252,7 +263,9 @@ impl Model {
     fn expire(&mut self, client: &str, generation: u64) -> Vec<String> {
         self.commands += 1;
         match self.sessions.get_mut(client) {
-            Some(life) if life.live && life.generation == generation => life.live = false,
+            Some(session) if session.live && session.generation == generation => {
+                session.live = false
+            }
             _ => return vec!["not live".to_owned()],
         }
         let held = self.registrations.iter().filter(|(_, held)| held.0 == client);
@@ -302,7 +315,7 @@ fn replay(copied: &mut Copied, change: &Change) {
                 copied.remove(username);
             }
         }
-        Event::Said(_) | Event::Deleted(_) => {
+        Event::Message(_) | Event::Deleted(_) => {
             if devices.is_empty() {
                 copied.remove(username);
             }
@@ -310,26 +323,26 @@ fn replay(copied: &mut Copied, change: &Change) {
     }
 }
 
-fn bounds(room: usize) -> Bounds {
-    Bounds { registrations: room, ..Bounds::default() }
+fn bounds(max_registrations: usize) -> Bounds {
+    Bounds { registrations: max_registrations, ..Bounds::default() }
 }
 
 fn run(
     steps: &[Step],
-    room: usize,
+    max_registrations: usize,
     (max_changes, max_bytes): (usize, usize),
     fork_at: usize,
 ) -> Result<(), TestCaseError> {
-    let mut directory = Directory::new(Revision(FIRST), bounds(room));
-    let (mut model, mut lives) = (Model::default(), BTreeMap::<usize, Vec<u64>>::new());
+    let mut directory = Directory::new(Revision(FIRST), bounds(max_registrations));
+    let (mut model, mut generations) = (Model::default(), BTreeMap::<usize, Vec<u64>>::new());
     let mut history = History::new(Revision(FIRST), max_changes, max_bytes);
     let (mut changes, mut replayed) = (Vec::new(), Copied::new());
-    let (mut trace, mut pictures, mut fork) = (Vec::new(), Vec::new(), None);
+    let (mut trace, mut snapshots, mut fork) = (Vec::new(), Vec::new(), None);
     for (at, step) in steps.iter().enumerate() {
         if at == fork_at {
             fork = Some((at, directory.clone()));
         }
-        let (command, expected) = settle(step, &mut model, &mut lives, room);
+        let (command, expected) = resolve(step, &mut model, &mut generations, max_registrations);
         let mut effects = Vec::new();
         let outcome = apply(&mut directory, command.clone(), &mut effects);
         let mut lines = vec![outcome_text(&outcome)];
@@ -345,7 +358,7 @@ fn run(
         check_users(&directory, &model, &replayed)?;
         check_history(&history, &changes, (max_changes, max_bytes), directory.users())?;
         if at % 7 == 0 {
-            pictures.push((
+            snapshots.push((
                 directory.users().clone(),
                 directory.users().revision(),
                 copy(directory.users()),
@@ -353,11 +366,11 @@ fn run(
         }
         trace.push((command, outcome, effects));
     }
-    for (users, revision, copied) in &pictures {
+    for (users, revision, copied) in &snapshots {
         prop_assert_eq!((users.revision(), &copy(users)), (*revision, copied));
         check_matching(users, copied)?;
     }
-    let again = (0, Directory::new(Revision(FIRST), bounds(room)));
+    let again = (0, Directory::new(Revision(FIRST), bounds(max_registrations)));
     for (from, mut other) in [Some(again), fork].into_iter().flatten() {
         for (command, outcome, effects) in &trace[from..] {
             let mut others = Vec::new();
@@ -370,14 +383,14 @@ fn run(
 }
 
 /// Resolves a step into a command, and returns it with the output that the model expects.
-fn settle(
+fn resolve(
     step: &Step,
     model: &mut Model,
-    lives: &mut BTreeMap<usize, Vec<u64>>,
-    room: usize,
+    generations: &mut BTreeMap<usize, Vec<u64>>,
+    max_registrations: usize,
 ) -> (Command, Vec<String>) {
-    let mut life = |client: &usize, ago: usize| {
-        let past = lives.entry(*client).or_default();
+    let mut session = |client: &usize, ago: usize| {
+        let past = generations.entry(*client).or_default();
         past.iter().rev().nth(ago).copied().unwrap_or(0)
     };
     let id = |client: &usize| ClientId::new(CLIENTS[*client]).unwrap();
@@ -388,20 +401,20 @@ fn settle(
             let words = subject.map_or_else(|| vec![name], |subject| vec![name, "as", subject]);
             let lines = model.open(name, subject.unwrap_or(name));
             let generation = model.sessions[name].generation;
-            if life(client, 0) != generation {
-                lives.entry(*client).or_default().push(generation);
+            if session(client, 0) != generation {
+                generations.entry(*client).or_default().push(generation);
             }
             let (client, principal) = transcript::parse_identity(&words);
             (Command::Open { client, principal }, lines)
         }
-        Step::Write { client, number, lives_ago, write } => {
-            let (name, generation) = (CLIENTS[*client], life(client, *lives_ago));
+        Step::Write { client, number, generations_ago, write } => {
+            let (name, generation) = (CLIENTS[*client], session(client, *generations_ago));
             let highest = model.highest(name);
             let number = match number {
                 Number::Above(by) => highest + by,
                 Number::Back(by) => highest.saturating_sub(*by).max(1),
             };
-            let lines = model.write(name, generation, number, write, room);
+            let lines = model.write(name, generation, number, write, max_registrations);
             let write = transcript::parse_write(&write.split(' ').collect::<Vec<_>>());
             let (generation, request) = (Generation(generation), RequestId(number));
             (
@@ -415,8 +428,8 @@ fn settle(
                 lines,
             )
         }
-        Step::Expire { client, lives_ago } => {
-            let generation = life(client, *lives_ago);
+        Step::Expire { client, generations_ago } => {
+            let generation = session(client, *generations_ago);
             let lines = model.expire(CLIENTS[*client], generation);
             (Command::Expire { client: id(client), generation: Generation(generation) }, lines)
         }
@@ -434,16 +447,19 @@ fn check_users(
     prop_assert_eq!(users.is_empty(), replayed.is_empty());
     prop_assert_eq!(users.registrations(), model.registrations.len());
     prop_assert_eq!(users.revision().0, FIRST + model.changes);
-    let said = users.messages().after(Revision(0)).map(|said| said.message.revision.0);
-    prop_assert_eq!(&said.collect::<Vec<_>>(), &model.said);
-    let live = model.sessions.values().filter(|life| life.live).count();
+    let sent = users.messages().after(Revision(0)).map(|sent| sent.message.revision.0);
+    prop_assert_eq!(&sent.collect::<Vec<_>>(), &model.message_revisions);
+    let live = model.sessions.values().filter(|session| session.live).count();
     prop_assert_eq!(directory.live_sessions(), live);
-    for (name, life) in &model.sessions {
+    for (name, session) in &model.sessions {
         let live = directory.live_session(&ClientId::new(name).unwrap());
-        let expected = life.live.then_some((life.generation, life.principal.as_str()));
-        prop_assert_eq!(live.map(|(generation, who)| (generation.0, principal(who))), expected);
+        let expected = session.live.then_some((session.generation, session.principal.as_str()));
+        prop_assert_eq!(
+            live.map(|(generation, principal_id)| (generation.0, principal(principal_id))),
+            expected
+        );
     }
-    for ((name, device), (client, whose, place, revision)) in &model.registrations {
+    for ((name, device), (client, owner_principal, address, revision)) in &model.registrations {
         let user = users.get(&Username::new(name).unwrap());
         let devices = user.map_or(&[][..], |user| user.devices());
         let found = devices.iter().find(|(there, _)| there.as_str() == device);
@@ -452,8 +468,8 @@ fn check_users(
         };
         let holder: &Holder = &found.holder;
         prop_assert_eq!(holder.client().as_str(), client);
-        prop_assert_eq!(principal(holder.principal()), whose);
-        prop_assert_eq!(&transcript::place_text(found), place);
+        prop_assert_eq!(principal(holder.principal()), owner_principal);
+        prop_assert_eq!(&transcript::presence_text(found), address);
         prop_assert_eq!(found.revision.0, *revision);
     }
     Ok(())
@@ -474,13 +490,13 @@ fn check_history(
     users: &Users,
 ) -> Result<(), TestCaseError> {
     let mut bytes = 0;
-    let said = |change: &&Arc<Change>| matches!(change.event, Event::Said(_));
-    let fits = changes.iter().rev().filter(|change| !said(change)).take(max_changes);
+    let sent = |change: &&Arc<Change>| matches!(change.event, Event::Message(_));
+    let fits = changes.iter().rev().filter(|change| !sent(change)).take(max_changes);
     let fits = fits.take_while(|change| {
         bytes += change.memory_bytes();
         bytes <= max_bytes
     });
-    let floor = changes.iter().filter(|change| !said(change)).rev().nth(fits.count());
+    let floor = changes.iter().filter(|change| !sent(change)).rev().nth(fits.count());
     let floor = floor.map_or(Revision(FIRST), |dropped| dropped.revision);
     prop_assert_eq!(history.floor(), floor);
     for known in floor.0..=FIRST + changes.len() as u64 + 1 {

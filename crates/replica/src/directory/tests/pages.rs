@@ -23,7 +23,7 @@ fn history(app: &App, before: Option<u64>, limit: usize) -> (Vec<u64>, bool) {
 }
 
 fn has_lost(app: &App, filter: &Filter) -> bool {
-    app.users().messages().lacks_some_after(Revision(0), filter, None)
+    app.users().messages().has_gap_after(Revision(0), filter, None)
 }
 
 #[test]
@@ -54,7 +54,10 @@ fn only_a_rooms_stored_public_messages_are_listed_and_deletable() {
 fn retention_applies_to_each_room_and_subject() {
     let mut app = App::new();
     let limit = |bytes| {
-        Command::KeepMessages(MessageBounds { room_bytes: Some(bytes), ..MessageBounds::default() })
+        Command::SetMessageRetention(MessageBounds {
+            room_bytes: Some(bytes),
+            ..MessageBounds::default()
+        })
     };
     app.apply(&limit(900));
     (0..2).for_each(|_| app.publish(message("a/x")));

@@ -50,7 +50,7 @@ impl Shard {
         }
         let matches = |past: &Past<'_, Arc<Change>>| match past {
             Past::Changed(change) => filter.matches(&change.username),
-            Past::Said(said) => filter.matches_message(&said.message),
+            Past::Message(stored) => filter.matches_message(&stored.message),
         };
         let found = listed.into_iter().filter_map(|it| history.get(it, messages));
         assert!(found.filter(matches).eq(history.after(since, messages).filter(matches)));

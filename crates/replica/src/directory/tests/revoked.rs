@@ -47,7 +47,7 @@ fn writes() -> [Write; 8] {
         Write::Disconnect { username: name(), device: eve() },
         Write::Sequence { count: 1 },
         Write::EndSession { username: name(), device: None },
-        Write::Say {
+        Write::SendMessage {
             username: name(),
             device: eve(),
             to: None,

@@ -354,7 +354,7 @@ fn the_last_100000_ended_sessions_are_remembered() {
 }
 
 /// Opens the session of `name`, allocates `count` sequence numbers in separate writes, and expires it.
-fn live_a_life(directory: &mut Directory, name: &str, count: u64) -> Generation {
+fn run_session(directory: &mut Directory, name: &str, count: u64) -> Generation {
     let client = ClientId::new(name).unwrap();
     let principal = Principal::Client(client.clone());
     let open = Command::Open { client: client.clone(), principal };
@@ -384,14 +384,14 @@ fn take(directory: &mut Directory, name: &str, generation: Generation, request: 
 fn ended_sessions_are_evicted_at_the_total_result_limit() {
     let mut directory = Directory::new(Revision(0), Bounds::default());
     directory.max_ended_results = 10;
-    let first = live_a_life(&mut directory, "a", 4);
-    let second = live_a_life(&mut directory, "b", 4);
+    let first = run_session(&mut directory, "a", 4);
+    let second = run_session(&mut directory, "b", 4);
     // A reopened session's results do not count toward the limit until it ends again. Then all of them do.
-    live_a_life(&mut directory, "a", 1);
+    run_session(&mut directory, "a", 1);
     assert_eq!(directory.ended_results, 9);
     assert!(matches!(take(&mut directory, "b", second, 1), Written::Applied(_)));
     // The eleventh result exceeds the limit, so the session that ended first is evicted.
-    live_a_life(&mut directory, "c", 2);
+    run_session(&mut directory, "c", 2);
     assert_eq!(take(&mut directory, "b", second, 1), Written::NotCurrent);
     assert!(matches!(take(&mut directory, "a", first, 1), Written::Applied(_)));
     assert_eq!(directory.ended_results, 7);

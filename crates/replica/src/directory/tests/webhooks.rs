@@ -171,7 +171,15 @@ fn an_adapter_receives_unstored_messages_and_passes_gaps() {
         let device = Default::default();
         app.write(
             "default",
-            Write::Say { username, device, data, to: None, sent_at_ms: 0, after: None, options },
+            Write::SendMessage {
+                username,
+                device,
+                data,
+                to: None,
+                sent_at_ms: 0,
+                after: None,
+                options,
+            },
         );
     }
     app.restore();

@@ -146,17 +146,17 @@ impl Recorded {
             Event::Disconnected { reason, .. } => {
                 Detail::Disconnected { expired: reason == Reason::Expired }
             }
-            Event::Said(said) if said.message.user.is_some() => return None,
-            Event::Said(said) if said.transient => {
+            Event::Message(stored) if stored.message.user.is_some() => return None,
+            Event::Message(stored) if stored.transient => {
                 let Message { to: None, published: None | Some(false), event, data, .. } =
-                    &said.message
+                    &stored.message
                 else {
                     return None;
                 };
                 Detail::Transient(event.clone(), data.clone())
             }
-            Event::Said(said) => {
-                let Message { to, data, sent_at_ms, event, published, .. } = said.message.clone();
+            Event::Message(stored) => {
+                let Message { to, data, sent_at_ms, event, published, .. } = stored.message.clone();
                 Detail::Message { to, data, sent_at_ms, event, published }
             }
             Event::Deleted(it) => Detail::Deleted(it.target.room()?.clone(), it.deleted),

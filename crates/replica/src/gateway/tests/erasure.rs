@@ -9,10 +9,10 @@ fn maintain(world: &mut World, trimmer: &mut Trimmer, time: Duration) -> Vec<Tas
     let (end, mut tasks) = (world.now + time, Vec::new());
     let mut stored = Stored { position: Position(1), bytes: u64::MAX };
     while world.now < end {
-        world.pass(Duration::from_millis(500));
+        world.advance(Duration::from_millis(500));
         for Reader { gateway, .. } in &mut world.gateways {
             if gateway.must_save() {
-                gateway.handle(world.now, Input::Kept(gateway.state().position));
+                gateway.handle(world.now, Input::Saved(gateway.state().position));
             }
         }
         if world.trimmed > Position(0) {
@@ -47,7 +47,7 @@ fn a_deletion_on_a_quiet_log_is_erased_once() {
         matches!(tasks.last(), Some(Task::Trim(through)) if *through > deleted_at),
         "{tasks:?}"
     );
-    assert!(world.gateways.iter().all(|it| it.gateway.kept() > deleted_at));
+    assert!(world.gateways.iter().all(|it| it.gateway.saved_position() > deleted_at));
 
     let entries = world.log.len();
     assert_eq!(maintain(&mut world, &mut trimmer, 2 * ERASE_WITHIN), []);

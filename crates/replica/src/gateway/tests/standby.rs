@@ -8,8 +8,8 @@ fn a_report_checks_one_client_and_a_departure_or_snapshot_checks_all() {
     for (gateway, link, client) in [(1, 1, "ann"), (2, 2, "ann"), (2, 3, "bob"), (3, 4, "ann")] {
         world.link(gateway, link, client);
     }
-    world.gateways[2].hears = false;
-    world.want(1, ClientInput::Suspect { link: LinkId(1) });
+    world.gateways[2].can_read = false;
+    world.client_input(1, ClientInput::Suspect { link: LinkId(1) });
     world.write(Entry::Gone { node: NodeId(1) });
     world.run();
     world.install(3, 2);
@@ -19,7 +19,7 @@ fn a_report_checks_one_client_and_a_departure_or_snapshot_checks_all() {
             ClientOutput::CheckStandby { link } => *link,
             other => panic!("{other:?}"),
         };
-        world.gateways[at].told.iter().map(link).collect()
+        world.gateways[at].outputs.iter().map(link).collect()
     };
     assert_eq!(checks(1), [Some(LinkId(2)), None]);
     assert_eq!(checks(2), [None]);

@@ -378,12 +378,12 @@ impl Server {
             seed: 1,
             piece_bytes: consensus::config::Config::PIECE_BYTES,
         };
-        let (patience, snapshot_every) = (Config::PATIENCE, 7);
+        let (timeout, snapshot_every) = (Config::TIMEOUT, 7);
         let apply_at_once = Config::APPLY_AT_ONCE;
         let messages = crate::directory::MessageBounds::default();
         let compaction = Default::default();
         let config =
-            Config { consensus, patience, snapshot_every, compaction, apply_at_once, messages };
+            Config { consensus, timeout, snapshot_every, compaction, apply_at_once, messages };
         let now = Instant::from_millis(0);
         let replica = Replica::new(now, config, Stored::empty(NodeId(1)));
         let mut server = Self { replica, lsn: 0 };

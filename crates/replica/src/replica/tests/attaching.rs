@@ -3,7 +3,7 @@
 use rollcall_shared::id::{RequestId, SessionNumber};
 use rollcall_shared::time::Instant;
 
-use super::{GRACE, UNHEARD, connect, online, open, poll, sequence, tell_only, told};
+use super::{CUTOFF_WAIT, GRACE, connect, handle_only, online, open, poll, received, sequence};
 use crate::command::Generation;
 use crate::consensus::message::Message;
 use crate::sessions::message::{Session, SessionBody, SessionMessage};
@@ -25,20 +25,20 @@ fn many_links_are_reported_in_many_messages() {
     let mut world = World::started(3);
     let links: Vec<_> = (0..MANY).map(|client| world.link(1, &format!("c{client}"))).collect();
     for link in &links {
-        tell_only(
+        handle_only(
             &mut world,
             1,
             Input::Client(ClientInput::Open { link: *link, request: RequestId(1) }),
         );
     }
     world.settle();
-    world.pass(100);
+    world.advance(100);
     for (client, link) in links.iter().enumerate() {
         connect(&mut world, 1, *link, 2, &format!("user{client}"));
     }
     world.record = Some(Vec::new());
     world.crash(3);
-    world.pass(300);
+    world.advance(300);
     let attach = |message: &Message| match message {
         Message::Session(SessionMessage { body: SessionBody::Attach(links), .. }) => {
             Some(links.len())
@@ -49,7 +49,7 @@ fn many_links_are_reported_in_many_messages() {
     let sizes: Vec<_> = reports.iter().filter_map(|frame| attach(&frame.message)).collect();
     assert_eq!(sizes, [1000, 1000, 500]);
     // No session expires, so the leader received every report.
-    world.pass(2 * GRACE);
+    world.advance(2 * GRACE);
     assert_eq!(online(&world, 2), MANY);
 }
 
@@ -63,17 +63,17 @@ fn snapshot_install_attaches_connections_to_new_sessions() {
     connect(&mut world, 2, away, 1, "ann");
     for request in 2..60 {
         sequence(&mut world, 3, used, request);
-        world.pass(5);
+        world.advance(5);
     }
     // A connection that never requests a session, on a server that does not know the session yet.
     world.cut(&[1], &[2, 3]);
     world.start(1);
     world.link(1, "c");
     world.heal();
-    world.pass(500);
+    world.advance(500);
     assert!(world.outputs(1).iter().any(|output| matches!(output, Output::Installed { .. })));
-    world.tell(2, Input::Client(ClientInput::Unlinked { link: away }));
-    world.pass(GRACE + UNHEARD + 500);
+    world.deliver(2, Input::Client(ClientInput::Unlinked { link: away }));
+    world.advance(GRACE + CUTOFF_WAIT + 500);
     assert_eq!(online(&world, 3), 1);
 }
 
@@ -84,14 +84,14 @@ fn snapshot_install_closes_connections_of_ended_sessions() {
     connect(&mut world, 1, link, 1, "ann");
     let used = world.link(3, "used");
     sequence(&mut world, 3, used, 1);
-    world.pass(50);
-    told(&mut world, 1, link);
+    world.advance(50);
+    received(&mut world, 1, link);
     world.cut(&[1], &[2, 3]);
-    world.pass(GRACE + UNHEARD + 500);
+    world.advance(GRACE + CUTOFF_WAIT + 500);
     assert_eq!(online(&world, 3), 0);
     for request in 2..60 {
         sequence(&mut world, 3, used, request);
-        world.pass(5);
+        world.advance(5);
     }
     let ahead = world.link(1, "d");
     world.outputs(1);
@@ -102,8 +102,8 @@ fn snapshot_install_closes_connections_of_ended_sessions() {
     replica.handle_attached(ahead, Ok(Session { generation, number, next_id: RequestId(1) }));
     replica.install(&snapshot);
     poll(&mut world, 1);
-    assert_eq!(told(&mut world, 1, link), ["ended"]);
-    assert_eq!(told(&mut world, 1, ahead), [""; 0]);
+    assert_eq!(received(&mut world, 1, link), ["ended"]);
+    assert_eq!(received(&mut world, 1, ahead), [""; 0]);
 }
 
 #[test]
@@ -111,19 +111,19 @@ fn a_link_that_loses_its_session_to_another_principal_is_ended() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);
-    told(&mut world, 1, link);
-    tell_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(2) }));
+    received(&mut world, 1, link);
+    handle_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(2) }));
     answer(&mut world, link, Err(NoSession::Forbidden));
-    assert_eq!(told(&mut world, 1, link)[..2], ["NoSession(Forbidden)", "ended"]);
+    assert_eq!(received(&mut world, 1, link)[..2], ["NoSession(Forbidden)", "ended"]);
 }
 
 #[test]
 fn connection_that_is_refused_a_session_stays_open() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
-    tell_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(1) }));
+    handle_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(1) }));
     answer(&mut world, link, Err(NoSession::Forbidden));
-    assert_eq!(told(&mut world, 1, link)[..1], ["NoSession(Forbidden)"]);
+    assert_eq!(received(&mut world, 1, link)[..1], ["NoSession(Forbidden)"]);
 }
 
 #[test]
@@ -131,9 +131,9 @@ fn next_id_is_above_all_locally_applied_requests() {
     let mut world = World::started(3);
     let (link, other) = (world.link(1, "c"), world.link(2, "c"));
     sequence(&mut world, 2, other, 7);
-    world.pass(50);
+    world.advance(50);
     let generation = world.replica(1).directory().live_session(&"c".parse().unwrap()).unwrap().0;
-    tell_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(8) }));
+    handle_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(8) }));
     let number = SessionNumber(0);
     answer(&mut world, link, Ok(Session { generation, number, next_id: RequestId(1) }));
     let next = |output: &Output| match output {
@@ -147,7 +147,7 @@ fn next_id_is_above_all_locally_applied_requests() {
 fn next_id_from_the_leader_is_kept_if_higher() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
-    tell_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(1) }));
+    handle_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(1) }));
     let (generation, number) = (Generation(1_000), SessionNumber(1_000));
     answer(&mut world, link, Ok(Session { generation, number, next_id: RequestId(5) }));
     let next = |output: &Output| match output {
@@ -164,9 +164,9 @@ fn mass_expiry_is_split_into_batches() {
     for link in &links {
         open(&mut world, 1, *link, 1);
     }
-    world.pass(2_000);
+    world.advance(2_000);
     for link in links {
-        world.tell(1, Input::Client(ClientInput::Unlinked { link }));
+        world.deliver(1, Input::Client(ClientInput::Unlinked { link }));
     }
     let mut ended = Vec::new();
     let end = world.now.as_micros() + 2 * GRACE * 1_000;
@@ -188,9 +188,9 @@ fn leader_defers_expiry_until_it_holds_its_lease() {
     let mut world = World::started(3);
     let link = world.link(3, "c");
     connect(&mut world, 3, link, 1, "ann");
-    world.pass(UNHEARD + 100);
-    world.tell(3, Input::Client(ClientInput::Unlinked { link }));
-    world.pass(GRACE - 200);
+    world.advance(CUTOFF_WAIT + 100);
+    world.deliver(3, Input::Client(ClientInput::Unlinked { link }));
+    world.advance(GRACE - 200);
     let (last, timer) = (world.core(3).last(), timer(&world));
     // Run the leader's timers without delivering any messages.
     for _ in 0..10 {
@@ -204,7 +204,7 @@ fn leader_defers_expiry_until_it_holds_its_lease() {
     assert_eq!(self::timer(&world), timer);
     assert_eq!(world.core(3).last(), last);
     world.settle();
-    world.pass(100);
+    world.advance(100);
     assert_eq!(online(&world, 3), 0);
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rollcall_shared::id::{NodeId, RequestId, SessionNumber};
 use rollcall_shared::wire::Presence;
 
-use super::{GRACE, UNHEARD, connect, online, open, sequence, told};
+use super::{CUTOFF_WAIT, GRACE, connect, online, open, received, sequence};
 use crate::command::Write;
 use crate::directory::{Bounds, Event};
 use crate::test_cluster::World;
@@ -17,11 +17,11 @@ fn a_write_at_any_server_is_answered_there() {
     for id in 1..=3 {
         let link = world.link(id, &format!("c{id}"));
         sequence(&mut world, id, link, 1);
-        assert_eq!(told(&mut world, id, link), [format!("number {id}")]);
+        assert_eq!(received(&mut world, id, link), [format!("number {id}")]);
         connect(&mut world, id, link, 2, &format!("user{id}"));
-        assert_eq!(told(&mut world, id, link), ["connected"]);
+        assert_eq!(received(&mut world, id, link), ["connected"]);
     }
-    world.pass(50);
+    world.advance(50);
     assert!((1..=3).all(|id| online(&world, id) == 3));
 }
 
@@ -31,18 +31,18 @@ fn connections_to_different_servers_share_one_session() {
     let (one, two) = (world.link(1, "c"), world.link(2, "c"));
     open(&mut world, 1, one, 1);
     open(&mut world, 2, two, 1);
-    let first = told(&mut world, 1, one);
+    let first = received(&mut world, 1, one);
     assert_eq!(first.len(), 1);
-    assert_eq!(told(&mut world, 2, two), first);
+    assert_eq!(received(&mut world, 2, two), first);
     // Either connection keeps the session alive.
     connect(&mut world, 1, one, 2, "ann");
-    world.tell(1, Input::Client(ClientInput::Unlinked { link: one }));
-    world.pass(GRACE + UNHEARD + 1_000);
+    world.deliver(1, Input::Client(ClientInput::Unlinked { link: one }));
+    world.advance(GRACE + CUTOFF_WAIT + 1_000);
     assert_eq!(online(&world, 3), 1);
-    world.tell(2, Input::Client(ClientInput::Unlinked { link: two }));
-    world.pass(GRACE - 100);
+    world.deliver(2, Input::Client(ClientInput::Unlinked { link: two }));
+    world.advance(GRACE - 100);
     assert_eq!(online(&world, 3), 1);
-    world.pass(200);
+    world.advance(200);
     assert_eq!(online(&world, 3), 0, "no server was lost: the grace is enough");
 }
 
@@ -52,14 +52,14 @@ fn a_retry_at_another_server_is_applied_once() {
     let (one, two) = (world.link(1, "c"), world.link(2, "c"));
     sequence(&mut world, 1, one, 7);
     sequence(&mut world, 2, two, 7);
-    assert_eq!(told(&mut world, 1, one), ["number 1"]);
-    assert_eq!(told(&mut world, 2, two), ["number 1"]);
+    assert_eq!(received(&mut world, 1, one), ["number 1"]);
+    assert_eq!(received(&mut world, 2, two), ["number 1"]);
     // Send one request on two connections of the same server at once.
     let other = world.link(2, "c");
     for link in [two, other] {
         sequence(&mut world, 2, link, 8);
     }
-    world.pass(10);
+    world.advance(10);
     let both = world.outputs(2);
     let numbers =
         both.iter().filter(|output| matches!(output, Output::Client(ClientOutput::Written { .. })));
@@ -69,16 +69,16 @@ fn a_retry_at_another_server_is_applied_once() {
 #[test]
 fn losing_a_server_expires_only_sessions_attached_nowhere_else() {
     let mut world = World::started(3);
-    world.pass(UNHEARD + 100);
+    world.advance(CUTOFF_WAIT + 100);
     let (both1, both2) = (world.link(1, "both"), world.link(2, "both"));
     let only = world.link(1, "only");
     connect(&mut world, 1, both1, 1, "both");
     connect(&mut world, 1, only, 1, "only");
     open(&mut world, 2, both2, 2);
     world.crash(1);
-    world.pass(GRACE + UNHEARD - 100);
+    world.advance(GRACE + CUTOFF_WAIT - 100);
     assert_eq!(online(&world, 3), 2, "the server might still have links");
-    world.pass(300);
+    world.advance(300);
     assert_eq!(online(&world, 3), 1);
     let left = world.replica(2).users();
     assert!(left.get(&"both".parse().unwrap()).is_some());
@@ -91,10 +91,10 @@ fn disconnect_soon_after_startup_expires_after_the_grace_period() {
         let mut world = World::started(3);
         let link = world.link(id, "c");
         connect(&mut world, id, link, 1, "ann");
-        world.tell(id, Input::Client(ClientInput::Unlinked { link }));
-        world.pass(GRACE - 100);
+        world.deliver(id, Input::Client(ClientInput::Unlinked { link }));
+        world.advance(GRACE - 100);
         assert_eq!(online(&world, 3), 1);
-        world.pass(200);
+        world.advance(200);
         assert_eq!(online(&world, 3), 0, "by server {id}");
     }
 }
@@ -107,14 +107,14 @@ fn new_leader_does_not_expire_connected_sessions() {
     let gone = world.link(3, "gone");
     connect(&mut world, 3, gone, 1, "bob");
     world.crash(3);
-    world.pass(GRACE + UNHEARD - 500);
+    world.advance(GRACE + CUTOFF_WAIT - 500);
     assert_eq!(online(&world, 1), 2, "a change of leader restarts the wait");
-    world.pass(1_500);
+    world.advance(1_500);
     assert_eq!(online(&world, 1), 1);
-    world.pass(5 * GRACE);
+    world.advance(5 * GRACE);
     assert_eq!(online(&world, 1), 1);
     open(&mut world, 1, link, 2);
-    assert!(told(&mut world, 1, link).iter().any(|text| text.starts_with("session")));
+    assert!(received(&mut world, 1, link).iter().any(|text| text.starts_with("session")));
 }
 
 #[test]
@@ -122,18 +122,18 @@ fn pending_write_survives_a_leader_change_and_applies_once() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     sequence(&mut world, 1, link, 1);
-    assert_eq!(told(&mut world, 1, link), ["number 1"]);
+    assert_eq!(received(&mut world, 1, link), ["number 1"]);
     // Partition the leader before the write reaches it. The write is forwarded again to the next leader.
     world.cut(&[3], &[1, 2]);
     sequence(&mut world, 1, link, 2);
-    world.pass(600);
+    world.advance(600);
     assert_eq!(world.leader(), Some(2));
-    assert_eq!(told(&mut world, 1, link), ["number 2"]);
+    assert_eq!(received(&mut world, 1, link), ["number 2"]);
     world.heal();
-    world.pass(600);
+    world.advance(600);
     sequence(&mut world, 1, link, 3);
-    world.pass(100);
-    assert_eq!(told(&mut world, 1, link), ["number 3"]);
+    world.advance(100);
+    assert_eq!(received(&mut world, 1, link), ["number 3"]);
 }
 
 #[test]
@@ -141,16 +141,16 @@ fn requests_fail_in_time_without_a_quorum() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     sequence(&mut world, 1, link, 1);
-    told(&mut world, 1, link);
+    received(&mut world, 1, link);
     world.cut(&[1], &[2, 3]);
     let read = world.read(1);
     assert!(world.is_read(1, read), "nothing can be acknowledged while the lease runs");
-    world.pass(200);
+    world.advance(200);
     let fresh = world.link(1, "d");
     sequence(&mut world, 1, link, 2);
     open(&mut world, 1, fresh, 1);
     let read = world.read(1);
-    world.pass(1_100);
+    world.advance(1_100);
     let outputs = world.outputs(1);
     let refused = |of: LinkId| {
         let why = |output: &Output| match output {
@@ -164,13 +164,13 @@ fn requests_fail_in_time_without_a_quorum() {
     let unreadable = |o: &Output| matches!(o, Output::Client(ClientOutput::Unreadable { read: r }) if *r == read);
     assert!(outputs.iter().any(unreadable));
     assert!(!outputs.iter().any(|output| matches!(output, Output::Client(ClientOutput::CutOff))));
-    world.pass(800);
+    world.advance(800);
     let outputs = world.outputs(1);
-    let told = outputs
+    let observed = outputs
         .iter()
         .filter(|output| matches!(output, Output::Client(ClientOutput::CutOff)))
         .count();
-    assert_eq!(told, 1, "after `cutoff` the clients are to move, once");
+    assert_eq!(observed, 1, "after `cutoff` the clients are to move, once");
 }
 
 #[test]
@@ -178,27 +178,27 @@ fn leader_that_loses_its_quorum_reports_an_unknown_outcome() {
     let mut world = World::started(3);
     let link = world.link(3, "c");
     sequence(&mut world, 3, link, 1);
-    told(&mut world, 3, link);
+    received(&mut world, 3, link);
     world.cut(&[3], &[1, 2]);
     sequence(&mut world, 3, link, 2);
-    world.pass(500);
-    assert_eq!(told(&mut world, 3, link), ["OutcomeUnknown"]);
+    world.advance(500);
+    assert_eq!(received(&mut world, 3, link), ["OutcomeUnknown"]);
 }
 
 #[test]
 fn a_session_that_ended_elsewhere_closes_the_link_that_had_it() {
     let mut world = World::started(3);
-    world.pass(UNHEARD + 100);
+    world.advance(CUTOFF_WAIT + 100);
     let link = world.link(1, "c");
     connect(&mut world, 1, link, 1, "ann");
-    told(&mut world, 1, link);
+    received(&mut world, 1, link);
     // Partition the server until the session has expired, leaving its client connection open.
     world.cut(&[1], &[2, 3]);
-    world.pass(GRACE + UNHEARD + 500);
+    world.advance(GRACE + CUTOFF_WAIT + 500);
     assert_eq!(online(&world, 3), 0);
     world.heal();
-    world.pass(500);
-    assert!(told(&mut world, 1, link).contains(&"ended".to_owned()));
+    world.advance(500);
+    assert!(received(&mut world, 1, link).contains(&"ended".to_owned()));
 }
 
 #[test]
@@ -209,12 +209,12 @@ fn connection_opened_without_a_leader_gets_its_session_later() {
     sequence(&mut world, 1, before, 1);
     world.crash(3);
     world.crash(2);
-    world.pass(500);
+    world.advance(500);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);
     world.start(2);
-    world.pass(900);
-    let texts = told(&mut world, 1, link);
+    world.advance(900);
+    let texts = received(&mut world, 1, link);
     assert!(texts[0].starts_with("session"), "{texts:?}");
 }
 
@@ -226,16 +226,16 @@ fn a_server_far_behind_gets_the_snapshot() {
     world.crash(1);
     for request in 2..60 {
         sequence(&mut world, 3, link, request);
-        world.pass(5);
+        world.advance(5);
     }
     world.start(1);
-    world.pass(500);
+    world.advance(500);
     assert!(world.outputs(1).iter().any(|output| matches!(output, Output::Installed { .. })));
     assert_eq!(world.replica(1).directory(), world.replica(3).directory());
     assert_eq!(world.replica(1).applied(), world.replica(3).applied());
     // Change events continue after the snapshot.
     connect(&mut world, 3, link, 60, "bob");
-    world.pass(50);
+    world.advance(50);
     let appears = |output: &Output| matches!(output, Output::Changed(change) if matches!(change.event, Event::Connected(_)));
     assert_eq!(world.outputs(1).iter().filter(|output| appears(output)).count(), 1);
 }
@@ -246,7 +246,7 @@ fn a_client_id_of_another_principal_is_refused_everywhere() {
     let (client, request) = (|| "c".parse().unwrap(), RequestId(1));
     let subject = |name: &str| crate::command::Principal::Subject(name.parse().unwrap());
     let (mine, theirs) = (LinkId(900), LinkId(901));
-    world.tell(
+    world.deliver(
         1,
         Input::Client(ClientInput::Linked {
             link: mine,
@@ -254,8 +254,8 @@ fn a_client_id_of_another_principal_is_refused_everywhere() {
             principal: subject("sam"),
         }),
     );
-    world.tell(1, Input::Client(ClientInput::Open { link: mine, request }));
-    world.tell(
+    world.deliver(1, Input::Client(ClientInput::Open { link: mine, request }));
+    world.deliver(
         2,
         Input::Client(ClientInput::Linked {
             link: theirs,
@@ -263,10 +263,10 @@ fn a_client_id_of_another_principal_is_refused_everywhere() {
             principal: subject("tom"),
         }),
     );
-    world.tell(2, Input::Client(ClientInput::Open { link: theirs, request }));
+    world.deliver(2, Input::Client(ClientInput::Open { link: theirs, request }));
     let refused = Refused::NoSession(NoSession::Forbidden);
-    assert_eq!(told(&mut world, 2, theirs), [format!("{refused:?}")]);
-    assert_eq!(told(&mut world, 1, mine).len(), 1);
+    assert_eq!(received(&mut world, 2, theirs), [format!("{refused:?}")]);
+    assert_eq!(received(&mut world, 1, mine).len(), 1);
 }
 
 #[test]
@@ -275,19 +275,19 @@ fn takeover_notifies_the_old_session_on_another_server() {
     let subject = || crate::command::Principal::Subject("sam".parse().unwrap());
     let (old, new) = (LinkId(900), LinkId(901));
     let client = |name: &str| name.parse().unwrap();
-    world.tell(
+    world.deliver(
         1,
         Input::Client(ClientInput::Linked { link: old, client: client("a"), principal: subject() }),
     );
     connect(&mut world, 1, old, 1, "ann");
-    world.tell(
+    world.deliver(
         2,
         Input::Client(ClientInput::Linked { link: new, client: client("b"), principal: subject() }),
     );
     connect(&mut world, 2, new, 1, "ann");
-    world.pass(50);
-    assert_eq!(told(&mut world, 1, old), ["connected", "replaced"]);
-    assert_eq!(told(&mut world, 2, new), ["connected"]);
+    world.advance(50);
+    assert_eq!(received(&mut world, 1, old), ["connected", "replaced"]);
+    assert_eq!(received(&mut world, 2, new), ["connected"]);
 }
 
 #[test]
@@ -297,7 +297,7 @@ fn the_number_of_a_session_is_the_same_on_all_servers() {
         .map(|id| {
             let link = world.link(id, "c");
             open(&mut world, id, link, 1);
-            told(&mut world, id, link)
+            received(&mut world, id, link)
         })
         .collect();
     assert!(numbers.iter().all(|number| *number == numbers[0] && number.len() == 1));
@@ -316,24 +316,24 @@ fn settings_change_while_servers_are_replaced_one_by_one() {
     for id in [3, 1, 2] {
         world.crash(id);
         world.start(id);
-        world.pass(1_000);
-        let told = (1..=3).map(|id| {
+        world.advance(1_000);
+        let observed = (1..=3).map(|id| {
             let state = world.replica(id).directory();
             (world.replica(id).grace(), state.bounds().registrations)
         });
-        let told: Vec<_> = told.collect();
-        assert!(told.iter().all(|told| *told == (grace, 1)) || id != 2, "{told:?}");
-        assert!(told.iter().all(|other| *other == told[0]), "{told:?}");
+        let observed: Vec<_> = observed.collect();
+        assert!(observed.iter().all(|observed| *observed == (grace, 1)) || id != 2, "{observed:?}");
+        assert!(observed.iter().all(|other| *other == observed[0]), "{observed:?}");
     }
     let link = world.link(1, "c");
     connect(&mut world, 1, link, 1, "ann");
     connect(&mut world, 1, link, 2, "bob");
-    assert_eq!(told(&mut world, 1, link), ["connected", "Full"]);
-    world.pass(UNHEARD);
-    world.tell(1, Input::Client(ClientInput::Unlinked { link }));
-    world.pass(GRACE / 4 - 100);
+    assert_eq!(received(&mut world, 1, link), ["connected", "Full"]);
+    world.advance(CUTOFF_WAIT);
+    world.deliver(1, Input::Client(ClientInput::Unlinked { link }));
+    world.advance(GRACE / 4 - 100);
     assert_eq!(online(&world, 3), 1);
-    world.pass(200);
+    world.advance(200);
     assert_eq!(online(&world, 3), 0);
 }
 
@@ -343,27 +343,27 @@ fn log_format_advances_once_all_servers_are_upgraded() {
     let mut world = World::new(3);
     world.old.extend([1, 2, 3]);
     (1..=3).for_each(|id| world.start(id));
-    world.pass(1_000);
+    world.advance(1_000);
     let without_address = |world: &mut World, id| {
         let (link, request) = (world.link(id, "c"), RequestId(1));
         let (username, device) = ("ann".parse().unwrap(), "d".parse().unwrap());
         let write =
             Write::Connect { username, device, presence: Presence::default(), issued_at_s: None };
-        world.tell(
+        world.deliver(
             id,
             Input::Client(ClientInput::Write { link, request, write, issued_at_s: None }),
         );
-        world.pass(100);
-        told(world, id, link)
+        world.advance(100);
+        received(world, id, link)
     };
     for (id, expected) in [(1, Format::FIRST), (3, Format::FIRST), (2, Format::NEWEST)] {
         assert_eq!(without_address(&mut world, id), ["NoQuorum"]);
         world.crash(id);
         world.old.remove(&id);
-        world.pass(1_000);
+        world.advance(1_000);
         assert!(world.replica(id % 3 + 1).directory().format() == Format::FIRST, "one is missing");
         world.start(id);
-        world.pass(1_000);
+        world.advance(1_000);
         for other in 1..=3 {
             assert_eq!(world.replica(other).directory().format(), expected, "{id}: at {other}");
         }
@@ -371,7 +371,7 @@ fn log_format_advances_once_all_servers_are_upgraded() {
     assert_eq!(without_address(&mut world, 1), ["connected"]);
     // The format command is not appended again.
     let last = world.core(1).last();
-    world.pass(1_000);
+    world.advance(1_000);
     assert_eq!(world.core(1).last(), last);
 }
 
@@ -379,7 +379,7 @@ fn log_format_advances_once_all_servers_are_upgraded() {
 /// refused, and applied writes must not be lost.
 #[test]
 fn changed_limits_do_not_alter_replayed_results() {
-    let told_to_start = |world: &mut World, registrations| {
+    let restart_with_limit = |world: &mut World, registrations| {
         world.bounds = Bounds { registrations, ..Bounds::default() };
         for id in 1..=3 {
             if world.servers[&id].replica.is_some() {
@@ -389,7 +389,7 @@ fn changed_limits_do_not_alter_replayed_results() {
         for id in 1..=3 {
             world.start(id);
         }
-        world.pass(5_000);
+        world.advance(5_000);
     };
     let mut world = World::new(3);
     let mut number = 0;
@@ -401,13 +401,13 @@ fn changed_limits_do_not_alter_replayed_results() {
         (2, 12..14, 6),
         (7, 14..16, 7),
     ] {
-        told_to_start(&mut world, registrations);
+        restart_with_limit(&mut world, registrations);
         let link = world.link(2, "c");
         for name in names {
             number += 1;
             connect(&mut world, 2, link, number, &format!("user{name}"));
         }
-        world.pass(100);
+        world.advance(100);
         let state = world.replica(1).directory().clone();
         for id in 1..=3 {
             assert_eq!(online(&world, id), online_then, "server {id}, {registrations} at most");
@@ -416,7 +416,7 @@ fn changed_limits_do_not_alter_replayed_results() {
     }
     // All seven survive another replay of the log.
     let before = world.replica(1).directory().revision();
-    told_to_start(&mut world, 1);
+    restart_with_limit(&mut world, 1);
     assert!((1..=3).all(|id| online(&world, id) == 7));
     assert_eq!(world.replica(1).directory().revision(), before);
 }

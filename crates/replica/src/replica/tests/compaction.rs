@@ -15,14 +15,14 @@ fn start() -> (World, LinkId) {
     let mut world = World::new(3);
     (world.snapshot_every, world.compaction) = (1_000_000, COMPACTION);
     (1..=3).for_each(|id| world.start(id));
-    world.pass(3_000);
+    world.advance(3_000);
     let link = world.link(1, "ann");
     (world, link)
 }
 
 /// Sends a message that is refused, because its sender is not registered.
 fn send_refused(world: &mut World, link: LinkId, request: u64, bytes: usize) {
-    let write = Write::Say {
+    let write = Write::SendMessage {
         username: "room/ann".parse().unwrap(),
         device: Default::default(),
         to: None,
@@ -31,7 +31,7 @@ fn send_refused(world: &mut World, link: LinkId, request: u64, bytes: usize) {
         after: None,
         options: Default::default(),
     };
-    world.tell(
+    world.deliver(
         1,
         Input::Client(ClientInput::Write {
             link,
@@ -40,7 +40,7 @@ fn send_refused(world: &mut World, link: LinkId, request: u64, bytes: usize) {
             issued_at_s: None,
         }),
     );
-    assert!(told(world, 1, link).concat().contains("NotOwner"));
+    assert!(received(world, 1, link).concat().contains("NotOwner"));
 }
 
 fn snapshots(world: &World) -> [Index; 3] {
@@ -55,9 +55,9 @@ fn refused_messages_are_compacted_at_the_same_entries_on_all_servers() {
         if request == 17 {
             world.crash(2);
             world.start(2);
-            world.pass(300);
+            world.advance(300);
         }
-        world.pass(30);
+        world.advance(30);
         for id in 1..=3 {
             let log = &world.core(id).stored().log;
             let bytes: u64 = log.entries(log.first(), usize::MAX).map(|it| it.bytes()).sum();
@@ -73,7 +73,7 @@ fn a_busy_client_causes_two_erasures_per_period_at_most() {
     let mut seen = std::collections::BTreeSet::from([snapshots(&world)[0]]);
     for request in 1..=85 {
         send_refused(&mut world, link, request, 10);
-        world.pass(100);
+        world.advance(100);
         seen.insert(snapshots(&world)[0]);
     }
     assert_eq!(seen.len() - 1, 4, "erasures in a little over two periods");
@@ -83,11 +83,11 @@ fn a_busy_client_causes_two_erasures_per_period_at_most() {
 fn only_messages_cause_an_erasure() {
     let (mut world, link) = start();
     send_refused(&mut world, link, 1, 10);
-    world.pass(2_100);
+    world.advance(2_100);
     let erased = [world.core(3).last(); 3];
     assert_eq!(snapshots(&world), erased);
     connect(&mut world, 1, link, 2, "ann");
-    world.pass(9_000);
+    world.advance(9_000);
     assert_eq!(snapshots(&world), erased);
     assert!((1..=3).all(|id| world.replica(id).next_erasure().is_none()));
 }

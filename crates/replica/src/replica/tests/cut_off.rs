@@ -1,13 +1,13 @@
 //! Tests of servers that lose contact with the leader (R34).
 
-use super::{open, told};
+use super::{open, received};
 use crate::ClientOutput;
 use crate::Output;
 use crate::test_cluster::World;
 
 const CUTOFF: u64 = 2_000;
 
-fn times_told(world: &mut World) -> usize {
+fn count_cut_offs(world: &mut World) -> usize {
     world
         .outputs(1)
         .iter()
@@ -19,32 +19,32 @@ fn times_told(world: &mut World) -> usize {
 fn connection_attached_during_brief_contact_is_cut_off_too() {
     let mut world = World::started(3);
     world.cut(&[1], &[2, 3]);
-    world.pass(CUTOFF + 500);
-    assert_eq!(times_told(&mut world), 1);
+    world.advance(CUTOFF + 500);
+    assert_eq!(count_cut_offs(&mut world), 1);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);
     // The leader answers the report, but no heartbeat echoes the server's timestamp.
     world.heal();
-    assert_eq!(told(&mut world, 1, link).len(), 1);
+    assert_eq!(received(&mut world, 1, link).len(), 1);
     world.cut(&[1], &[2, 3]);
-    world.pass(CUTOFF - 100);
-    assert_eq!(times_told(&mut world), 0, "the answer was contact");
-    world.pass(200);
-    assert_eq!(times_told(&mut world), 1);
-    world.pass(3 * CUTOFF);
-    assert_eq!(times_told(&mut world), 0, "once per silence");
+    world.advance(CUTOFF - 100);
+    assert_eq!(count_cut_offs(&mut world), 0, "the answer was contact");
+    world.advance(200);
+    assert_eq!(count_cut_offs(&mut world), 1);
+    world.advance(3 * CUTOFF);
+    assert_eq!(count_cut_offs(&mut world), 0, "once per silence");
 }
 
 #[test]
 fn brief_contact_without_a_response_causes_no_second_cut_off() {
     let mut world = World::started(3);
     world.cut(&[1], &[2, 3]);
-    world.pass(CUTOFF + 500);
-    assert_eq!(times_told(&mut world), 1);
+    world.advance(CUTOFF + 500);
+    assert_eq!(count_cut_offs(&mut world), 1);
     world.heal();
     world.cut(&[1], &[2, 3]);
-    world.pass(3 * CUTOFF);
-    assert_eq!(times_told(&mut world), 0);
+    world.advance(3 * CUTOFF);
+    assert_eq!(count_cut_offs(&mut world), 0);
 }
 
 #[test]
@@ -54,10 +54,10 @@ fn server_without_a_leader_cuts_off_clients_once_per_outage() {
     open(&mut world, 1, link, 1);
     for _ in 0..3 {
         world.cut(&[1], &[2, 3]);
-        world.pass(3 * CUTOFF);
-        assert_eq!(times_told(&mut world), 1);
+        world.advance(3 * CUTOFF);
+        assert_eq!(count_cut_offs(&mut world), 1);
         world.heal();
-        world.pass(500);
-        assert_eq!(times_told(&mut world), 0);
+        world.advance(500);
+        assert_eq!(count_cut_offs(&mut world), 0);
     }
 }

@@ -20,7 +20,7 @@ fn members(world: &World, id: u32) -> Vec<u32> {
 
 /// Waits briefly, writes through the leader, and returns whether the write committed.
 fn writes(world: &mut World) -> bool {
-    world.pass(300);
+    world.advance(300);
     let leader = world.leader().expect("somebody leads");
     world.write(leader).is_some_and(|(_, committed)| committed)
 }
@@ -29,10 +29,10 @@ fn writes(world: &mut World) -> bool {
 fn a_cluster_grows_from_one_to_five_and_shrinks_to_one() {
     let mut world = World::started(1);
     for id in 2..=5 {
-        world.come(id);
+        world.add_server(id);
         assert_eq!(world.core(id).role(), RoleKind::Blank, "it copies, and has no vote");
         world.change(&add(id)).unwrap();
-        world.pass(500);
+        world.advance(500);
         for server in 1..=id {
             assert_eq!(members(&world, server), (1..=id).rev().collect::<Vec<_>>());
             assert_ne!(world.core(server).role(), RoleKind::Blank);
@@ -41,7 +41,7 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_to_one() {
     }
     for id in [5, 1, 4, 2] {
         world.change(&remove(id)).unwrap();
-        world.pass(500);
+        world.advance(500);
         assert_eq!(world.server(id).stopped, Some(StopReason::Removed));
         assert!(writes(&mut world), "without {id}");
     }
@@ -53,19 +53,19 @@ fn dead_server_can_be_replaced_by_a_new_member() {
     let mut world = World::started(3);
     assert!(writes(&mut world));
     world.crash(3);
-    world.pass(600);
+    world.advance(600);
     world.change(&remove(3)).unwrap();
-    world.pass(300);
-    world.come(4);
+    world.advance(300);
+    world.add_server(4);
     world.change(&add(4)).unwrap();
-    world.pass(500);
+    world.advance(500);
     assert_eq!(members(&world, 1), [4, 2, 1]);
     // The removed server restarts and learns of its removal.
     world.start(3);
-    world.pass(300);
+    world.advance(300);
     assert_eq!(world.server(3).stopped, Some(StopReason::Removed));
     world.crash(2);
-    world.pass(600);
+    world.advance(600);
     assert!(writes(&mut world), "the new one counts");
 }
 
@@ -73,14 +73,14 @@ fn dead_server_can_be_replaced_by_a_new_member() {
 fn restarted_server_adopts_the_new_member_list() {
     let mut world = World::started(3);
     world.crash(1);
-    world.come(4);
+    world.add_server(4);
     world.change(&add(4)).unwrap();
-    world.pass(300);
-    world.come(5);
+    world.advance(300);
+    world.add_server(5);
     world.change(&add(5)).unwrap();
     assert!(writes(&mut world));
     world.start(1);
-    world.pass(500);
+    world.advance(500);
     assert_eq!(members(&world, 1), [5, 4, 3, 2, 1]);
     assert_eq!(world.core(1).role(), RoleKind::Follower);
     assert_eq!(world.core(1).last(), world.core(4).last());
@@ -89,7 +89,7 @@ fn restarted_server_adopts_the_new_member_list() {
 #[test]
 fn new_member_counts_only_with_the_disk_it_was_added_with() {
     let mut world = World::started(2);
-    world.come(3);
+    world.add_server(3);
     world.crash(1);
     world.silence(2, 3);
     let now = world.now;
@@ -102,9 +102,9 @@ fn new_member_counts_only_with_the_disk_it_was_added_with() {
     // Server 3 copies the entry that adds it but has no vote. If that entry committed at this point, server 1 could
     // not receive it.
     world.start(3);
-    world.pass(500);
+    world.advance(500);
     world.start(1);
-    world.pass(500);
+    world.advance(500);
     assert!(writes(&mut world));
     assert_ne!(world.core(3).role(), RoleKind::Blank, "it was admitted");
 }
@@ -112,13 +112,13 @@ fn new_member_counts_only_with_the_disk_it_was_added_with() {
 #[test]
 fn sole_member_does_not_bootstrap_again_after_losing_its_disk() {
     let mut world = World::started(1);
-    world.come(2);
+    world.add_server(2);
     let cluster = world.core(2).cluster();
     assert!(cluster.is_some(), "a guest has copied the log");
     world.crash(1);
     world.lose_disk(1);
     world.start(1);
-    world.pass(1_000);
+    world.advance(1_000);
     assert_eq!(world.core(1).cluster(), None);
     assert_eq!(world.core(2).cluster(), cluster);
 }
@@ -126,9 +126,9 @@ fn sole_member_does_not_bootstrap_again_after_losing_its_disk() {
 #[test]
 fn restarted_server_reads_the_member_list_from_disk() {
     let mut world = World::started(2);
-    world.come(3);
+    world.add_server(3);
     world.change(&add(3)).unwrap();
-    world.pass(300);
+    world.advance(300);
     world.change(&remove(1)).unwrap();
     for _ in 0..50 {
         assert!(writes(&mut world), "until the log is cut off behind a snapshot");
@@ -139,7 +139,7 @@ fn restarted_server_reads_the_member_list_from_disk() {
     for id in [2, 3] {
         world.start(id);
     }
-    world.pass(800);
+    world.advance(800);
     assert_eq!(members(&world, 2), [3, 2]);
     assert!(writes(&mut world));
 }
@@ -150,9 +150,9 @@ fn invalid_or_unsafe_membership_changes_are_refused() {
     assert_eq!(world.change(&remove(1)), Err(Unchanged::Last));
     assert_eq!(world.change(&remove(9)), Err(Unchanged::Unknown(NodeId(9))));
     assert_eq!(world.change(&add(2)), Err(Unchanged::Absent(NodeId(2))));
-    world.come(2);
+    world.add_server(2);
     world.change(&add(2)).unwrap();
-    world.pass(300);
+    world.advance(300);
     assert_eq!(world.change(&add(2)), Ok(()), "it is there already");
     let elsewhere = MemberChange::Add(NodeId(2), "ws://else".to_owned());
     let taken = Unchanged::Taken(NodeId(2), "ws://2".to_owned());
@@ -176,7 +176,7 @@ fn moving_a_server_updates_its_url_on_all_members() {
     let moves = |id: u32| MemberChange::Move(NodeId(id), format!("ws://new-{id}"));
     for id in 1..=3 {
         world.change(&moves(id)).unwrap();
-        world.pass(300);
+        world.advance(300);
     }
     for id in 1..=3 {
         let members = &world.core(id).config().members;
@@ -193,7 +193,7 @@ fn membership_change_is_refused_while_a_server_is_not_upgraded() {
     for id in 1..=2 {
         world.start(id);
     }
-    world.pass(100);
+    world.advance(100);
     assert_eq!(world.change(&remove(1)), Err(Unchanged::Version));
 }
 
@@ -201,10 +201,10 @@ fn membership_change_is_refused_while_a_server_is_not_upgraded() {
 fn check_catch_up(mut world: World, absent: u32, lost: u32) {
     let committed = world.core(lost).commit();
     world.crash(lost);
-    world.pass(20_000);
+    world.advance(20_000);
     assert_eq!(world.leader(), None, "the vote of server {absent} is needed");
     world.start(absent);
-    world.pass(500);
+    world.advance(500);
     assert!(world.core(absent).commit() >= committed, "no committed entry is lost");
     assert!(writes(&mut world));
 }
@@ -217,7 +217,7 @@ fn a_member_that_missed_a_change_catches_up_without_a_leader() {
             let mut world = World::started(size);
             world.crash(1);
             if size == 2 {
-                world.come(3);
+                world.add_server(3);
             }
             world.change(&change).unwrap();
             assert!((0..count).all(|_| writes(&mut world)));
@@ -229,7 +229,7 @@ fn a_member_that_missed_a_change_catches_up_without_a_leader() {
 #[test]
 fn a_new_member_that_missed_its_admission_catches_up_without_a_leader() {
     let mut world = World::started(2);
-    world.come(3);
+    world.add_server(3);
     world.silence(2, 3);
     let now = world.now;
     let named = world.server(2).replica.as_mut().unwrap().change_members(now, &add(3));

@@ -3,7 +3,7 @@
 
 use rollcall_shared::id::{NodeId, RequestId};
 
-use super::{carry, open, poll, relink, sequence, tell_only, told};
+use super::{deliver_frames, handle_only, open, poll, received, relink, sequence};
 use crate::command::{Applied, Write, Written};
 use crate::consensus::ids::PeerLink;
 use crate::consensus::message::Message;
@@ -21,7 +21,7 @@ fn number(link: LinkId, request: u64) -> Input {
 }
 
 /// The messages in flight from one server to another on a peer connection.
-fn on_its_way(world: &World, from: u32, to: u32, link: PeerLink) -> Vec<&Message> {
+fn in_flight(world: &World, from: u32, to: u32, link: PeerLink) -> Vec<&Message> {
     let there = world.wires.iter().filter(|wire| (wire.0, wire.1, wire.2) == (from, to, link));
     there.map(|(.., frame)| &frame.message).collect()
 }
@@ -31,18 +31,18 @@ fn a_write_does_not_overtake_one_that_an_earlier_link_lost() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);
-    told(&mut world, 1, link);
-    tell_only(&mut world, 1, number(link, 2));
+    received(&mut world, 1, link);
+    handle_only(&mut world, 1, number(link, 2));
     poll(&mut world, 1);
     let fresh = relink(&mut world, 1, 3);
     poll(&mut world, 3);
-    carry(&mut world, 3, 1);
-    tell_only(&mut world, 1, number(link, 3));
+    deliver_frames(&mut world, 3, 1);
+    handle_only(&mut world, 1, number(link, 3));
     poll(&mut world, 1);
     let session = |message: &&Message| matches!(message, Message::Session(_));
-    assert!(!on_its_way(&world, 1, 3, fresh).iter().any(session), "nothing is reported yet");
+    assert!(!in_flight(&world, 1, 3, fresh).iter().any(session), "nothing is reported yet");
     world.settle();
-    world.pass(200);
+    world.advance(200);
     let written = |output: Output| match output {
         Output::Client(ClientOutput::Written { request, written, .. }) => {
             Some((request.0, written))
@@ -63,19 +63,19 @@ fn report_for_a_closed_peer_connection_is_dropped() {
     for id in [1, 3] {
         poll(&mut world, id);
     }
-    carry(&mut world, 1, 3);
+    deliver_frames(&mut world, 1, 3);
     poll(&mut world, 3);
     // Server 1 starts following the leader, but the connection closes before it sends its report.
-    carry(&mut world, 3, 1);
+    deliver_frames(&mut world, 3, 1);
     let fresh = relink(&mut world, 1, 3);
     poll(&mut world, 1);
-    let sent = on_its_way(&world, 1, 3, fresh);
+    let sent = in_flight(&world, 1, 3, fresh);
     assert!(matches!(sent[..], [Message::Hello(_)]), "{sent:?}");
     world.settle();
-    world.pass(100);
+    world.advance(100);
     sequence(&mut world, 1, link, 2);
-    world.pass(50);
-    assert_eq!(told(&mut world, 1, link).last().unwrap(), "number 1");
+    world.advance(50);
+    assert_eq!(received(&mut world, 1, link).last().unwrap(), "number 1");
 }
 
 #[test]
@@ -83,27 +83,27 @@ fn attach_response_uses_only_the_requesting_peer_connection() {
     let mut world = World::started(3);
     let used = world.link(2, "used");
     open(&mut world, 2, used, 1);
-    world.pass(100);
+    world.advance(100);
     let link = world.link(1, "c");
-    tell_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(1) }));
+    handle_only(&mut world, 1, Input::Client(ClientInput::Open { link, request: RequestId(1) }));
     poll(&mut world, 1);
-    carry(&mut world, 1, 3);
+    deliver_frames(&mut world, 1, 3);
     poll(&mut world, 3);
     // Replicate the entry that opens the session to all servers.
     for id in [1, 2] {
-        carry(&mut world, 3, id);
+        deliver_frames(&mut world, 3, id);
         poll(&mut world, id);
-        carry(&mut world, id, 3);
+        deliver_frames(&mut world, id, 3);
     }
     let fresh = relink(&mut world, 1, 3);
     poll(&mut world, 1);
-    carry(&mut world, 1, 3);
+    deliver_frames(&mut world, 1, 3);
     poll(&mut world, 3);
     assert!(world.core(3).commit() == world.core(3).last(), "the session is open");
     let session = |message: &&Message| matches!(message, Message::Session(_));
-    assert!(!on_its_way(&world, 3, 1, fresh).iter().any(session));
+    assert!(!in_flight(&world, 3, 1, fresh).iter().any(session));
     world.settle();
-    assert_eq!(told(&mut world, 1, link).len(), 1);
+    assert_eq!(received(&mut world, 1, link).len(), 1);
 }
 
 /// A message sent on the closed connection would have no frame number, and the peer would treat it as corrupt.
@@ -112,10 +112,10 @@ fn messages_queued_for_a_closed_peer_connection_are_dropped() {
     let mut world = World::started(3);
     let link = world.link(1, "c");
     open(&mut world, 1, link, 1);
-    told(&mut world, 1, link);
-    tell_only(&mut world, 1, number(link, 2));
+    received(&mut world, 1, link);
+    handle_only(&mut world, 1, number(link, 2));
     let ended = world.server(1).links[&3];
-    tell_only(&mut world, 1, Input::PeerDown { peer: NodeId(3), link: ended });
+    handle_only(&mut world, 1, Input::PeerDown { peer: NodeId(3), link: ended });
     poll(&mut world, 1);
-    assert!(on_its_way(&world, 1, 3, ended).is_empty());
+    assert!(in_flight(&world, 1, 3, ended).is_empty());
 }

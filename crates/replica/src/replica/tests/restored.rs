@@ -4,7 +4,7 @@ use rollcall_shared::id::{RequestId, Revision};
 use rollcall_shared::meta::Meta;
 use rollcall_shared::wire::Presence;
 
-use super::{GRACE, UNHEARD, connect, online, open, sequence, told};
+use super::{CUTOFF_WAIT, GRACE, connect, online, open, received, sequence};
 use crate::command::Write;
 use crate::consensus::entry::Op;
 use crate::consensus::ids::Index;
@@ -14,7 +14,7 @@ use crate::{ClientInput, Input, Output};
 
 /// The state of a single-server cluster with two clients, one of them online as ann, and three sequence numbers
 /// issued.
-fn old_life() -> Directory {
+fn previous_incarnation() -> Directory {
     let mut world = World::started(1);
     let (one, two) = (world.link(1, "c1"), world.link(1, "c2"));
     connect(&mut world, 1, one, 1, "ann");
@@ -22,8 +22,8 @@ fn old_life() -> Directory {
         sequence(&mut world, 1, one, number);
     }
     connect(&mut world, 1, two, 9, "bob");
-    world.tell(1, Input::Client(ClientInput::Unlinked { link: two }));
-    world.pass(GRACE + 100);
+    world.deliver(1, Input::Client(ClientInput::Unlinked { link: two }));
+    world.advance(GRACE + 100);
     let directory = world.replica(1).directory().clone();
     assert_eq!((directory.users().len(), directory.next_number()), (1, 4));
     directory
@@ -36,13 +36,13 @@ fn restored(state: &Directory) -> World {
     for id in 1..=3 {
         world.start(id);
     }
-    world.pass(200);
+    world.advance(200);
     world
 }
 
 #[test]
 fn restored_cluster_continues_from_the_backup() {
-    let old = old_life();
+    let old = previous_incarnation();
     let mut world = restored(&old);
     assert_eq!(world.leader(), Some(3));
     for id in 1..=3 {
@@ -56,29 +56,29 @@ fn restored_cluster_continues_from_the_backup() {
     }
     let link = world.link(2, "c1");
     sequence(&mut world, 2, link, 5);
-    assert_eq!(told(&mut world, 2, link), ["number 4"]);
+    assert_eq!(received(&mut world, 2, link), ["number 4"]);
     // A retry of a request from before the restore gets its stored result.
     sequence(&mut world, 2, link, 4);
-    assert_eq!(told(&mut world, 2, link), ["number 3"]);
+    assert_eq!(received(&mut world, 2, link), ["number 3"]);
     let ended = world.link(1, "c2");
     open(&mut world, 1, ended, 10);
     let next = world.replica(1).directory().next_id(&"c2".parse().unwrap());
-    assert_eq!(next, Some(RequestId(10)), "{:?}", told(&mut world, 1, ended));
+    assert_eq!(next, Some(RequestId(10)), "{:?}", received(&mut world, 1, ended));
 }
 
 #[test]
 fn restored_session_expires_if_its_client_does_not_reconnect() {
-    let mut world = restored(&old_life());
-    world.pass(GRACE - 1_000);
+    let mut world = restored(&previous_incarnation());
+    world.advance(GRACE - 1_000);
     assert_eq!(online(&world, 1), 1);
-    world.pass(UNHEARD + 2_000);
+    world.advance(CUTOFF_WAIT + 2_000);
     assert_eq!(online(&world, 1), 0);
 }
 
 /// Session generations of a new incarnation must not collide with restored ones, which are indexes of the old log.
 #[test]
 fn restored_sessions_have_lower_generations_than_new_ones() {
-    let old = old_life();
+    let old = previous_incarnation();
     let mut world = restored(&old);
     let link = world.link(3, "new");
     open(&mut world, 3, link, 1);
@@ -86,10 +86,10 @@ fn restored_sessions_have_lower_generations_than_new_ones() {
         let client = client.parse().unwrap();
         world.replica(1).directory().live_session(&client).map(|(generation, _)| generation)
     };
-    let (new, kept) = (generation(&world, "new").unwrap(), generation(&world, "c1").unwrap());
-    assert!(new > kept && new.0 > old.applied().0, "{new:?} {kept:?}");
+    let (new, surviving) = (generation(&world, "new").unwrap(), generation(&world, "c1").unwrap());
+    assert!(new > surviving && new.0 > old.applied().0, "{new:?} {surviving:?}");
     // c1 has no connection, so its session expires and it gets a new generation when it returns.
-    world.pass(GRACE + UNHEARD + 1_000);
+    world.advance(GRACE + CUTOFF_WAIT + 1_000);
     let back = world.link(3, "c1");
     open(&mut world, 3, back, 20);
     assert!(generation(&world, "c1").unwrap() > new);
@@ -97,14 +97,14 @@ fn restored_sessions_have_lower_generations_than_new_ones() {
 
 #[test]
 fn restored_state_survives_snapshots_and_restarts() {
-    let mut world = restored(&old_life());
+    let mut world = restored(&previous_incarnation());
     for id in 1..=3 {
         world.crash(id);
     }
     for id in 1..=3 {
         world.start(id);
     }
-    world.pass(5_000);
+    world.advance(5_000);
     let link = world.link(1, "c1");
     for number in 5..50 {
         sequence(&mut world, 1, link, number);
@@ -113,7 +113,7 @@ fn restored_state_survives_snapshots_and_restarts() {
     world.crash(3);
     world.server(3).disk = crate::consensus::journal::Stored::empty(rollcall_shared::id::NodeId(3));
     world.start(3);
-    world.pass(5_000);
+    world.advance(5_000);
     assert_eq!(online(&world, 3), 1, "a server that lost its disk has copied it");
     assert_eq!(world.replica(3).directory(), world.replica(1).directory());
     assert_eq!(world.replica(3).directory().next_number(), 49);
@@ -130,7 +130,7 @@ fn large_backup_is_copied_from_a_server_that_is_not_leading() {
         let (username, device) = (format!("user-{number}").parse().unwrap(), "d".parse().unwrap());
         let presence = Presence { meta: Some(meta.clone()), ..Presence::default() };
         let write = Write::Connect { username, device, presence, issued_at_s: None };
-        before.tell(
+        before.deliver(
             1,
             Input::Client(ClientInput::Write {
                 link,
@@ -148,13 +148,13 @@ fn large_backup_is_copied_from_a_server_that_is_not_leading() {
         world.start(id);
     }
     while world.core(3).cluster().is_none() {
-        world.pass(1);
+        world.advance(1);
     }
     world.crash(3);
     assert!((1..=2).all(|id| world.core(id).cluster().is_none()), "nobody else has it yet");
-    world.pass(1_000);
+    world.advance(1_000);
     world.start(3);
-    world.pass(1_000);
+    world.advance(1_000);
     assert!(world.leader().is_some());
     assert!((1..=3).all(|id| online(&world, id) == 500));
 }
@@ -163,12 +163,12 @@ fn large_backup_is_copied_from_a_server_that_is_not_leading() {
 #[test]
 fn init_is_never_sent_without_the_backup() {
     let mut world = World::new(3);
-    world.server(3).disk.restored = Some(old_life());
+    world.server(3).disk.restored = Some(previous_incarnation());
     world.record = Some(Vec::new());
     for id in 1..=3 {
         world.start(id);
     }
-    world.pass(500);
+    world.advance(500);
     let sent = world.record.take().unwrap_or_default();
     let init = |frame: &&crate::consensus::message::Frame| {
         matches!(frame.message, crate::consensus::message::Message::Init { .. })
@@ -189,8 +189,8 @@ fn init_is_never_sent_without_the_backup() {
 fn backup_is_ignored_after_bootstrap() {
     let mut world = World::started(3);
     world.crash(3);
-    world.server(3).disk.restored = Some(old_life());
+    world.server(3).disk.restored = Some(previous_incarnation());
     world.start(3);
-    world.pass(5_000);
+    world.advance(5_000);
     assert_eq!(online(&world, 3), 0);
 }

@@ -2,7 +2,7 @@
 
 use rollcall_shared::id::RequestId;
 
-use super::told;
+use super::received;
 use crate::command::{Call, CallId, Called, Principal, Token, Write};
 use crate::test_cluster::World;
 use crate::{ClientInput, Input, LinkId};
@@ -12,9 +12,9 @@ const LINK: LinkId = LinkId(1000);
 /// Sends a session write to server `id`, with a token for the subject `eve` whose `iat` is 1.
 fn write(world: &mut World, id: u32) {
     let (client, principal) = ("c".parse().unwrap(), Principal::Subject("eve".parse().unwrap()));
-    world.tell(id, Input::Client(ClientInput::Linked { link: LINK, client, principal }));
+    world.deliver(id, Input::Client(ClientInput::Linked { link: LINK, client, principal }));
     let (request, write) = (RequestId(1), Write::Sequence { count: 1 });
-    world.tell(
+    world.deliver(
         id,
         Input::Client(ClientInput::Write { link: LINK, request, write, issued_at_s: Some(1) }),
     );
@@ -30,19 +30,19 @@ fn a_server_that_missed_a_revocation_forwards_writes_that_are_refused() {
     for id in [1, 3] {
         let mut world = World::started(3);
         world.cut(&[id], &[2, 4 - id]);
-        world.pass(2_000);
+        world.advance(2_000);
         let subject = || "eve".parse().unwrap();
         let revoke = Call::Revoke { subject: subject(), issued_before: 2, until_ms: u64::MAX };
         call(&mut world, 2, 1, revoke, None);
-        world.pass(500);
+        world.advance(500);
         let revocations = |id| world.replica(id).users().revocations().len();
         assert_eq!((revocations(2), revocations(id)), (1, 0));
         write(&mut world, id);
         let token = Token { subject: subject(), issued_at_s: 1 };
         call(&mut world, id, 1, Call::Sequence { count: 1 }, Some(token));
         world.heal();
-        world.pass(1_000);
-        assert_eq!(told(&mut world, id, LINK), ["Revoked"]);
+        world.advance(1_000);
+        assert_eq!(received(&mut world, id, LINK), ["Revoked"]);
         let result = world.server(id).replica.as_mut().unwrap().poll_called();
         assert_eq!(result.unwrap().1, Ok(Called::Revoked));
         assert_eq!(world.replica(2).directory().next_number(), 1);
@@ -55,10 +55,10 @@ fn a_log_in_an_older_format_takes_the_write_without_its_token() {
         let mut world = World::new(3);
         world.old.insert(2);
         (1..=3).for_each(|id| world.start(id));
-        world.pass(1_000);
+        world.advance(1_000);
         write(&mut world, id);
-        world.pass(100);
-        assert_eq!(told(&mut world, id, LINK), ["number 1"]);
+        world.advance(100);
+        assert_eq!(received(&mut world, id, LINK), ["number 1"]);
         assert_eq!(world.replica(2).directory().next_number(), 2);
     }
 }

@@ -29,8 +29,8 @@ fn checks(world: &mut World, id: u32) -> Vec<Option<LinkId>> {
 fn a_report_from_any_server_checks_only_that_client() {
     let (mut world, links) = connected();
     for (reporter, link) in (1..).zip(links) {
-        world.tell(reporter, Input::Client(ClientInput::Suspect { link }));
-        world.pass(1000);
+        world.deliver(reporter, Input::Client(ClientInput::Suspect { link }));
+        world.advance(1000);
         for (id, link) in (1..).zip(links) {
             assert_eq!(checks(&mut world, id), [Some(link)], "from {reporter} to {id}");
         }
@@ -42,7 +42,7 @@ fn losing_any_server_checks_all_clients() {
     for lost in 1..=3 {
         let (mut world, _) = connected();
         world.crash(lost);
-        world.pass(1000);
+        world.advance(1000);
         for id in (1..=3).filter(|id| *id != lost) {
             assert!(checks(&mut world, id).contains(&None), "{id} after losing {lost}");
         }

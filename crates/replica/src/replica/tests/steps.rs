@@ -28,17 +28,11 @@ fn restarted(world: &World) -> (Replica, Instant) {
         seed: 1,
         piece_bytes: ConsensusConfig::PIECE_BYTES,
     };
-    let (patience, snapshot_every) = (Config::PATIENCE, 64);
+    let (timeout, snapshot_every) = (Config::TIMEOUT, 64);
     let messages = crate::directory::MessageBounds::default();
     let compaction = Default::default();
-    let config = Config {
-        consensus,
-        patience,
-        snapshot_every,
-        compaction,
-        apply_at_once: AT_ONCE,
-        messages,
-    };
+    let config =
+        Config { consensus, timeout, snapshot_every, compaction, apply_at_once: AT_ONCE, messages };
     let disk = world.servers[&1].disk.clone();
     let now = world.now + Duration::from_secs(1);
     (Replica::new(now, config, disk), now)
@@ -77,9 +71,10 @@ fn committed_backlog_is_applied_in_rounds() {
     let (mut replica, now) = restarted(&world);
     let mut stored = 0;
     replica.handle_timeout(now);
-    let who = |name: &str| (name.parse().unwrap(), Principal::Client(name.parse().unwrap()));
+    let identity_of =
+        |name: &str| (name.parse().unwrap(), Principal::Client(name.parse().unwrap()));
     for (link, name) in [(1, "c"), (2, "d")] {
-        let (client, principal) = who(name);
+        let (client, principal) = identity_of(name);
         let link = LinkId(link);
         replica.handle(now, Input::Client(ClientInput::Linked { link, client, principal }));
         replica.handle(now, Input::Client(ClientInput::Open { link, request: RequestId(201) }));

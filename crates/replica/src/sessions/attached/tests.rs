@@ -7,12 +7,12 @@ use super::*;
 use crate::command::Principal;
 
 const GRACE: u64 = 10;
-const UNHEARD: u64 = 4;
+const CUTOFF_WAIT: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    Attach { who: usize, node: u32 },
-    Detach { who: usize, node: u32, live: bool, all_told: bool },
+    Attach { client_index: usize, node: u32 },
+    Detach { client_index: usize, node: u32, live: bool, all_reported: bool },
     Lose { node: u32 },
     Settle,
     Pass { millis: u64 },
@@ -20,9 +20,9 @@ enum Step {
 
 fn any_step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        4 => (0_usize..3, 1_u32..4).prop_map(|(who, node)| Step::Attach { who, node }),
+        4 => (0_usize..3, 1_u32..4).prop_map(|(client_index, node)| Step::Attach { client_index, node }),
         4 => (0_usize..3, 1_u32..4, prop::bool::weighted(0.9), any::<bool>())
-            .prop_map(|(who, node, live, all_told)| Step::Detach { who, node, live, all_told }),
+            .prop_map(|(client_index, node, live, all_reported)| Step::Detach { client_index, node, live, all_reported }),
         1 => (1_u32..4).prop_map(|node| Step::Lose { node }),
         1 => Just(Step::Settle),
         4 => (0_u64..7).prop_map(|millis| Step::Pass { millis }),
@@ -30,21 +30,29 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 /// One of three test identities. The first two share a client id but have different principals.
-fn identity(who: usize) -> Identity {
-    let client = ["a", "a", "b"][who].parse().unwrap();
-    let subject: Subject = ["sam", "tom", "sam"][who].parse().unwrap();
+fn identity(client_index: usize) -> Identity {
+    let client = ["a", "a", "b"][client_index].parse().unwrap();
+    let subject: Subject = ["sam", "tom", "sam"][client_index].parse().unwrap();
     (client, Principal::Subject(subject))
 }
 
 fn attached() -> Attached {
-    let waits =
-        Waits { grace: Duration::from_millis(GRACE), unheard: Duration::from_millis(UNHEARD) };
+    let waits = Waits {
+        grace: Duration::from_millis(GRACE),
+        cutoff_wait: Duration::from_millis(CUTOFF_WAIT),
+    };
     Attached::new(Epoch(0), waits)
 }
 
-fn owed(who: usize, node: u32, link: u64, after: u64) -> Owed {
+fn pending_attach(client_index: usize, node: u32, link: u64, after: u64) -> PendingAttach {
     let (node, on) = (NodeId(node), Some(PeerLink(1)));
-    Owed { node, on, link: LinkId(link), who: identity(who), after: Index(after) }
+    PendingAttach {
+        node,
+        on,
+        link: LinkId(link),
+        identity: identity(client_index),
+        after: Index(after),
+    }
 }
 
 proptest! {
@@ -56,44 +64,44 @@ proptest! {
         let mut now = 0;
         // The model: the attached (client, server) pairs, each unattached session's expiry time, and the start of
         // the quiet period.
-        let mut there = BTreeSet::new();
+        let mut attachments = BTreeSet::new();
         let mut ends = [None; 3];
         let mut quiet = None;
         for step in steps {
             let at = Instant::from_millis(now);
             let wait = |quiet: Option<u64>| {
-                GRACE + if quiet.is_some_and(|q| q + UNHEARD <= now) { 0 } else { UNHEARD }
+                GRACE + if quiet.is_some_and(|q| q + CUTOFF_WAIT <= now) { 0 } else { CUTOFF_WAIT }
             };
             match step {
-                Step::Attach { who, node } => {
-                    attached.attach(owed(who, node, 0, 0));
-                    there.insert((who, node));
-                    ends[who] = None;
+                Step::Attach { client_index, node } => {
+                    attached.attach(pending_attach(client_index, node, 0, 0));
+                    attachments.insert((client_index, node));
+                    ends[client_index] = None;
                 }
-                Step::Detach { who, node, live, all_told } => {
-                    attached.detach(at, NodeId(node), &identity(who), live, all_told);
-                    if there.remove(&(who, node)) && there.iter().all(|t| t.0 != who) && live {
-                        ends[who] = Some(now + if all_told { GRACE } else { wait(quiet) });
+                Step::Detach { client_index, node, live, all_reported } => {
+                    attached.detach(at, NodeId(node), &identity(client_index), live, all_reported);
+                    if attachments.remove(&(client_index, node)) && attachments.iter().all(|t| t.0 != client_index) && live {
+                        ends[client_index] = Some(now + if all_reported { GRACE } else { wait(quiet) });
                     }
                 }
                 Step::Lose { node } => {
                     quiet = quiet.map(|_| now);
-                    let lost: Vec<_> = (0..3).filter(|&who| there.remove(&(who, node))).collect();
-                    let alone = lost.into_iter().filter(|who| there.iter().all(|t| t.0 != *who));
+                    let lost: Vec<_> = (0..3).filter(|&client_index| attachments.remove(&(client_index, node))).collect();
+                    let alone = lost.into_iter().filter(|client_index| attachments.iter().all(|t| t.0 != *client_index));
                     let alone: BTreeSet<_> = alone.collect();
-                    let told = attached.server_lost(at, NodeId(node));
-                    let expected: BTreeSet<_> = alone.iter().map(|&who| identity(who)).collect();
-                    prop_assert_eq!(told.into_iter().collect::<BTreeSet<_>>(), expected);
-                    for who in alone {
-                        attached.start_timer(at, identity(who));
-                        ends[who] = Some(now + wait(quiet));
+                    let returned = attached.server_lost(at, NodeId(node));
+                    let expected: BTreeSet<_> = alone.iter().map(|&client_index| identity(client_index)).collect();
+                    prop_assert_eq!(returned.into_iter().collect::<BTreeSet<_>>(), expected);
+                    for client_index in alone {
+                        attached.start_timer(at, identity(client_index));
+                        ends[client_index] = Some(now + wait(quiet));
                     }
                 }
                 Step::Settle => {
                     quiet = Some(now);
                     attached.settled(at, (0..3).map(identity));
-                    for (who, end) in ends.iter_mut().enumerate() {
-                        if there.iter().all(|t| t.0 != who) {
+                    for (client_index, end) in ends.iter_mut().enumerate() {
+                        if attachments.iter().all(|t| t.0 != client_index) {
                             *end = Some(now + wait(quiet));
                         }
                     }
@@ -103,10 +111,10 @@ proptest! {
             let at = Instant::from_millis(now);
             let next = ends.iter().flatten().min().map(|&end| Instant::from_millis(end));
             prop_assert_eq!(attached.timers().next(), next);
-            while let Some(who) = attached.timers_mut().poll(at) {
-                let due = (0..3).filter(|&who| ends[who].is_some_and(|end| end <= now));
-                let first = due.min_by_key(|&who| (ends[who], identity(who)));
-                prop_assert_eq!(Some(who), first.map(identity));
+            while let Some(client_index) = attached.timers_mut().poll(at) {
+                let due = (0..3).filter(|&client_index| ends[client_index].is_some_and(|end| end <= now));
+                let first = due.min_by_key(|&client_index| (ends[client_index], identity(client_index)));
+                prop_assert_eq!(Some(client_index), first.map(identity));
                 ends[first.unwrap_or_default()] = None;
             }
             prop_assert!(ends.iter().flatten().all(|end| *end > now));
@@ -117,31 +125,31 @@ proptest! {
 #[test]
 fn attach_response_waits_until_earlier_entries_are_applied() {
     let mut attached = attached();
-    attached.attach(owed(0, 1, 1, 3));
-    attached.attach(owed(2, 1, 2, 5));
-    assert!(attached.poll_owed(Index(2)).is_none());
-    let first = attached.poll_owed(Index(4)).unwrap();
+    attached.attach(pending_attach(0, 1, 1, 3));
+    attached.attach(pending_attach(2, 1, 2, 5));
+    assert!(attached.poll_pending(Index(2)).is_none());
+    let first = attached.poll_pending(Index(4)).unwrap();
     assert_eq!(first.link, LinkId(1));
-    assert!(attached.poll_owed(Index(4)).is_none());
-    attached.owe_again(first);
-    assert_eq!(attached.poll_owed(Index(5)).unwrap().link, LinkId(1));
-    assert_eq!(attached.poll_owed(Index(5)).unwrap().link, LinkId(2));
-    assert!(attached.poll_owed(Index(9)).is_none());
+    assert!(attached.poll_pending(Index(4)).is_none());
+    attached.requeue(first);
+    assert_eq!(attached.poll_pending(Index(5)).unwrap().link, LinkId(1));
+    assert_eq!(attached.poll_pending(Index(5)).unwrap().link, LinkId(2));
+    assert!(attached.poll_pending(Index(9)).is_none());
 }
 
 #[test]
 fn detach_and_server_loss_cancel_pending_attach_responses() {
     let now = Instant::from_millis(0);
     let mut attached = attached();
-    attached.attach(owed(0, 1, 1, 0));
-    attached.attach(owed(0, 2, 2, 0));
-    attached.attach(owed(2, 3, 3, 0));
+    attached.attach(pending_attach(0, 1, 1, 0));
+    attached.attach(pending_attach(0, 2, 2, 0));
+    attached.attach(pending_attach(2, 3, 3, 0));
     attached.detach(now, NodeId(1), &identity(0), true, false);
     attached.server_lost(now, NodeId(3));
-    let left = attached.poll_owed(Index(0)).unwrap();
+    let left = attached.poll_pending(Index(0)).unwrap();
     assert_eq!(left.link, LinkId(2));
     attached.opening(Index(4), left);
     attached.server_lost(now, NodeId(2));
     assert!(attached.opened(Index(4)).is_none());
-    assert!(attached.poll_owed(Index(0)).is_none());
+    assert!(attached.poll_pending(Index(0)).is_none());
 }

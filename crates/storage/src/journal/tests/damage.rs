@@ -2,7 +2,7 @@
 //! incomplete state.
 
 use super::*;
-use crate::fault::Damage;
+use crate::error::Damage;
 use crate::frame::At;
 
 /// A copy of a cleanly closed data directory, and the state that it contains.
@@ -33,24 +33,24 @@ impl Closed {
         let settings = Settings { segment_bytes: 600, snapshot_after: 900, rewrite_bytes: 0 };
         for seed in 0.. {
             let mut run = Run::new(seed, settings);
-            let mut life = run.open().unwrap();
+            let mut process = run.open().unwrap();
             for _ in 0..100 {
-                run.step(&mut life).unwrap();
+                run.step(&mut process).unwrap();
             }
-            run.finish(&mut life).unwrap();
+            run.finish(&mut process).unwrap();
             let before = run.server.stored.clone();
-            run.give(&mut life).unwrap();
-            run.give(&mut life).unwrap();
-            life.journal.write().unwrap();
-            let end = life.journal.segment.end();
-            run.sync(&mut life).unwrap();
+            run.append(&mut process).unwrap();
+            run.append(&mut process).unwrap();
+            process.journal.write().unwrap();
+            let end = process.journal.segment.end();
+            run.sync(&mut process).unwrap();
             if marked {
-                life.journal.mark().unwrap();
+                process.journal.mark().unwrap();
             }
-            let segments = life.journal.segments.len();
+            let segments = process.journal.segments.len();
             let small = run.folder.bytes() < 9000;
-            let last_is_group = end.offset > 300 && end == life.journal.segment.end();
-            if segments >= 3 && life.journal.snapshots.base.is_some() && small && last_is_group {
+            let last_is_group = end.offset > 300 && end == process.journal.segment.end();
+            if segments >= 3 && process.journal.snapshots.base.is_some() && small && last_is_group {
                 return (Self::new(&run), before);
             }
         }
@@ -103,7 +103,7 @@ fn flips(closed: &Closed) -> impl Iterator<Item = (String, usize, Vec<u8>)> + '_
 }
 
 /// Asserts that the reported corruption lies in the frame that contains offset `at`.
-fn check_place(closed: &Closed, name: &str, at: usize, damage: &Damage) {
+fn check_location(closed: &Closed, name: &str, at: usize, damage: &Damage) {
     let starts = frames(&closed.folder.content(name));
     let start = starts.iter().rev().find(|start| **start <= at).unwrap();
     let offset = usize::try_from(damage.offset).unwrap();
@@ -123,7 +123,7 @@ fn a_flipped_bit_is_reported_or_has_no_effect() {
                 without += 1;
             }
             Err(error) => {
-                check_place(&closed, &name, at, &damage(error));
+                check_location(&closed, &name, at, &damage(error));
                 assert!(closed.needed.contains(&name), "{name} is not needed");
                 named += 1;
             }
@@ -150,7 +150,7 @@ fn without_a_mark_only_the_last_group_may_count_as_torn() {
             Ok(other) => closed.check_same(&other.stored),
             Err(error) => {
                 assert!(!in_last);
-                check_place(&closed, &name, at, &damage(error));
+                check_location(&closed, &name, at, &damage(error));
             }
         }
     }
@@ -163,18 +163,18 @@ fn without_a_mark_only_the_last_group_may_count_as_torn() {
 fn the_group_written_on_opening_never_counts_as_torn() {
     let settings = Settings { segment_bytes: 600, snapshot_after: 900, rewrite_bytes: 1 << 20 };
     let mut run = Run::new(1, settings);
-    let mut life = run.open().unwrap();
+    let mut process = run.open().unwrap();
     for _ in 0..100 {
-        run.step(&mut life).unwrap();
+        run.step(&mut process).unwrap();
     }
-    run.finish(&mut life).unwrap();
+    run.finish(&mut process).unwrap();
     run.open().unwrap();
     let closed = Closed::new(&run);
     assert!(closed.stored.log.last() > closed.stored.log.snapshot_index());
     for (name, at, content) in flips(&closed) {
         match found(&closed.with(&name, content)) {
             Ok(other) => closed.check_same(&other.stored),
-            Err(error) => check_place(&closed, &name, at, &damage(error)),
+            Err(error) => check_location(&closed, &name, at, &damage(error)),
         }
     }
 }

@@ -6,13 +6,13 @@ use std::io::ErrorKind;
 use super::*;
 
 /// Runs the journal through two restarts and opens it a third time, deterministically for a seed.
-fn live(run: &mut Run) -> Result<(), OpenError> {
+fn run_with_restarts(run: &mut Run) -> Result<(), OpenError> {
     for _ in 0..2 {
-        let mut life = run.open()?;
+        let mut process = run.open()?;
         for _ in 0..60 {
-            run.step(&mut life)?;
+            run.step(&mut process)?;
         }
-        run.finish(&mut life)?;
+        run.finish(&mut process)?;
     }
     run.open().map(drop)
 }
@@ -36,19 +36,19 @@ const AFTER: [fn(&mut Run); 4] = [
 fn fails(seed: u64, prepare: impl Fn(&Run), after: fn(&mut Run)) -> Result<(), Failed> {
     let mut run = Run::new(seed, settings(seed));
     prepare(&run);
-    let lived = live(&mut run);
+    let result = run_with_restarts(&mut run);
     run.folder.fail_at(None);
-    run.folder.set_room(None);
+    run.folder.set_capacity(None);
     after(&mut run);
-    let mut life = run.open().unwrap();
+    let mut process = run.open().unwrap();
     // The journal must remain usable after recovery.
     for _ in 0..20 {
-        run.step(&mut life).unwrap();
+        run.step(&mut process).unwrap();
     }
-    run.finish(&mut life).unwrap();
+    run.finish(&mut process).unwrap();
     run.folder.crash(|| false);
     run.open().unwrap();
-    match lived {
+    match result {
         Err(OpenError::Failed(why)) => Err(why),
         other => {
             other.unwrap();
@@ -61,7 +61,7 @@ fn fails(seed: u64, prepare: impl Fn(&Run), after: fn(&mut Run)) -> Result<(), F
 fn durable_records_survive_a_failure_at_any_operation() {
     for seed in 0..2 {
         let mut whole = Run::new(seed, settings(seed));
-        live(&mut whole).unwrap();
+        run_with_restarts(&mut whole).unwrap();
         for operation in 1..=whole.folder.operations() {
             for after in AFTER {
                 let failed = fails(seed, |run| run.folder.fail_at(Some(operation)), after);
@@ -75,15 +75,15 @@ fn durable_records_survive_a_failure_at_any_operation() {
 #[test]
 fn durable_records_survive_a_full_disk() {
     for seed in 0..2 {
-        let mut room = 0;
+        let mut capacity = 0;
         while let Err(why) = fails(
             seed,
-            |run| run.folder.set_room(Some(room)),
-            AFTER[usize::try_from(room % 4).unwrap()],
+            |run| run.folder.set_capacity(Some(capacity)),
+            AFTER[usize::try_from(capacity % 4).unwrap()],
         ) {
-            assert_eq!(why.why.kind(), ErrorKind::StorageFull, "seed {seed}, {room}: {why}");
-            room += 37;
+            assert_eq!(why.why.kind(), ErrorKind::StorageFull, "seed {seed}, {capacity}: {why}");
+            capacity += 37;
         }
-        assert!(room > 2000, "seed {seed}: it was full for a while");
+        assert!(capacity > 2000, "seed {seed}: it was full for a while");
     }
 }

@@ -4,7 +4,7 @@
 use rollcall_replica::consensus::ids::{Boot, Epoch};
 
 use super::*;
-use crate::fault::Refused;
+use crate::error::Refused;
 use crate::frame::FileKind;
 use crate::frame::Preamble;
 use crate::record::SegmentHead;
@@ -41,15 +41,17 @@ fn crash_keeping(folder: &Memory, sectors: &[usize]) {
 
 #[test]
 fn recovery_truncates_a_torn_tail_permanently() {
-    for (rewrite_bytes, kept) in [0, 4096].into_iter().flat_map(|r| [0, 1, 2, 3].map(|k| (r, k))) {
+    for (rewrite_bytes, selection) in
+        [0, 4096].into_iter().flat_map(|r| [0, 1, 2, 3].map(|k| (r, k)))
+    {
         let settings = Settings { rewrite_bytes, ..SETTINGS };
         let (folder, mut journal) = promised(settings);
         let end = journal.segment.end().offset;
         // The crash keeps all sectors of this group except one.
         promise(&mut journal, 1000..1700);
         drop(journal);
-        let kept: Vec<_> = (0..8).filter(|sector| *sector != kept).collect();
-        crash_keeping(&folder, &kept);
+        let selection: Vec<_> = (0..8).filter(|sector| *sector != selection).collect();
+        crash_keeping(&folder, &selection);
         let (mut journal, stored, cut) = open(&folder, settings, 2).unwrap();
         let cut = cut.unwrap();
         assert_eq!((cut.file.as_str(), cut.offset), ("journal-0000000001", end));
@@ -100,16 +102,16 @@ fn recovery_tolerates_a_lost_mark() {
 #[test]
 fn opening_syncs_the_writes_of_a_killed_process() {
     let mut run = Run::new(3, SETTINGS);
-    let mut life = run.open().unwrap();
+    let mut process = run.open().unwrap();
     while run.server.stored.log.last() < Index(40) {
-        run.give(&mut life).unwrap();
+        run.append(&mut process).unwrap();
     }
-    life.journal.write().unwrap();
-    drop(life);
+    process.journal.write().unwrap();
+    drop(process);
     let before = run.server.stored.clone();
-    let life = run.open().unwrap();
-    assert_eq!(life.journal.segments.len(), 2, "the one before is needed");
-    drop(life);
+    let process = run.open().unwrap();
+    assert_eq!(process.journal.segments.len(), 2, "the one before is needed");
+    drop(process);
     run.folder.crash(|| false);
     let found = found(&run.folder).unwrap().stored;
     assert_eq!(difference(&found, &before, &run.server.snapshots), None);
@@ -120,20 +122,20 @@ fn opening_syncs_the_writes_of_a_killed_process() {
 fn a_newest_segment_that_is_missing_is_noticed_after_a_start() {
     for (rewrite_bytes, segments) in [(0, 4), (300, 2)] {
         let mut run = Run::new(3, Settings { rewrite_bytes, ..SETTINGS });
-        let mut life = run.open().unwrap();
-        while life.journal.gathered() < 1000 {
-            run.give(&mut life).unwrap();
+        let mut process = run.open().unwrap();
+        while process.journal.buffered() < 1000 {
+            run.append(&mut process).unwrap();
         }
-        run.finish(&mut life).unwrap();
+        run.finish(&mut process).unwrap();
         for _ in 0..3 {
-            drop(life);
-            life = run.open().unwrap();
+            drop(process);
+            process = run.open().unwrap();
             let without = run.folder.copy();
-            without.remove(&names::journal(life.journal.segment.end().number)).unwrap();
+            without.remove(&names::journal(process.journal.segment.end().number)).unwrap();
             let error = found(&without).unwrap_err().to_string();
             assert!(error.contains("the next journal segment is missing"), "{error}");
         }
-        assert_eq!(life.journal.segments.len(), segments);
+        assert_eq!(process.journal.segments.len(), segments);
     }
 }
 
@@ -143,12 +145,12 @@ fn a_snapshot_makes_no_voter_before_it_was_adopted() {
     let mut tried = 0;
     for seed in 0..500 {
         let mut run = Run::new(seed, SETTINGS);
-        let mut life = run.open().unwrap();
+        let mut process = run.open().unwrap();
         while run.server.stored.log.cluster().is_none() {
-            run.give(&mut life).unwrap();
+            run.append(&mut process).unwrap();
         }
-        run.finish(&mut life).unwrap();
-        tried += u64::from(run.given.len() > 3 && run.server.stored.log.snapshot().is_some());
+        run.finish(&mut process).unwrap();
+        tried += u64::from(run.appended.len() > 3 && run.server.stored.log.snapshot().is_some());
         run.open().unwrap();
     }
     assert!(tried > 5, "{tried}");
@@ -161,12 +163,12 @@ fn folder(boot: u64) -> Run {
     let mut run = Run::new(6, settings);
     run.server.boot = Boot(u64::MAX - boot);
     run.salts = Random::new(boot);
-    let mut life = run.open().unwrap();
+    let mut process = run.open().unwrap();
     for _ in 0..150 {
-        run.step(&mut life).unwrap();
+        run.step(&mut process).unwrap();
     }
-    run.finish(&mut life).unwrap();
-    assert!(life.journal.segments.len() > 2 && life.journal.snapshots.base.is_some());
+    run.finish(&mut process).unwrap();
+    assert!(process.journal.segments.len() > 2 && process.journal.snapshots.base.is_some());
     run
 }
 
@@ -212,8 +214,8 @@ fn a_file_of_a_newer_version_or_another_kind_is_refused() {
     for name in [&segment, &snapshot] {
         let mut content = run.folder.content(name);
         content[8] = 99;
-        let sum = crc32fast::hash(&content[..24]);
-        content[24..28].copy_from_slice(&sum.to_le_bytes());
+        let crc = crc32fast::hash(&content[..24]);
+        content[24..28].copy_from_slice(&crc.to_le_bytes());
         let newer = run.folder.copy();
         newer.put(name, content);
         let refused = found(&newer).unwrap_err().to_string();
@@ -270,11 +272,11 @@ fn inconsistent_records_are_reported_as_corruption() {
 fn recovery_does_not_modify_files() {
     for seed in 0..50 {
         let mut run = Run::random(seed);
-        let mut life = run.open().unwrap();
+        let mut process = run.open().unwrap();
         for _ in 0..60 {
-            run.step(&mut life).unwrap();
+            run.step(&mut process).unwrap();
         }
-        drop(life);
+        drop(process);
         run.crash();
         let before = contents(&run.folder);
         let first = found(&run.folder).unwrap();
@@ -292,7 +294,7 @@ fn file_encodings_match_the_golden_bytes() {
     let (folder, mut journal) = promised(settings);
     journal.mark().unwrap();
     let journal_file = folder.content("journal-0000000001");
-    assert_eq!(shown(&journal_file), GOLDEN_JOURNAL);
+    assert_eq!(hex_rows(&journal_file), GOLDEN_JOURNAL);
     assert_eq!(
         frame::read_preamble("", FileKind::Journal, &journal_file).unwrap().salt,
         journal.segment.end().salt
@@ -305,10 +307,10 @@ fn file_encodings_match_the_golden_bytes() {
     let snapshot = Arc::new(Snapshot { index, epoch, cluster, admissions, directory });
     let base = Base::Snapshot(snapshot);
     journal.append(Record::Adopt(Adopt { epoch: Epoch(9), base, entries: vec![] })).unwrap();
-    assert_eq!(shown(&folder.content("snapshot-0000000001")), GOLDEN_SNAPSHOT);
+    assert_eq!(hex_rows(&folder.content("snapshot-0000000001")), GOLDEN_SNAPSHOT);
 }
 
-fn shown(bytes: &[u8]) -> Vec<String> {
+fn hex_rows(bytes: &[u8]) -> Vec<String> {
     let rows = bytes.chunks(32);
     rows.map(|row| row.iter().map(|byte| format!("{byte:02x}")).collect()).collect()
 }

@@ -9,19 +9,19 @@ fn starts_leave_few_files() {
     let some = Settings { rewrite_bytes: 4000, ..all };
     for (settings, most) in [(all, 1), (some, 2 * 40_000 / 4000)] {
         let mut run = Run::new(3, settings);
-        let mut life = run.open().unwrap();
+        let mut process = run.open().unwrap();
         while run.folder.bytes() < 20_000 {
-            give_group(&mut run, &mut life);
+            write_group(&mut run, &mut process);
         }
         for start in 0..300 {
-            drop(life);
+            drop(process);
             if start % 3 == 0 {
                 run.crash();
             }
-            life = run.open().unwrap();
-            run.give(&mut life).unwrap();
-            life.journal.write().unwrap();
-            run.sync(&mut life).unwrap();
+            process = run.open().unwrap();
+            run.append(&mut process).unwrap();
+            process.journal.write().unwrap();
+            run.sync(&mut process).unwrap();
         }
         let names = run.folder.names().unwrap();
         let journals = names.iter().filter(|name| name.starts_with("journal")).count();
@@ -34,28 +34,29 @@ fn starts_leave_few_files() {
 fn snapshots_keep_a_journal_short() {
     let settings = Settings { segment_bytes: 4096, snapshot_after: 20_000, rewrite_bytes: 4000 };
     let mut run = Run::new(11, settings);
-    let mut life = run.open().unwrap();
+    let mut process = run.open().unwrap();
     let (mut most, mut largest, mut written) = (0, 0, 0_usize);
     for round in 0..2000 {
-        let before = life.journal.segment.end();
-        give_group(&mut run, &mut life);
-        written += usize::from(life.journal.segment.end() != before);
-        while life.writer.is_some() || life.written.is_some() || life.journal.urgency() > 0 {
-            let (writes, waits) = (life.writer.is_some(), life.written.is_some());
-            run.step_snapshot(&mut life).unwrap();
-            if !writes && !waits && life.writer.is_none() {
+        let before = process.journal.segment.end();
+        write_group(&mut run, &mut process);
+        written += usize::from(process.journal.segment.end() != before);
+        while process.writer.is_some() || process.written.is_some() || process.journal.urgency() > 0
+        {
+            let (writes, waits) = (process.writer.is_some(), process.written.is_some());
+            run.step_snapshot(&mut process).unwrap();
+            if !writes && !waits && process.writer.is_none() {
                 break;
             }
         }
-        for name in life.journal.take_obsolete() {
+        for name in process.journal.take_obsolete() {
             run.folder.remove(&name).unwrap();
         }
         if round % 100 == 99 {
-            drop(life);
-            life = run.open().unwrap();
+            drop(process);
+            process = run.open().unwrap();
         }
         most = most.max(run.folder.bytes());
-        largest = largest.max(life.journal.snapshots.base.map_or(0, |base| base.bytes));
+        largest = largest.max(process.journal.snapshots.base.map_or(0, |base| base.bytes));
     }
     assert!(written > 1500);
     // The bound allows for the records that make a snapshot due, as many again while nothing is committed, and two
@@ -70,22 +71,22 @@ fn snapshots_keep_a_journal_short() {
 fn segments_are_preallocated() {
     let settings = Settings { segment_bytes: 1000, snapshot_after: 1 << 20, rewrite_bytes: 0 };
     let mut run = Run::new(5, settings);
-    let mut life = run.open().unwrap();
+    let mut process = run.open().unwrap();
     let (mut used, mut larger) = (0, 0);
     for least in [500, 500, 3000, 500, 500] {
-        life.journal.offer_spare(Journal::make_spare(&run.folder, settings, || {}).unwrap());
-        let before = life.journal.segment.end().number;
-        while life.journal.gathered() < least {
-            run.give(&mut life).unwrap();
+        process.journal.offer_spare(Journal::make_spare(&run.folder, settings, || {}).unwrap());
+        let before = process.journal.segment.end().number;
+        while process.journal.buffered() < least {
+            run.append(&mut process).unwrap();
         }
-        life.journal.write().unwrap();
-        run.sync(&mut life).unwrap();
-        let end = life.journal.segment.end();
+        process.journal.write().unwrap();
+        run.sync(&mut process).unwrap();
+        let end = process.journal.segment.end();
         let length = run.folder.content(&names::journal(end.number)).len();
         assert!(length as u64 >= end.offset + 48, "{length} bytes for {end:?}");
         if end.number > before && length == 1000 {
             used += 1;
-            assert!(life.journal.wants_spare());
+            assert!(process.journal.wants_spare());
             assert!(!run.folder.names().unwrap().contains(&names::SPARE.to_owned()));
         }
         larger += u64::from(length > 1000);
@@ -97,40 +98,40 @@ fn segments_are_preallocated() {
 fn one_snapshot_is_written_at_a_time() {
     let settings = Settings { segment_bytes: 1000, snapshot_after: 500, rewrite_bytes: 0 };
     let mut run = Run::new(5, settings);
-    let mut life = run.open().unwrap();
-    let due = |run: &mut Run, life: &mut Life| {
+    let mut process = run.open().unwrap();
+    let due = |run: &mut Run, process: &mut Process| {
         for _ in 0..1000 {
-            if let Some(job) = life.journal.poll_snapshot() {
+            if let Some(job) = process.journal.poll_snapshot() {
                 return job;
             }
-            give_group(run, life);
+            write_group(run, process);
         }
         panic!("a snapshot is due at last");
     };
-    let first = due(&mut run, &mut life);
+    let first = due(&mut run, &mut process);
     for _ in 0..50 {
-        give_group(&mut run, &mut life);
-        assert!(life.journal.poll_snapshot().is_none(), "one is being written");
+        write_group(&mut run, &mut process);
+        assert!(process.journal.poll_snapshot().is_none(), "one is being written");
     }
     drop(first);
-    life.journal.snapshot_given_up();
-    let second = due(&mut run, &mut life);
+    process.journal.snapshot_abandoned();
+    let second = due(&mut run, &mut process);
     let mut writer = SnapshotWriter::new(run.folder.clone(), second).unwrap();
-    life.journal.snapshot_written(loop {
+    process.journal.snapshot_written(loop {
         if let Some(written) = writer.step().unwrap() {
             break written;
         }
     });
-    life.journal.write().unwrap();
-    run.sync(&mut life).unwrap();
-    assert!(run.noted > Index(0));
-    assert_eq!(life.journal.snapshots.files.len(), 1);
+    process.journal.write().unwrap();
+    run.sync(&mut process).unwrap();
+    assert!(run.snapshot_index > Index(0));
+    assert_eq!(process.journal.snapshots.files.len(), 1);
 }
 
-fn give_group(run: &mut Run, life: &mut Life) {
+fn write_group(run: &mut Run, process: &mut Process) {
     for _ in 0..5 {
-        run.give(life).unwrap();
+        run.append(process).unwrap();
     }
-    life.journal.write().unwrap();
-    run.sync(life).unwrap();
+    process.journal.write().unwrap();
+    run.sync(process).unwrap();
 }

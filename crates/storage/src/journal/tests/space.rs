@@ -3,7 +3,7 @@
 use super::*;
 
 /// Writes all snapshots that are due, and removes the obsolete files.
-fn maintain(run: &mut Run, life: &mut Life) {
+fn maintain(run: &mut Run, life: &mut Process) {
     run.finish(life).unwrap();
     while let Some(job) = life.journal.poll_snapshot() {
         let mut writer = SnapshotWriter::new(run.folder.clone(), job).unwrap();
@@ -26,8 +26,8 @@ fn an_erasure_leaves_only_the_newest_snapshot_and_the_entries_after_it() {
         drop(life);
         run.crash();
         let mut life = run.open().unwrap();
-        (0..run.random.below(20)).for_each(|_| run.give(&mut life).unwrap());
-        run.given.push(Record::Erase);
+        (0..run.random.below(20)).for_each(|_| run.append(&mut life).unwrap());
+        run.appended.push(Record::Erase);
         life.journal.append(Record::Erase).unwrap();
         maintain(&mut run, &mut life);
         let index = run.server.stored.log.snapshot_index();
@@ -52,11 +52,11 @@ fn a_journal_restarts_on_the_disk_that_it_filled() {
     let settings = Settings::scaled(1 << 19);
     for seed in 0..8 {
         let mut run = Run::new(seed, settings);
-        run.folder.set_room(Some(200_000 + seed * 16_384));
+        run.folder.set_capacity(Some(200_000 + seed * 16_384));
         let mut life = run.open().unwrap();
         // No snapshot is written and no file is removed.
         let full =
-            std::iter::repeat_with(|| run.give(&mut life).and_then(|()| run.finish(&mut life)))
+            std::iter::repeat_with(|| run.append(&mut life).and_then(|()| run.finish(&mut life)))
                 .find_map(Result::err);
         assert!(full.is_some_and(|why| why.is_full()));
         for _ in 0..3 {

@@ -6,12 +6,12 @@ use rollcall_replica::consensus::config::Members;
 use rollcall_replica::consensus::ids::PeerLink;
 use rollcall_shared::id::NodeId;
 
-use crate::backend::Due;
+use crate::backend::RoundOutput;
 use crate::backend::cluster::peers::ToPeer;
 
 pub(super) struct Round {
     /// Output for the shards.
-    pub(super) due: Due,
+    pub(super) to_shards: RoundOutput,
     /// Output for peers, with the connection to use.
     pub(super) to_peers: Vec<(NodeId, PeerLink, ToPeer)>,
     /// The new member list, if it changed.
@@ -21,14 +21,14 @@ pub(super) struct Round {
 }
 
 impl Round {
-    pub(super) const fn new(due: Due) -> Self {
-        Self { due, to_peers: Vec::new(), members: None, stop: None }
+    pub(super) const fn new(to_shards: RoundOutput) -> Self {
+        Self { to_shards, to_peers: Vec::new(), members: None, stop: None }
     }
 
     pub(super) fn take(&mut self, output: Output) {
         match output {
-            Output::Changed(change) => self.due.changed(change),
-            Output::Installed { revision } => self.due.installed(revision),
+            Output::Changed(change) => self.to_shards.changed(change),
+            Output::Installed { revision } => self.to_shards.installed(revision),
             Output::Send { peer, link, frame } => {
                 let mut same = self.to_peers.iter_mut().rev();
                 let last = same.find(|(node, on, _)| (*node, *on) == (peer, link));
@@ -41,7 +41,7 @@ impl Round {
             Output::ClosePeer { peer, link, why } => {
                 self.to_peers.push((peer, link, ToPeer::Close(why)));
             }
-            Output::Client(output) => self.due.tell(output),
+            Output::Client(output) => self.to_shards.push_output(output),
             Output::Members(members) => self.members = Some(members),
             Output::Stop(why) => self.stop = Some(why),
             Output::Store(_) => unreachable!("records are stored, in order, as they come"),

@@ -13,26 +13,26 @@ use crate::context::Context;
 /// Storage that fails on the first poll and panics if it is polled again.
 #[derive(Default)]
 struct Broken {
-    asked: bool,
+    was_polled: bool,
 }
 
 impl Storage for Broken {
     fn store(&mut self, _: Record) {}
 
     fn poll_stored(&mut self, _: &mut Task<'_>) -> Poll<Result<Lsn, StorageFailed>> {
-        assert!(!std::mem::replace(&mut self.asked, true), "nothing is asked after a failure");
+        assert!(!std::mem::replace(&mut self.was_polled, true), "nothing is asked after a failure");
         Poll::Ready(Err(StorageFailed))
     }
 }
 
 /// Creates the node of one server in a cluster of two, and the receiver of its stop reason.
-fn node(storage: Box<dyn Storage>) -> (Node, oneshot::Receiver<Over>) {
+fn node(storage: Box<dyn Storage>) -> (Node, oneshot::Receiver<StopResult>) {
     let members = vec![(NodeId(2), "ws://127.0.0.1:7102/peer".to_owned())];
     let config = Config { members, ..Config::default() };
     let replica = start_replica(&config).unwrap();
     let context = Arc::new(Context::new(config, Vec::new()).unwrap());
     let published = Published::new(context, &replica);
-    let (over, is_over) = oneshot::channel();
+    let (stopped, stop_result) = oneshot::channel();
     (
         Node::new(
             Arc::new(published),
@@ -40,28 +40,28 @@ fn node(storage: Box<dyn Storage>) -> (Node, oneshot::Receiver<Over>) {
             storage,
             Vec::new(),
             crate::backend::Calls::channel().1,
-            over,
+            stopped,
         ),
-        is_over,
+        stop_result,
     )
 }
 
 #[tokio::test]
 async fn a_storage_failure_stops_the_server() {
-    let (node, over) = node(Box::<Broken>::default());
+    let (node, stopped) = node(Box::<Broken>::default());
     let (to_node, shards) = mpsc::channel(1);
     let (_to_links, peers) = mpsc::channel(1);
-    let (_told, clients) = mpsc::channel(1);
-    let (_to_copy, copies) = mpsc::channel(1);
+    let (_clients_open, clients) = mpsc::channel(1);
+    let (_to_snapshot, snapshot_requests) = mpsc::channel(1);
     let shard = async {
-        assert!(matches!(over.await, Ok(Err(RunError::Storage))));
+        assert!(matches!(stopped.await, Ok(Err(RunError::Storage))));
         // The node keeps running until its shards exit, and does not poll the storage again.
         to_node.send(Vec::new()).await.unwrap();
         drop(to_node);
     };
-    let (_, successions) = mpsc::channel(1);
+    let (_, handovers) = mpsc::channel(1);
     let (_changes, changes) = mpsc::channel(1);
-    let inbox = Inbox { shards, peers, clients, copies, successions, changes };
+    let inbox = Inbox { shards, peers, clients, snapshot_requests, handovers, changes };
     tokio::join!(node.run(inbox), shard);
 }
 
@@ -69,12 +69,12 @@ async fn a_storage_failure_stops_the_server() {
 async fn a_peer_connection_with_a_full_queue_is_dropped() {
     let (mut node, _over) = node(Box::<Memory>::default());
     node.finish_rounds(0);
-    let (outbox, mut due, given_up) = outbox(1);
+    let (outbox, mut queue, outbox_dropped) = outbox(1);
     let (peer, link) = (NodeId(2), PeerLink(1));
     node.feed_peer(clock::now(), FromPeer::Up { peer, link, format: Format::NEWEST, outbox });
     node.finish_rounds(1);
-    assert!(matches!(due.try_recv(), Ok(ToPeer::Frames(_))), "it says HELLO");
-    let filler = node.peers[&peer].outbox.due.try_send(ToPeer::Frames(Vec::new()));
+    assert!(matches!(queue.try_recv(), Ok(ToPeer::Frames(_))), "it says HELLO");
+    let filler = node.peers[&peer].outbox.queue.try_send(ToPeer::Frames(Vec::new()));
     assert!(filler.is_ok(), "now it is full");
     // The next heartbeat finds the queue full.
     while !node.peers.is_empty() {
@@ -83,6 +83,6 @@ async fn a_peer_connection_with_a_full_queue_is_dropped() {
         node.replica.handle_timeout(clock::now());
         node.finish_rounds(0);
     }
-    assert!(given_up.await.is_err(), "the link hears that nobody holds it");
+    assert!(outbox_dropped.await.is_err(), "the link hears that nobody holds it");
     assert_eq!(node.replica.consensus().silence(clock::now(), peer), None);
 }

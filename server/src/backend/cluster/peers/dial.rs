@@ -25,7 +25,7 @@ use crate::net::metered_stream::Metered;
 use crate::net::stream::{Socket, Stream};
 
 /// Why dialling a peer failed.
-enum Fault {
+enum DialError {
     /// The peer could not be reached.
     Unreachable(String),
     /// The peer is the wrong server or refused the connection. Holds a metric label and a message.
@@ -34,7 +34,7 @@ enum Fault {
 
 /// Keeps a connection to server `to`, trying its addresses in turn and staying with one that works.
 /// The pause between attempts doubles from [`PAUSE`] to [`PAUSE_MAX`]; a stable connection resets it.
-pub(super) async fn keep_linked(peers: Rc<Peers>, to: NodeId) {
+pub(super) async fn keep_connected(peers: Rc<Peers>, to: NodeId) {
     let (mut pause, mut failures, mut known) = (PAUSE, 0, Vec::new());
     loop {
         let mut urls = peers.to_dial();
@@ -60,21 +60,21 @@ pub(super) async fn keep_linked(peers: Rc<Peers>, to: NodeId) {
                 failures += usize::from(refused);
                 // These close reasons call for an immediate reconnect.
                 let joined = matches!(end, End::Closed(CloseReason::Joined | CloseReason::Members));
-                if joined || since.elapsed() > STEADY {
+                if joined || since.elapsed() > STABLE_AFTER {
                     pause = PAUSE;
                 }
             }
-            Err(Fault::Unreachable(why)) => {
+            Err(DialError::Unreachable(why)) => {
                 let text = format!("server {to} is unreachable at {url}: {why}; retrying");
                 // Servers of a cluster start at slightly different times, so the first failures are logged only at
                 // debug level.
                 if pause == PAUSE_MAX {
-                    peers.tell_lost(to, &text);
+                    peers.log_lost(to, &text);
                 } else {
                     tracing::debug!("{text}");
                 }
             }
-            Err(Fault::Refused(kind, why)) => {
+            Err(DialError::Refused(kind, why)) => {
                 peers.refused(kind, &format!("cannot connect to server {to} at {url}: {why}"));
             }
         }
@@ -86,12 +86,12 @@ pub(super) async fn keep_linked(peers: Rc<Peers>, to: NodeId) {
 
 type Dialled = (Introduction, Format, WebSocketStream<Metered>, SocketAddr);
 
-async fn dial(peers: &Peers, to: NodeId, url: &str) -> Result<Dialled, Fault> {
-    let unreachable = |why: &dyn std::fmt::Display| Fault::Unreachable(why.to_string());
+async fn dial(peers: &Peers, to: NodeId, url: &str) -> Result<Dialled, DialError> {
+    let unreachable = |why: &dyn std::fmt::Display| DialError::Unreachable(why.to_string());
     let uri: Uri = url.parse().map_err(|_| unreachable(&"invalid URL"))?;
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let connecting = TcpStream::connect((host, uri.port_u16().unwrap_or_default()));
-    let stream = match timeout(PATIENCE, connecting).await {
+    let stream = match timeout(TIMEOUT, connecting).await {
         Ok(connected) => connected.map_err(|error| unreachable(&error))?,
         Err(_) => return Err(unreachable(&"connection timed out")),
     };
@@ -100,8 +100,8 @@ async fn dial(peers: &Peers, to: NodeId, url: &str) -> Result<Dialled, Fault> {
     let address = stream.peer_addr().map_err(|error| unreachable(&error))?;
     let stream = match &peers.context().cluster_secret {
         None => Stream::Plain(Socket::new(stream)),
-        Some(secret) => match timeout(PATIENCE, secret.connect(stream)).await {
-            Ok(proved) => proved.map_err(fault_of_proof)?,
+        Some(secret) => match timeout(TIMEOUT, secret.connect(stream)).await {
+            Ok(proved) => proved.map_err(secret_error)?,
             Err(_) => return Err(unreachable(&"handshake timed out")),
         },
     };
@@ -110,12 +110,12 @@ async fn dial(peers: &Peers, to: NodeId, url: &str) -> Result<Dialled, Fault> {
     let offered = HeaderValue::try_from(subprotocols()).expect("it is visible");
     headers.insert(SEC_WEBSOCKET_PROTOCOL, offered);
     headers::introduce(headers, &peers.introduction());
-    headers::ask_for(headers, to);
+    headers::set_wanted(headers, to);
     let stream = Metered::new(stream, Bytes::new());
     let handshake = client_async_with_config(request, stream, Some(link::config()));
-    let (socket, response) = match timeout(PATIENCE, handshake).await {
+    let (socket, response) = match timeout(TIMEOUT, handshake).await {
         Ok(Ok(upgraded)) => upgraded,
-        Ok(Err(error)) => return Err(fault_of(error)),
+        Ok(Err(error)) => return Err(upgrade_error(error)),
         Err(_) => return Err(unreachable(&"handshake timed out")),
     };
     let other = recognise(peers, to, &response)?;
@@ -126,49 +126,55 @@ async fn dial(peers: &Peers, to: NodeId, url: &str) -> Result<Dialled, Fault> {
 }
 
 /// Checks that the responding server is the one that was dialled.
-fn recognise<B>(peers: &Peers, to: NodeId, response: &Response<B>) -> Result<Introduction, Fault> {
+fn recognise<B>(
+    peers: &Peers,
+    to: NodeId,
+    response: &Response<B>,
+) -> Result<Introduction, DialError> {
     let other = headers::introduced(response.headers()).ok_or_else(|| {
-        Fault::Refused("malformed", "the peer did not identify itself".to_owned())
+        DialError::Refused("malformed", "the peer did not identify itself".to_owned())
     })?;
     match peers.policy().recognise(&other, to) {
         Ok(()) => Ok(other),
-        Err(refusal) => Err(Fault::Refused(refusal.kind(), refusal.to_string())),
+        Err(refusal) => Err(DialError::Refused(refusal.kind(), refusal.to_string())),
     }
 }
 
-fn fault_of_proof(error: io::Error) -> Fault {
+fn secret_error(error: io::Error) -> DialError {
     match error.kind() {
         io::ErrorKind::InvalidData => {
             let why = "the peer does not use TLS; give all servers the same --cluster-secret";
-            Fault::Refused("secret", why.to_owned())
+            DialError::Refused("secret", why.to_owned())
         }
-        io::ErrorKind::PermissionDenied => Fault::Refused("secret", error.to_string()),
-        _ => Fault::Unreachable(error.to_string()),
+        io::ErrorKind::PermissionDenied => DialError::Refused("secret", error.to_string()),
+        _ => DialError::Unreachable(error.to_string()),
     }
 }
 
-fn fault_of(error: tungstenite::Error) -> Fault {
+fn upgrade_error(error: tungstenite::Error) -> DialError {
     match error {
         tungstenite::Error::Http(response) => {
-            let said = headers::refused(response.headers());
+            let reason = headers::refused(response.headers());
             if response.status() == http::StatusCode::SERVICE_UNAVAILABLE {
-                return Fault::Unreachable(said.unwrap_or("the peer is not ready").to_owned());
+                return DialError::Unreachable(
+                    reason.unwrap_or("the peer is not ready").to_owned(),
+                );
             }
             let status = response.status();
-            let said = said.map_or_else(
+            let reason = reason.map_or_else(
                 || format!("the peer returned HTTP {status}"),
-                |said| format!("refused by the peer: {said}"),
+                |reason| format!("refused by the peer: {reason}"),
             );
-            Fault::Refused("by_peer", said)
+            DialError::Refused("by_peer", reason)
         }
         tungstenite::Error::Protocol(ProtocolError::HandshakeIncomplete) => {
-            Fault::Unreachable("the peer closed the connection".to_owned())
+            DialError::Unreachable("the peer closed the connection".to_owned())
         }
-        tungstenite::Error::Protocol(fault) => Fault::Refused(
+        tungstenite::Error::Protocol(cause) => DialError::Refused(
             "version",
-            format!("the peer supports none of {}: {fault}", subprotocols()),
+            format!("the peer supports none of {}: {cause}", subprotocols()),
         ),
-        other => Fault::Unreachable(other.to_string()),
+        other => DialError::Unreachable(other.to_string()),
     }
 }
 
@@ -179,6 +185,6 @@ const IDLE: Duration = Duration::from_millis(100);
 /// The maximum pause between connection attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// A connection that lasts this long resets the backoff.
-const STEADY: Duration = Duration::from_secs(1);
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for each of the TCP connect, the TLS handshake and the WebSocket upgrade.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);

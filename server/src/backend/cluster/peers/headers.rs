@@ -20,17 +20,18 @@ const MEMBERS: HeaderName = HeaderName::from_static("rollcall-members");
 const REFUSAL: HeaderName = HeaderName::from_static("rollcall-refusal");
 
 /// Adds the headers that identify this server.
-pub(crate) fn introduce(headers: &mut HeaderMap, who: &Introduction) {
-    headers.insert(NODE, who.node.0.into());
-    let members: Vec<_> = who.members.iter().map(ToString::to_string).collect();
-    let texts = [(PROCESS, format!("{:016x}", who.process.0)), (MEMBERS, members.join(","))];
+pub(crate) fn introduce(headers: &mut HeaderMap, introduction: &Introduction) {
+    headers.insert(NODE, introduction.node.0.into());
+    let members: Vec<_> = introduction.members.iter().map(ToString::to_string).collect();
+    let texts =
+        [(PROCESS, format!("{:016x}", introduction.process.0)), (MEMBERS, members.join(","))];
     for (name, text) in texts {
         headers.insert(name, HeaderValue::try_from(text).expect("digits and commas are visible"));
     }
 }
 
 /// Adds the id of the server being dialled.
-pub(crate) fn ask_for(headers: &mut HeaderMap, wanted: NodeId) {
+pub(crate) fn set_wanted(headers: &mut HeaderMap, wanted: NodeId) {
     headers.insert(WANTED, wanted.0.into());
 }
 
@@ -50,7 +51,7 @@ pub(crate) fn introduced(headers: &HeaderMap) -> Option<Introduction> {
 }
 
 /// Parses the id of the server that the peer wants to reach.
-pub(crate) fn asked_for(headers: &HeaderMap) -> Option<NodeId> {
+pub(crate) fn wanted_node(headers: &HeaderMap) -> Option<NodeId> {
     node(text(headers, &WANTED)?)
 }
 
@@ -74,29 +75,30 @@ mod tests {
     #[test]
     fn an_introduction_round_trips_through_headers() {
         let members = vec![NodeId(3), NodeId(2), NodeId(1)];
-        let who = Introduction { node: NodeId(3), process: ProcessId(u64::MAX - 1), members };
+        let introduction =
+            Introduction { node: NodeId(3), process: ProcessId(u64::MAX - 1), members };
         let mut headers = HeaderMap::new();
         assert_eq!(introduced(&headers), None);
-        introduce(&mut headers, &who);
-        ask_for(&mut headers, NodeId(2));
-        assert_eq!(introduced(&headers), Some(who));
-        assert_eq!(asked_for(&headers), Some(NodeId(2)));
+        introduce(&mut headers, &introduction);
+        set_wanted(&mut headers, NodeId(2));
+        assert_eq!(introduced(&headers), Some(introduction));
+        assert_eq!(wanted_node(&headers), Some(NodeId(2)));
     }
 
     #[test]
     fn malformed_introduction_headers_are_rejected() {
-        let faults = [
+        let cases = [
             (&NODE, "0"),
             (&NODE, "x"),
             (&PROCESS, "g"),
             (&MEMBERS, "1,,2"),
             (&MEMBERS, "1,2,3,4,5,6,7,8"),
         ];
-        for (name, value) in faults {
+        for (name, value) in cases {
             let members = vec![NodeId(1)];
-            let who = Introduction { node: NodeId(1), process: ProcessId(1), members };
+            let introduction = Introduction { node: NodeId(1), process: ProcessId(1), members };
             let mut headers = HeaderMap::new();
-            introduce(&mut headers, &who);
+            introduce(&mut headers, &introduction);
             headers.insert(name, HeaderValue::from_static(value));
             assert_eq!(introduced(&headers), None, "{name}: {value}");
         }

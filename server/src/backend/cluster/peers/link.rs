@@ -51,25 +51,25 @@ pub(super) async fn drive(
     peer: NodeId,
     current: &Rc<Current>,
     socket: Socket,
-    due: mpsc::Receiver<ToPeer>,
-    given_up: oneshot::Receiver<Infallible>,
+    queued: mpsc::Receiver<ToPeer>,
+    outbox_dropped: oneshot::Receiver<Infallible>,
 ) -> End {
     let (mut sink, mut stream) = socket.split();
     let stuck = async {
         // After the node drops the outbox, allow a short time to flush. A longer flush means that the peer is not
         // reading.
-        let _ = given_up.await;
+        let _ = outbox_dropped.await;
         sleep(LINGER).await;
     };
     let end = tokio::select! {
         end = read(peers, peer, current, &mut stream) => end,
-        end = write(peers, current.format, &mut sink, due) => end,
+        end = write(peers, current.format, &mut sink, queued) => end,
         () = current.replaced.notified() => End::Replaced,
         () = stuck => End::Lost("the peer stopped reading".to_owned()),
     };
-    let bye = CloseFrame { code: end.code().into(), reason: end.reason().into() };
+    let close_frame = CloseFrame { code: end.code().into(), reason: end.reason().into() };
     let closing = async move {
-        let _ = sink.send(Message::Close(Some(bye))).await;
+        let _ = sink.send(Message::Close(Some(close_frame))).await;
         // Drain incoming data, so that a TCP reset does not overtake the close frame.
         while let Some(Ok(_)) = stream.next().await {}
     };
@@ -93,12 +93,12 @@ async fn read(
                 Some(Err(error)) => break Some(end_of(&error)),
                 None => break Some(End::Lost("closed by the peer".to_owned())),
             };
-            current.heard.set(clock::now());
+            current.last_received.set(clock::now());
             bytes += message.len();
-            match take(peers, peer, current.format, message) {
+            match decode_message(peers, peer, current.format, message) {
                 Ok(Some(frame)) => {
-                    if !current.spoke.replace(true) {
-                        peers.tell_back(peer);
+                    if !current.has_received_frame.replace(true) {
+                        peers.log_reconnected(peer);
                     }
                     frames.push(frame);
                 }
@@ -126,7 +126,7 @@ async fn read(
 }
 
 /// Decodes a WebSocket message. Returns `None` for status reports, pings and pongs, which the node does not need.
-fn take(
+fn decode_message(
     peers: &Peers,
     peer: NodeId,
     format: Format,
@@ -135,7 +135,7 @@ fn take(
     match message {
         Message::Binary(bytes) => match wire::decode(format, &bytes) {
             Ok(frame) => Ok(Some(frame)),
-            Err(fault) => Err(End::Garbage(fault.to_string())),
+            Err(error) => Err(End::Garbage(error.to_string())),
         },
         Message::Text(text) => match Report::decode(&text) {
             Some(report) => {
@@ -163,37 +163,37 @@ async fn write(
     peers: &Peers,
     format: Format,
     sink: &mut SplitSink<Socket, Message>,
-    mut due: mpsc::Receiver<ToPeer>,
+    mut queued: mpsc::Receiver<ToPeer>,
 ) -> End {
-    let mut reports = interval(REPORT);
+    let mut reports = interval(REPORT_INTERVAL);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // The report goes first because it lists client URLs, which the peer may have to give to clients right away.
     let report = peers.published.report();
     if let Err(error) = sink.send(Message::text(report.encode())).await {
         return end_of(&error);
     }
-    let mut said = Some(report);
+    let mut last_report = Some(report);
     let mut batch = Vec::new();
     loop {
         tokio::select! {
             biased;
-            count = due.recv_many(&mut batch, TOGETHER) => if count == 0 {
+            count = queued.recv_many(&mut batch, BATCHES_PER_FLUSH) => if count == 0 {
                 return End::Lost("this server is shutting down".to_owned());
             },
             _ = reports.tick() => {
                 let report = peers.published.report();
-                if said.as_ref() == Some(&report) {
+                if last_report.as_ref() == Some(&report) {
                     continue;
                 }
                 if let Err(error) = sink.feed(Message::text(report.encode())).await {
                     return end_of(&error);
                 }
-                said = Some(report);
+                last_report = Some(report);
             }
         }
         let mut bytes = 0;
-        for due in batch.drain(..) {
-            let frames = match due {
+        for queued in batch.drain(..) {
+            let frames = match queued {
                 ToPeer::Frames(frames) => frames,
                 ToPeer::Close(why) => return End::Closed(why),
             };
@@ -274,11 +274,11 @@ const BATCH_FRAMES: usize = 256;
 /// A batch for the node is closed once it reaches this size.
 const BATCH_BYTES: usize = 256 * 1024;
 /// Maximum number of the node's batches written before a flush.
-const TOGETHER: usize = 64;
+const BATCHES_PER_FLUSH: usize = 64;
 /// Kept small, because the library zeroes this many bytes before every read.
 const READ_BUFFER_BYTES: usize = 8 * 1024;
 const BUFFER_BYTES: usize = 32 * 1024;
 /// How often to check whether this server's status report has changed and must be sent.
-const REPORT: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the closing handshake may take.
 const LINGER: Duration = Duration::from_secs(1);

@@ -26,8 +26,8 @@ pub(crate) async fn server(
     };
     let headers = request.headers();
     // A request forwarded by a proxy does not count as local.
-    let is_free = context.config.trusts_this_machine() && !headers.contains_key(FORWARDED_FOR);
-    if remote.channel != Channel::Proved && !is_free {
+    let is_trusted = context.config.trusts_this_machine() && !headers.contains_key(FORWARDED_FOR);
+    if remote.channel != Channel::Peer && !is_trusted {
         let why = "peer authentication required; give all servers the same --cluster-secret";
         return refuse(context, &remote, "secret", why);
     }
@@ -35,20 +35,20 @@ pub(crate) async fn server(
         return refuse(context, &remote, "page", "browsers cannot connect to /peer; use /ws");
     }
     let Some(format) = choose(values(headers, &SEC_WEBSOCKET_PROTOCOL)) else {
-        let spoken = subprotocols();
+        let supported = subprotocols();
         let why = format!(
-            "unsupported peer protocol (supported: {spoken}); run the same version on all servers"
+            "unsupported peer protocol (supported: {supported}); run the same version on all servers"
         );
         return refuse(context, &remote, "version", &why);
     };
-    let introduced = headers::introduced(headers).zip(headers::asked_for(headers));
+    let introduced = headers::introduced(headers).zip(headers::wanted_node(headers));
     let Some((from, wanted)) = introduced else {
         return refuse(context, &remote, "malformed", "the peer did not identify itself");
     };
-    let (answer, admitted) = oneshot::channel();
-    let question = Arrival::AsksToLink { from: from.clone(), wanted, answer };
+    let (response, admitted) = oneshot::channel();
+    let link_request = Arrival::LinkRequest { from: from.clone(), wanted, response };
     // Sending or receiving fails only if the server is stopping.
-    let _ = arrivals.send(question).await;
+    let _ = arrivals.send(link_request).await;
     let own = match admitted.await {
         Ok(Ok(own)) => own,
         Ok(Err(refusal)) => return refused(&refusal),
@@ -59,11 +59,11 @@ pub(crate) async fn server(
     let chosen = HeaderValue::try_from(subprotocol(format)).expect("it is visible");
     headers.insert(SEC_WEBSOCKET_PROTOCOL, chosen);
     headers::introduce(headers, &own);
-    tokio::task::spawn_local(become_link(request, remote, (from, format), arrivals.clone()));
+    tokio::task::spawn_local(upgrade_connection(request, remote, (from, format), arrivals.clone()));
     reply
 }
 
-async fn become_link(
+async fn upgrade_connection(
     request: Request<Body>,
     remote: Remote,
     (from, format): (Introduction, Format),
@@ -73,7 +73,7 @@ async fn become_link(
     let Some((mut stream, ahead)) = upgraded(request, address).await else { return };
     drop(remote);
     stream.limit_unsent(None);
-    let Ok(stream) = stream.leave() else { return };
+    let Ok(stream) = stream.detach() else { return };
     let link = Arrival::Link { from, format, stream, ahead, address };
     let _ = arrivals.send(link).await;
 }
@@ -89,7 +89,7 @@ fn refuse(context: &Context, remote: &Remote, kind: &'static str, why: &str) -> 
 
 fn refused(refusal: &Refusal) -> Reply {
     let status = match refusal {
-        Refusal::Twice(_) => StatusCode::CONFLICT,
+        Refusal::AlreadyConnected(_) => StatusCode::CONFLICT,
         _ => StatusCode::FORBIDDEN,
     };
     reply(status, &refusal.to_string())

@@ -1,7 +1,7 @@
 //! The node's side of disk storage. It hands records to the journal thread and learns which are durable, without
 //! ever blocking on the disk.
 
-mod keeper;
+mod snapshot_thread;
 mod writer;
 
 use std::collections::VecDeque;
@@ -17,7 +17,7 @@ use futures::task::AtomicWaker;
 use rollcall_replica::consensus::ids::Lsn;
 use rollcall_replica::consensus::journal::{Record, Stored};
 use rollcall_shared::id::NodeId;
-use rollcall_storage::{Journal, OpenError, Recovered, Settings, Together};
+use rollcall_storage::{Executor, Journal, OpenError, Recovered, Settings};
 use tokio::time::Sleep;
 
 use super::{Storage, StorageFailed};
@@ -43,15 +43,15 @@ pub(crate) struct Read {
 /// # Errors
 /// [`OpenError`] says what is wrong with its contents.
 pub(crate) fn read(folder: DiskFolder, node: NodeId) -> Result<Read, OpenError> {
-    let begun = Instant::now();
-    let recovered = rollcall_storage::recover_with(&folder, node, &AtOnce)?;
+    let started = Instant::now();
+    let recovered = rollcall_storage::recover_with(&folder, node, &Parallel)?;
     let stored = &recovered.stored;
     tracing::debug!(
         folder = %folder.path().display(),
         entries = stored.log.last().0,
         snapshot = stored.log.snapshot_index().0,
         "loaded the data directory in {:.0?}",
-        begun.elapsed()
+        started.elapsed()
     );
     if let Some(cut) = &recovered.cut {
         tracing::warn!(
@@ -71,9 +71,9 @@ pub(crate) fn read(folder: DiskFolder, node: NodeId) -> Result<Read, OpenError> 
 }
 
 /// Reads the snapshot and the journal in parallel.
-struct AtOnce;
+struct Parallel;
 
-impl Together for AtOnce {
+impl Executor for Parallel {
     fn run<A: Send, B: Send>(
         &self,
         one: impl FnOnce() -> A + Send,
@@ -100,7 +100,7 @@ impl Read {
     pub(crate) fn open(self, journal_bytes: u64, seed: u64) -> Result<Opened, OpenError> {
         let Self { folder, recovered } = self;
         let settings = Settings::scaled(journal_bytes);
-        let (journal, stored, _) = Journal::go_on(folder.clone(), recovered, settings, seed)?;
+        let (journal, stored, _) = Journal::resume(folder.clone(), recovered, settings, seed)?;
         Ok(Opened { stored, journal, folder })
     }
 }
@@ -108,40 +108,40 @@ impl Read {
 /// Storage in a data directory.
 pub(crate) struct Disk {
     shared: Arc<Shared>,
-    given: Lsn,
-    said: Lsn,
+    submitted: Lsn,
+    reported: Lsn,
     /// The timer for the next stall check.
     pause: Option<Pin<Box<Sleep>>>,
     /// Stall detectors for the journal thread and the snapshot thread.
-    watches: [Watch; 2],
+    detectors: [StallDetector; 2],
 }
 
 /// Detects a stalled disk operation on one thread. It counts checks instead of elapsed time, so a process that was
 /// suspended does not blame the disk.
 #[derive(Default)]
-struct Watch {
-    /// The [`Asked`] counter at the last check.
+struct StallDetector {
+    /// The [`DiskActivity`] counter at the last check.
     seen: u64,
     /// Consecutive checks that found the same operation in progress.
-    looks: u32,
+    checks: u32,
 }
 
-impl Watch {
+impl StallDetector {
     /// Performs one check. Returns whether the disk has been stalled for too long.
-    fn look(&mut self, asked: &Asked) -> bool {
-        let now = asked.0.load(Ordering::Relaxed);
-        self.looks = if now == self.seen && asked.is_busy() { self.looks + 1 } else { 0 };
+    fn check(&mut self, activity: &DiskActivity) -> bool {
+        let now = activity.0.load(Ordering::Relaxed);
+        self.checks = if now == self.seen && activity.is_busy() { self.checks + 1 } else { 0 };
         self.seen = now;
-        self.looks >= LOOKS
+        self.checks >= STALL_CHECKS
     }
 }
 
 /// A thread's disk activity counter. It is incremented when an operation starts and when it ends, so it is odd
 /// while one is in progress.
 #[derive(Default)]
-pub(super) struct Asked(AtomicU64);
+pub(super) struct DiskActivity(AtomicU64);
 
-impl Asked {
+impl DiskActivity {
     /// Runs a disk operation that may be slow, and marks it as in progress.
     pub(super) fn busy<T>(&self, work: impl FnOnce() -> T) -> T {
         self.0.fetch_add(1, Ordering::Relaxed);
@@ -151,7 +151,7 @@ impl Asked {
     }
 
     /// Records progress within a long disk operation.
-    pub(super) fn goes_on(&self) {
+    pub(super) fn record_progress(&self) {
         self.0.fetch_add(2, Ordering::Relaxed);
     }
 
@@ -164,15 +164,15 @@ impl Asked {
 pub(super) struct Shared {
     inbox: Mutex<Inbox>,
     /// Signals new work in the inbox.
-    come: Condvar,
+    has_work: Condvar,
     durable: AtomicU64,
     failed: AtomicBool,
     /// Wakes the node.
     waker: AtomicWaker,
     /// Disk activity of the journal thread.
-    pub(super) writing: Asked,
+    pub(super) writing: DiskActivity,
     /// Disk activity of the snapshot thread.
-    pub(super) keeping: Asked,
+    pub(super) snapshotting: DiskActivity,
     /// Whether the snapshot thread must work without pauses.
     pub(super) is_urgent: AtomicBool,
     pub(super) metrics: StorageMetrics,
@@ -184,13 +184,13 @@ pub(super) struct Inbox {
     /// Records to write, in order. The replica limits how many can wait for the disk.
     pub(super) records: VecDeque<Record>,
     /// Results from the snapshot thread.
-    pub(super) kept: VecDeque<Kept>,
+    pub(super) task_results: VecDeque<TaskResult>,
     /// Whether the node has dropped the storage.
     pub(super) closed: bool,
 }
 
 /// The result of a task of the snapshot thread. `None` means that the disk was full.
-pub(super) enum Kept {
+pub(super) enum TaskResult {
     Spare(Option<DiskFile>),
     Snapshot(Option<rollcall_storage::Written>),
     Removed,
@@ -204,34 +204,40 @@ impl Disk {
     pub(crate) fn start(opened: Opened, metrics: StorageMetrics) -> std::io::Result<Self> {
         let Opened { journal, folder, .. } = opened;
         let shared = Arc::new(Shared::new(metrics));
-        let (tasks, to_do) = std::sync::mpsc::sync_channel(keeper::TASKS);
-        let of_keeper = Arc::clone(&shared);
-        let keeper = move || keeper::run(&of_keeper, &folder, &to_do);
-        thread::Builder::new().name("keeper".into()).spawn(keeper)?;
-        let of_writer = Arc::clone(&shared);
-        let writer = move || writer::run(&of_writer, journal, tasks);
+        let (tasks, task_queue) = std::sync::mpsc::sync_channel(snapshot_thread::TASKS);
+        let snapshot_shared = Arc::clone(&shared);
+        let snapshot_task = move || snapshot_thread::run(&snapshot_shared, &folder, &task_queue);
+        thread::Builder::new().name("snapshot".into()).spawn(snapshot_task)?;
+        let writer_shared = Arc::clone(&shared);
+        let writer = move || writer::run(&writer_shared, journal, tasks);
         thread::Builder::new().name("journal".into()).spawn(writer)?;
-        Ok(Self { shared, given: Lsn(0), said: Lsn(0), pause: None, watches: Default::default() })
+        Ok(Self {
+            shared,
+            submitted: Lsn(0),
+            reported: Lsn(0),
+            pause: None,
+            detectors: Default::default(),
+        })
     }
 
     /// Ready when a disk operation has stalled for too long.
     fn poll_stuck(&mut self, cx: &mut Context<'_>) -> Poll<StorageFailed> {
-        let Self { shared, pause, watches, .. } = self;
+        let Self { shared, pause, detectors, .. } = self;
         loop {
-            if self.said == self.given && !shared.keeping.is_busy() {
+            if self.reported == self.submitted && !shared.snapshotting.is_busy() {
                 *pause = None;
                 return Poll::Pending;
             }
-            let next = pause.get_or_insert_with(|| Box::pin(tokio::time::sleep(LOOK)));
+            let next = pause.get_or_insert_with(|| Box::pin(tokio::time::sleep(CHECK_INTERVAL)));
             if next.as_mut().poll(cx).is_pending() {
                 return Poll::Pending;
             }
             *pause = None;
-            let [writing, keeping] = watches;
+            let [writing, snapshotting] = detectors;
             // `|` instead of `||`, so that both stall detectors are updated.
-            if writing.look(&shared.writing) | keeping.look(&shared.keeping) {
+            if writing.check(&shared.writing) | snapshotting.check(&shared.snapshotting) {
                 tracing::error!(
-                    "disk write timed out after {LOOKS} s; treating the disk as failed"
+                    "disk write timed out after {STALL_CHECKS} s; treating the disk as failed"
                 );
                 return Poll::Ready(StorageFailed);
             }
@@ -240,14 +246,14 @@ impl Disk {
 }
 
 /// The timeout for one disk operation, in stall checks (section 2 of docs/internals/replication.md).
-const LOOKS: u32 = 10;
+const STALL_CHECKS: u32 = 10;
 /// The interval between stall checks.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Storage for Disk {
     fn store(&mut self, record: Record) {
-        self.given = Lsn(self.given.0 + 1);
-        self.shared.tell(|inbox| inbox.records.push_back(record));
+        self.submitted = Lsn(self.submitted.0 + 1);
+        self.shared.update_inbox(|inbox| inbox.records.push_back(record));
     }
 
     fn poll_stored(&mut self, cx: &mut Context<'_>) -> Poll<Result<Lsn, StorageFailed>> {
@@ -256,8 +262,8 @@ impl Storage for Disk {
             return Poll::Ready(Err(StorageFailed));
         }
         let durable = Lsn(self.shared.durable.load(Ordering::Acquire));
-        if durable > self.said {
-            self.said = durable;
+        if durable > self.reported {
+            self.reported = durable;
             return Poll::Ready(Ok(durable));
         }
         self.poll_stuck(cx).map(Err)
@@ -266,7 +272,7 @@ impl Storage for Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        self.shared.tell(|inbox| inbox.closed = true);
+        self.shared.update_inbox(|inbox| inbox.closed = true);
     }
 }
 
@@ -274,21 +280,21 @@ impl Shared {
     fn new(metrics: StorageMetrics) -> Self {
         Self {
             inbox: Mutex::default(),
-            come: Condvar::new(),
+            has_work: Condvar::new(),
             durable: AtomicU64::new(0),
             failed: AtomicBool::new(false),
             waker: AtomicWaker::new(),
-            writing: Asked::default(),
-            keeping: Asked::default(),
+            writing: DiskActivity::default(),
+            snapshotting: DiskActivity::default(),
             is_urgent: AtomicBool::new(false),
             metrics,
         }
     }
 
     /// Modifies the inbox and wakes the journal thread.
-    pub(super) fn tell(&self, change: impl FnOnce(&mut Inbox)) {
+    pub(super) fn update_inbox(&self, change: impl FnOnce(&mut Inbox)) {
         change(&mut self.lock());
-        self.come.notify_one();
+        self.has_work.notify_one();
     }
 
     fn lock(&self) -> MutexGuard<'_, Inbox> {
@@ -307,7 +313,7 @@ impl Shared {
         let inbox = self.lock();
         let time =
             deadline.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
-        let inbox = self.come.wait_timeout_while(inbox, time, |inbox| inbox.is_empty());
+        let inbox = self.has_work.wait_timeout_while(inbox, time, |inbox| inbox.is_empty());
         inbox.unwrap_or_else(PoisonError::into_inner).0.take()
     }
 
@@ -337,7 +343,7 @@ impl Shared {
 
 impl Inbox {
     fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.kept.is_empty() && !self.closed
+        self.records.is_empty() && self.task_results.is_empty() && !self.closed
     }
 
     fn take(&mut self) -> Self {
@@ -355,16 +361,22 @@ mod tests {
     /// A `Disk` without threads, whose progress the test controls.
     fn disk() -> Disk {
         let shared = Arc::new(Shared::new(StorageMetrics::default()));
-        Disk { shared, given: Lsn(0), said: Lsn(0), pause: None, watches: Default::default() }
+        Disk {
+            shared,
+            submitted: Lsn(0),
+            reported: Lsn(0),
+            pause: None,
+            detectors: Default::default(),
+        }
     }
 
     fn poll(disk: &mut Disk) -> Poll<Result<Lsn, StorageFailed>> {
         disk.poll_stored(&mut Context::from_waker(Waker::noop()))
     }
 
-    async fn pass(disk: &mut Disk, seconds: u64) -> Poll<Result<Lsn, StorageFailed>> {
+    async fn advance(disk: &mut Disk, seconds: u64) -> Poll<Result<Lsn, StorageFailed>> {
         for _ in 0..seconds {
-            tokio::time::advance(LOOK).await;
+            tokio::time::advance(CHECK_INTERVAL).await;
             let polled = poll(disk);
             if polled.is_ready() {
                 return polled;
@@ -379,8 +391,8 @@ mod tests {
         disk.store(Record::Voter);
         assert!(poll(&mut disk).is_pending());
         disk.shared.writing.0.store(1, Ordering::Relaxed);
-        assert!(pass(&mut disk, 9).await.is_pending());
-        assert_eq!(pass(&mut disk, 3).await, Poll::Ready(Err(StorageFailed)));
+        assert!(advance(&mut disk, 9).await.is_pending());
+        assert_eq!(advance(&mut disk, 3).await, Poll::Ready(Err(StorageFailed)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -389,11 +401,11 @@ mod tests {
         disk.store(Record::Voter);
         for step in 0..50 {
             disk.shared.writing.0.store(2 * step + 1, Ordering::Relaxed);
-            assert!(pass(&mut disk, 8).await.is_pending());
+            assert!(advance(&mut disk, 8).await.is_pending());
         }
         // An idle disk is not stalled either, even if something else delays the journal thread.
         disk.shared.writing.0.store(1000, Ordering::Relaxed);
-        assert!(pass(&mut disk, 30).await.is_pending());
+        assert!(advance(&mut disk, 30).await.is_pending());
         disk.shared.stored(Lsn(1));
         assert_eq!(poll(&mut disk), Poll::Ready(Ok(Lsn(1))));
     }
@@ -401,8 +413,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stalled_snapshot_thread_counts_as_a_disk_failure() {
         let mut disk = disk();
-        disk.shared.keeping.0.store(1, Ordering::Relaxed);
-        assert_eq!(pass(&mut disk, 12).await, Poll::Ready(Err(StorageFailed)));
+        disk.shared.snapshotting.0.store(1, Ordering::Relaxed);
+        assert_eq!(advance(&mut disk, 12).await, Poll::Ready(Err(StorageFailed)));
     }
 
     /// Simulates the time jump after SIGCONT or a machine's resume from sleep.
@@ -411,7 +423,7 @@ mod tests {
         let mut disk = disk();
         disk.store(Record::Voter);
         disk.shared.writing.0.store(1, Ordering::Relaxed);
-        assert!(pass(&mut disk, 2).await.is_pending());
+        assert!(advance(&mut disk, 2).await.is_pending());
         tokio::time::advance(Duration::from_secs(3600)).await;
         assert!(poll(&mut disk).is_pending());
     }

@@ -11,7 +11,7 @@ use super::{Storage, StorageFailed};
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     last: Lsn,
-    said: Lsn,
+    reported: Lsn,
 }
 
 impl Storage for Memory {
@@ -20,11 +20,11 @@ impl Storage for Memory {
     }
 
     fn poll_stored(&mut self, _: &mut Context<'_>) -> Poll<Result<Lsn, StorageFailed>> {
-        if self.said == self.last {
+        if self.reported == self.last {
             // No waker is needed: only `store` makes progress, and its caller polls afterwards.
             return Poll::Pending;
         }
-        self.said = self.last;
+        self.reported = self.last;
         Poll::Ready(Ok(self.last))
     }
 }

@@ -61,13 +61,13 @@ fn name(user: usize) -> Username {
 /// Encodes all parts of a response and checks their sizes.
 fn parts(listing: Listing) -> Vec<String> {
     let envelope = ResponseTo { origin: "server/4294967295".into(), id: RequestId(7) };
-    parts_of(Answer::new(listing, envelope, None))
+    parts_of(ListingResponse::new(listing, envelope, None))
 }
 
-fn parts_of(mut answer: Answer<ResponseTo>) -> Vec<String> {
+fn parts_of(mut response: ListingResponse<ResponseTo>) -> Vec<String> {
     let mut parts = Vec::new();
     loop {
-        let (texts, more) = answer.next_parts();
+        let (texts, more) = response.next_parts();
         let [text] = <[String; 1]>::try_from(texts).unwrap();
         assert!(text.len() <= limits::MESSAGE_BYTES, "{} bytes", text.len());
         parts.push(text);
@@ -103,15 +103,15 @@ fn add(users: &mut Vec<wire::User>, more: Vec<wire::User>) {
     }
 }
 
-fn check_lookup(devices: &[usize], strangers: usize) -> usize {
+fn check_lookup(devices: &[usize], unknown_count: usize) -> usize {
     let directory = directory(devices);
-    let names = (0..devices.len() + strangers).map(name).collect();
+    let names = (0..devices.len() + unknown_count).map(name).collect();
     let parts = parts(Listing::lookup(names, directory.users()));
     let (users, unknown) = merged(&parts);
-    let told: Vec<_> = users.iter().map(|user| user.addresses.len()).collect();
-    assert_eq!(told, devices);
+    let listed: Vec<_> = users.iter().map(|user| user.addresses.len()).collect();
+    assert_eq!(listed, devices);
     assert!(users.iter().enumerate().all(|(at, user)| user.username == name(at)));
-    assert_eq!(unknown.len(), strangers);
+    assert_eq!(unknown.len(), unknown_count);
     parts.len()
 }
 
@@ -148,14 +148,14 @@ fn a_subscription_lists_matching_users_in_parts() {
         assert_eq!(first.recovered, Some(false));
         assert_eq!(first.revision, Some(users.revision()));
         assert_eq!(first.subscription, Some(number));
-        let mut told = first.users;
+        let mut listed = first.users;
         for part in &parts[1..] {
             let part = read(part);
             assert!(!part.users.is_empty());
-            told.extend(part.users);
+            listed.extend(part.users);
         }
-        assert_eq!(told.len(), count);
-        assert!(told.windows(2).all(|pair| pair[0].username < pair[1].username));
+        assert_eq!(listed.len(), count);
+        assert!(listed.windows(2).all(|pair| pair[0].username < pair[1].username));
     }
 }
 
@@ -169,9 +169,9 @@ fn joiners_of_a_large_room_encode_only_what_has_changed() {
             let listing =
                 Listing::subscribed(SubscriptionId(1), &Filter::All, None, directory.users(), None);
             let envelope = ResponseTo { origin: String::new(), id: RequestId(1) };
-            let mut answer = Answer::new(listing, envelope, None);
-            answer.cache = answer.cache.and(cache);
-            parts_of(answer)
+            let mut response = ListingResponse::new(listing, envelope, None);
+            response.cache = response.cache.and(cache);
+            parts_of(response)
         });
         assert!(shared == plain);
         cache.read().unwrap().bytes - before

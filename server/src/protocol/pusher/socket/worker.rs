@@ -111,7 +111,7 @@ impl Worker<'_> {
         // A stale state may still list members that have left, so check again after a read point before refusing.
         let check = || target.check_space(&shard.service.backend.state().users, meta.as_ref());
         if check().is_err() {
-            link.owe(REFUSED_JOIN_COST, Instant::now());
+            link.charge_extra(REFUSED_JOIN_COST, Instant::now());
             self.adapter.read_point().await?;
             check()?;
         }
@@ -300,25 +300,25 @@ impl Target {
 
     fn confirm(&self, users: &Users, link: &Link) -> Result<(), Refusal> {
         let frame = replies::subscribed(&self.channel, &self.room, users, None);
-        link.owe(frame.len() as u64 / 1024, Instant::now());
+        link.charge_extra(frame.len() as u64 / 1024, Instant::now());
         self.check_bytes(&frame).map(|()| link.send(frame))
     }
 
     fn check_members(&self, count: usize) -> Result<(), Refusal> {
-        let most = self.max_members;
-        if count > most {
+        let max = self.max_members;
+        if count > max {
             return Err(Refusal::OverLimit(format!(
-                "limit of {most} members reached (`max_members`)"
+                "limit of {max} members reached (`max_members`)"
             )));
         }
         Ok(())
     }
 
     fn check_bytes(&self, frame: &str) -> Result<(), Refusal> {
-        let most = self.max_bytes;
-        if frame.len() > most {
+        let max = self.max_bytes;
+        if frame.len() > max {
             return Err(Refusal::OverLimit(format!(
-                "the member list is larger than {most} bytes; shorten user_info or raise `link_queue_bytes`"
+                "the member list is larger than {max} bytes; shorten user_info or raise `link_queue_bytes`"
             )));
         }
         Ok(())

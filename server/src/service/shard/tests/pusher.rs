@@ -16,7 +16,7 @@ async fn queued_client_events_count_until_they_are_executed() {
     let (_backend, shard, other) = configured_shard(config, true);
     let app = Arc::clone(shard.context().access().pusher.by_key("key").unwrap());
     let socket = Socket::new(app).unwrap();
-    let link = shard.links.open(other.peer, other.way, Rc::<Socket>::clone(&socket));
+    let link = shard.links.open(other.peer, other.url_choice, Rc::<Socket>::clone(&socket));
     let data = "x".repeat(9998);
     let event = format!(r#"{{"event":"client-a","channel":"private-a","data":"{data}"}}"#);
     let worker = LocalSet::new();

@@ -86,7 +86,7 @@ async fn a_socket_of_a_removed_pusher_app_is_not_served() {
     let it = Fixture::new();
     let app = Arc::clone(it.shard.context().access().pusher.by_key("key").unwrap());
     let socket = Socket::new(app).unwrap();
-    let link = it.shard.links.open(it.link.peer, it.link.way, Rc::<Socket>::clone(&socket));
+    let link = it.shard.links.open(it.link.peer, it.link.url_choice, Rc::<Socket>::clone(&socket));
     let ping = || {
         socket.receive(&it.shard, &link, r#"{"event":"pusher:ping","data":{}}"#, 1);
         link.take_sent().len()
@@ -100,7 +100,7 @@ async fn a_socket_of_a_removed_pusher_app_is_not_served() {
 async fn an_http_caller_that_logged_in_before_the_reload_has_the_new_permissions() {
     let it = Fixture::new();
     let grant = it.link.state().grant.clone();
-    let caller = Caller { address: it.link.peer, way: it.link.way, grant, app: None };
+    let caller = Caller { address: it.link.peer, url_choice: it.link.url_choice, grant, app: None };
     for (tokens, refusal) in [
         (token(WATCH_ALL), None),
         (token("{ watch = [] }"), Some(ErrorCode::Forbidden)),

@@ -62,7 +62,7 @@ impl Fixture {
             true => ClientOutput::Readable { read },
             false => ClientOutput::Unreadable { read },
         };
-        self.shard.handle_delivery(answers(&self.backend, vec![output]));
+        self.shard.handle_delivery(delivery_with(&self.backend, vec![output]));
         yield_now().await;
     }
 
@@ -114,7 +114,8 @@ async fn in_format_4_an_http_write_is_checked_at_a_read_point() {
     run(async {
         let it = Fixture::new(Format(4), true).await;
         let grant = it.link.state().grant.clone();
-        let caller = Caller { address: it.link.peer, way: it.link.way, grant, app: None };
+        let caller =
+            Caller { address: it.link.peer, url_choice: it.link.url_choice, grant, app: None };
         let request = Request::GetSequenceNumber(GetSequenceNumber::new());
         let mut call = Box::pin(caller.call(&it.shard, request));
         assert!(poll!(&mut call).is_pending());

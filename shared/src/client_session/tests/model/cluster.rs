@@ -15,9 +15,9 @@ pub(super) struct Cluster {
     sequence: u64,
     /// The owner and port of each registered name.
     pub(super) directory: BTreeMap<String, Entry>,
-    /// The changes after the revision `forgotten`.
+    /// The changes after the revision `evicted_through`.
     history: Vec<(u64, &'static str, Value)>,
-    forgotten: u64,
+    evicted_through: u64,
     /// The directory at each revision, for servers that lag behind.
     snapshots: BTreeMap<u64, BTreeMap<String, Entry>>,
     outcomes: BTreeMap<u64, (&'static str, Value)>,
@@ -150,14 +150,14 @@ impl Cluster {
     }
 
     /// Evicts the whole history, so that subscriptions cannot resume from earlier revisions.
-    pub(super) fn forget(&mut self) {
-        self.forgotten = self.revision;
+    pub(super) fn evict_history(&mut self) {
+        self.evicted_through = self.revision;
         self.history.clear();
     }
 
     /// The changes after a revision, if all of them are still retained.
     pub(super) fn since(&self, since: u64) -> Option<&[(u64, &'static str, Value)]> {
-        let known = since >= self.forgotten && since <= self.revision;
+        let known = since >= self.evicted_through && since <= self.revision;
         known.then(|| &self.history[self.history.partition_point(|change| change.0 <= since)..])
     }
 

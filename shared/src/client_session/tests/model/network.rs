@@ -14,7 +14,7 @@ pub(super) struct Server {
     /// Until this time, the server accepts data but sends nothing.
     pub(super) frozen_until: u64,
     /// Until this time, the server has no quorum.
-    pub(super) cut_off_until: u64,
+    pub(super) partitioned_until: u64,
     /// The revision at which the server last restarted. It cannot replay earlier events.
     pub(super) base: u64,
     /// Until this time, the server lags and knows only the changes up to the revision `seen`.
@@ -59,7 +59,7 @@ impl Link {
         arrived(&mut self.down, now_ms)
     }
 
-    pub(super) fn say(&mut self, at: u64, message: &Value) {
+    pub(super) fn send(&mut self, at: u64, message: &Value) {
         self.down.push_back((at, message.to_string()));
     }
 

@@ -1,5 +1,4 @@
-//! One simulation run: an application makes random calls over a randomly failing network, and the final state is
-//! checked.
+//! One simulation run: an application makes random calls over a failing network, then its state is checked.
 
 use std::collections::BTreeMap;
 
@@ -17,28 +16,28 @@ pub(super) struct World {
     now_ms: u64,
     servers: [Server; 3],
     links: BTreeMap<LinkId, Link>,
-    kind: Trouble,
+    kind: FaultScope,
     /// The probability of a fault at each opportunity, in thousandths.
-    trouble: u64,
+    fault_rate: u64,
     app: App,
 }
 
 /// Where faults are injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trouble {
+pub(super) enum FaultScope {
     /// In servers, connections, the cluster's state and the driver's timers.
     Everywhere,
     /// Only in two of the three servers and their connections.
     ElsewhereOnly,
 }
 
-/// The index of the server that stays healthy with `Trouble::ElsewhereOnly`.
+/// The index of the server that stays healthy with `FaultScope::ElsewhereOnly`.
 const GOOD: usize = 2;
 
 /// The application's view, built only from call results and events.
 #[derive(Default)]
 struct App {
-    calls: BTreeMap<CallId, Ask>,
+    calls: BTreeMap<CallId, CallKind>,
     /// Whether the application believes that it holds each name, and with which port.
     holds: BTreeMap<String, Belief>,
     /// Each subscription's filter and users, maintained by applying its changes.
@@ -54,7 +53,7 @@ enum Belief {
 }
 
 #[derive(Clone, Debug)]
-enum Ask {
+enum CallKind {
     Connect(String, u16),
     Disconnect(String),
     Watch(WatchId),
@@ -62,8 +61,8 @@ enum Ask {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, kind: Trouble) -> Self {
-        let timeout = if kind == Trouble::Everywhere { 2000 } else { 5000 };
+    pub(super) fn new(seed: u64, kind: FaultScope) -> Self {
+        let timeout = if kind == FaultScope::Everywhere { 2000 } else { 5000 };
         let config = Config {
             servers: vec!["ws://1".into(), "ws://3".into()],
             timeout: Duration::from_millis(timeout),
@@ -78,7 +77,7 @@ impl World {
             servers: Default::default(),
             links: BTreeMap::new(),
             kind,
-            trouble: 20,
+            fault_rate: 20,
             app: App::default(),
         }
     }
@@ -92,70 +91,70 @@ impl World {
                 _ => Filter::Usernames(vec![Username::new("b1").unwrap()]),
             };
             let (call, watch) = self.session.subscribe(self.now(), filter.clone().into(), None);
-            self.app.calls.insert(call, Ask::Watch(watch));
+            self.app.calls.insert(call, CallKind::Watch(watch));
             self.app.watches.insert(watch, (filter, None));
         }
         for _ in 0..400 {
             self.step();
         }
-        self.trouble = 0;
+        self.fault_rate = 0;
         self.servers.iter_mut().for_each(Server::heal);
         let end = self.now_ms + 60_000;
         while self.now_ms < end {
             self.advance();
         }
-        self.judge();
+        self.check_final_state();
     }
 
     fn now(&self) -> Instant {
         Instant::from_millis(self.now_ms)
     }
 
-    fn bad_luck(&mut self) -> bool {
-        self.random.below(1000) < self.trouble
+    fn should_fail(&mut self) -> bool {
+        self.random.below(1000) < self.fault_rate
     }
 
     fn step(&mut self) {
         match self.random.below(10) {
-            0..=3 => self.ask(),
+            0..=3 => self.make_random_call(),
             4 => self.others_act(),
             _ => {}
         }
-        if self.bad_luck() {
+        if self.should_fail() {
             match self.kind {
-                Trouble::Everywhere => self.go_wrong(),
-                Trouble::ElsewhereOnly => self.fault_of_a_server(),
+                FaultScope::Everywhere => self.inject_fault(),
+                FaultScope::ElsewhereOnly => self.inject_server_fault(),
             }
         }
         self.advance();
     }
 
-    fn go_wrong(&mut self) {
+    fn inject_fault(&mut self) {
         match self.random.below(10) {
             0 => {
                 self.cluster.restart();
                 self.servers.iter_mut().for_each(|it| (it.base, it.seen, it.lag_until) = (0, 0, 0));
             }
             1 => self.cluster.expire(),
-            2 => self.cluster.forget(),
+            2 => self.cluster.evict_history(),
             3 => self.now_ms += self.random.below(20_000), // the driver sleeps
-            _ => self.fault_of_a_server(),
+            _ => self.inject_server_fault(),
         }
         if !self.cluster.alive {
             let links: Vec<LinkId> = self.links.keys().copied().collect();
             for link in links {
-                self.cut(link, 4001); // the session ended, or the servers were restarted
+                self.close_link(link, 4001); // the session ended, or the servers were restarted
             }
         }
     }
 
-    fn fault_of_a_server(&mut self) {
-        let good = u64::from(self.kind == Trouble::ElsewhereOnly);
+    fn inject_server_fault(&mut self) {
+        let good = u64::from(self.kind == FaultScope::ElsewhereOnly);
         if good == 1 && self.random.below(8) == 0 {
             // The healthy server closes its connection, but accepts a new one immediately.
             let links: Vec<LinkId> =
                 self.links.values().filter(|it| it.server == GOOD).map(|it| it.id).collect();
-            return links.into_iter().for_each(|link| self.cut(link, 4000));
+            return links.into_iter().for_each(|link| self.close_link(link, 4000));
         }
         let server = self.random.below(3 - good) as usize;
         let until = self.now_ms + self.random.below(8000);
@@ -170,22 +169,22 @@ impl World {
             }
             7..=9 => {
                 self.servers[server].base = self.seen(server);
-                links.into_iter().for_each(|link| self.cut(link, 1006));
+                links.into_iter().for_each(|link| self.close_link(link, 1006));
             }
             0 => {
                 self.servers[server].down_until = until;
-                links.into_iter().for_each(|link| self.cut(link, 1006));
+                links.into_iter().for_each(|link| self.close_link(link, 1006));
             }
             1 => self.servers[server].frozen_until = until,
-            2 => self.servers[server].cut_off_until = until,
+            2 => self.servers[server].partitioned_until = until,
             3 => {
-                self.servers[server].cut_off_until = until;
-                links.into_iter().for_each(|link| self.cut(link, 4002));
+                self.servers[server].partitioned_until = until;
+                links.into_iter().for_each(|link| self.close_link(link, 4002));
             }
             4 => {
                 for link in links {
-                    let goodbye = json!({"reason": "shutdown"});
-                    self.say(link, &message("GoingAway", server, None, &goodbye));
+                    let payload = json!({"reason": "shutdown"});
+                    self.send_to_client(link, &message("GoingAway", server, None, &payload));
                 }
             }
             5 => {
@@ -193,35 +192,37 @@ impl World {
                     link.dead = true;
                 }
             }
-            _ => links.into_iter().for_each(|link| self.cut(link, 1006)),
+            _ => links.into_iter().for_each(|link| self.close_link(link, 1006)),
         }
     }
 
-    fn ask(&mut self) {
+    fn make_random_call(&mut self) {
         let name = format!("{}{}", ["a", "b"][self.random.below(2) as usize], self.random.below(3));
         let username = Username::new(&name).unwrap();
         let port = 1 + self.random.below(3) as u16;
         let device = Device::default();
-        let (request, ask) = match self.random.below(6) {
+        let (request, call_kind) = match self.random.below(6) {
             0 | 1 => {
                 let ip = Ip::Observed;
                 let meta = None;
                 let request =
                     ConnectUser { username, ip: Some(ip), port: Some(port), device, meta };
-                (Request::ConnectUser(request), Ask::Connect(name, port))
+                (Request::ConnectUser(request), CallKind::Connect(name, port))
             }
             2 => {
                 let request = DisconnectUser { username, device };
-                (Request::DisconnectUser(request), Ask::Disconnect(name))
+                (Request::DisconnectUser(request), CallKind::Disconnect(name))
             }
             3 => {
                 let usernames = vec![username];
-                (Request::GetUserAddress(GetUserAddress { usernames }), Ask::Other)
+                (Request::GetUserAddress(GetUserAddress { usernames }), CallKind::Other)
             }
-            _ => (Request::GetSequenceNumber(GetSequenceNumber { count: Some(2) }), Ask::Other),
+            _ => {
+                (Request::GetSequenceNumber(GetSequenceNumber { count: Some(2) }), CallKind::Other)
+            }
         };
         let call = self.session.call(self.now(), request);
-        self.app.calls.insert(call, ask);
+        self.app.calls.insert(call, call_kind);
     }
 
     fn others_act(&mut self) {
@@ -236,7 +237,7 @@ impl World {
     }
 
     /// Closes a connection. Writes that were in transit may still reach the server.
-    fn cut(&mut self, link: LinkId, code: u16) {
+    fn close_link(&mut self, link: LinkId, code: u16) {
         let Some(mut it) = self.links.remove(&link) else {
             return;
         };
@@ -254,22 +255,22 @@ impl World {
 
     /// Advances time by a few milliseconds, processing outputs, network deliveries and timers.
     fn advance(&mut self) {
-        self.carry_out();
+        self.process_outputs();
         self.now_ms += 1 + self.random.below(20);
         self.deliver();
         let now = self.now();
         self.session.handle_timeout(now);
-        self.carry_out();
+        self.process_outputs();
     }
 
-    fn carry_out(&mut self) {
+    fn process_outputs(&mut self) {
         while let Some(output) = self.session.poll() {
             match output {
                 Output::Token { .. } | Output::Rename => unreachable!("no token is configured"),
                 Output::Open { link, url } => {
                     let server = url.strip_prefix("ws://").unwrap().parse::<usize>().unwrap() - 1;
                     let down = self.servers[server].down_until > self.now_ms;
-                    if down || (self.bad_luck() && !self.is_good(server)) {
+                    if down || (self.should_fail() && !self.is_good(server)) {
                         self.session.handle_closed(self.now(), link, 1006);
                     } else {
                         self.links.insert(link, Link::new(link, server));
@@ -285,18 +286,18 @@ impl World {
                 Output::Close { link, .. } => {
                     self.links.remove(&link);
                 }
-                Output::Event(event) => self.hear(event),
+                Output::Event(event) => self.handle_event(event),
             }
         }
     }
 
     fn is_good(&self, server: usize) -> bool {
-        self.kind == Trouble::ElsewhereOnly && server == GOOD
+        self.kind == FaultScope::ElsewhereOnly && server == GOOD
     }
 
     fn delay(&mut self, server: usize) -> u64 {
         // Occasionally a delay exceeds the call timeout.
-        if self.bad_luck() && !self.is_good(server) {
+        if self.should_fail() && !self.is_good(server) {
             self.random.below(4000)
         } else {
             self.random.below(30)
@@ -324,7 +325,7 @@ impl World {
             if !frozen {
                 it.open = true;
                 self.session.handle_opened(self.now(), link);
-                self.carry_out();
+                self.process_outputs();
             }
             return !frozen;
         }
@@ -338,28 +339,28 @@ impl World {
         let text = self.links.get_mut(&link).and_then(|it| it.arrived_down(now_ms));
         if let Some(text) = &text {
             self.session.handle_text(self.now(), link, text);
-            self.carry_out();
+            self.process_outputs();
         }
         text.is_some()
     }
 
-    fn say(&mut self, link: LinkId, message: &Value) {
+    fn send_to_client(&mut self, link: LinkId, message: &Value) {
         let Some(server) = self.links.get(&link).map(|it| it.server) else {
             return;
         };
         let at = self.now_ms + self.delay(server);
-        self.links.get_mut(&link).unwrap().say(at, message);
+        self.links.get_mut(&link).unwrap().send(at, message);
     }
 
     fn serve(&mut self, link: LinkId, text: &str) {
-        let asked: Value = serde_json::from_str(text).unwrap();
-        let (tag, id) = (asked["type"].as_str().unwrap(), asked["id"].as_u64().unwrap());
-        let payload = &asked["payload"];
+        let request: Value = serde_json::from_str(text).unwrap();
+        let (tag, id) = (request["type"].as_str().unwrap(), request["id"].as_u64().unwrap());
+        let payload = &request["payload"];
         let server = self.links[&link].server;
-        let cut_off = self.servers[server].cut_off_until > self.now_ms;
-        let (tag, payload) = if cut_off && tag != "Ping" {
+        let partitioned = self.servers[server].partitioned_until > self.now_ms;
+        let (tag, payload) = if partitioned && tag != "Ping" {
             refusal("no_quorum", true)
-        } else if tag != "Hello" && !self.is_good(server) && self.bad_luck() {
+        } else if tag != "Hello" && !self.is_good(server) && self.should_fail() {
             if is_write(tag) && self.random.below(2) == 0 {
                 self.cluster.write(id, tag, payload);
                 refusal("outcome_unknown", true)
@@ -388,11 +389,11 @@ impl World {
             }
         };
         let reply = message(tag, server, Some(id), &payload);
-        self.say(link, &reply);
+        self.send_to_client(link, &reply);
         // Duplicate the response, as when both a retry and the first attempt are answered. A retryable error
         // applies to one attempt only.
-        if reply["payload"]["retry"] != json!(true) && self.bad_luck() {
-            self.say(link, &reply);
+        if reply["payload"]["retry"] != json!(true) && self.should_fail() {
+            self.send_to_client(link, &reply);
         }
     }
 
@@ -428,10 +429,10 @@ impl World {
         if since.is_some() {
             first["recovered"] = json!(recovered);
         }
-        self.say(link, &message("Subscribed", server, Some(id), &first));
+        self.send_to_client(link, &message("Subscribed", server, Some(id), &first));
         if !rest.is_empty() {
             let part = json!({"users": rest, "more": false});
-            self.say(link, &message("Users", server, Some(id), &part));
+            self.send_to_client(link, &message("Users", server, Some(id), &part));
         }
         if let Some(it) = self.links.get_mut(&link) {
             it.subscriptions[number - 1] = Some((filter, revision));
@@ -448,13 +449,13 @@ impl World {
             return;
         };
         let mut pushes = Vec::new();
-        let mut forgotten = false;
+        let mut evicted = false;
         for (at, subscription) in it.subscriptions.iter_mut().enumerate() {
             let Some((filter, served)) = subscription else {
                 continue;
             };
             let Some(changes) = self.cluster.since(*served) else {
-                forgotten = true;
+                evicted = true;
                 continue;
             };
             for (at_revision, tag, change) in changes {
@@ -470,20 +471,19 @@ impl World {
             *served = seen.max(*served);
         }
         for push in pushes {
-            self.say(link, &push);
+            self.send_to_client(link, &push);
         }
-        if forgotten {
-            // A real server would have queued the evicted changes already, and closes the connection if it cannot
-            // continue.
-            self.cut(link, 4000);
+        if evicted {
+            // A real server would have queued the evicted changes already, or else closed the connection.
+            self.close_link(link, 4000);
         }
     }
 
-    fn hear(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Done { call, result } => {
-                let ask = self.app.calls.remove(&call).expect("a call is done once");
-                self.finish(ask, result);
+                let call_kind = self.app.calls.remove(&call).expect("a call is done once");
+                self.finish(call_kind, result);
             }
             Event::Change { watch, change } => {
                 let set = self.app.watches.get_mut(&watch).unwrap().1.as_mut();
@@ -492,8 +492,8 @@ impl World {
                 let it = &change.change;
                 let name = it.username.to_string();
                 let (last, compared) = self.app.revisions.entry(watch).or_default();
-                let news = it.revision.0 > *compared;
-                assert!(!news || it.revision.0 > *last, "changes come in order, each once");
+                let is_new = it.revision.0 > *compared;
+                assert!(!is_new || it.revision.0 > *last, "changes come in order, each once");
                 *last = it.revision.0.max(*last);
                 match change.kind {
                     ChangeKind::Connected => {
@@ -523,23 +523,23 @@ impl World {
         }
     }
 
-    fn finish(&mut self, ask: Ask, result: Result<String, Error>) {
+    fn finish(&mut self, call_kind: CallKind, result: Result<String, Error>) {
         let code = result.as_ref().err().map(|error| error.code.as_str());
         let unanswered = matches!(code, Some("timeout" | "unreachable" | "no_quorum"));
         assert!(
-            !unanswered || self.kind == Trouble::Everywhere,
-            "{ask:?} ended as {code:?} at {} ms, though a server was there",
+            !unanswered || self.kind == FaultScope::Everywhere,
+            "{call_kind:?} ended as {code:?} at {} ms, though a server was there",
             self.now_ms
         );
-        match (ask, code) {
-            (Ask::Connect(name, port), None) => {
+        match (call_kind, code) {
+            (CallKind::Connect(name, port), None) => {
                 self.app.holds.insert(name, Belief::Holds(port));
             }
             // Even if the call failed, the session removes the registration later.
-            (Ask::Disconnect(name), _) => {
+            (CallKind::Disconnect(name), _) => {
                 self.app.holds.insert(name, Belief::HoldsNot);
             }
-            (Ask::Watch(watch), None) => {
+            (CallKind::Watch(watch), None) => {
                 let (view, _) = self.session.view(watch).unwrap();
                 let set = view
                     .users()
@@ -547,14 +547,14 @@ impl World {
                     .collect();
                 self.app.watches.get_mut(&watch).unwrap().1 = Some(set);
             }
-            (Ask::Watch(watch), Some(_)) => {
+            (CallKind::Watch(watch), Some(_)) => {
                 self.app.watches.remove(&watch);
             }
             _ => {}
         }
     }
 
-    fn judge(&self) {
+    fn check_final_state(&self) {
         assert!(self.app.calls.is_empty(), "unanswered: {:?}", self.app.calls);
         assert_eq!(self.session.state(), State::Connected);
         let ready = self.session.links.iter().filter(|(_, link)| link.ready().is_some()).count();
@@ -576,9 +576,13 @@ impl World {
             let Belief::Holds(port) = held else {
                 continue;
             };
-            let stands = self.cluster.directory.get(name);
-            let stands = stands.filter(|entry| entry.holder == Holder::Client);
-            assert_eq!(stands.map(|entry| entry.port), Some(u64::from(*port)), "{name} is held");
+            let registered = self.cluster.directory.get(name);
+            let registered = registered.filter(|entry| entry.holder == Holder::Client);
+            assert_eq!(
+                registered.map(|entry| entry.port),
+                Some(u64::from(*port)),
+                "{name} is held"
+            );
         }
         for (name, entry) in &self.cluster.directory {
             let belief = self.app.holds.get(name).copied().unwrap_or(Belief::HoldsNot);

@@ -7,18 +7,18 @@ use rollcall_replica::consensus::ids::{Position, ReadId};
 use rollcall_replica::{ClientInput, ClientOutput, LinkId, Refused};
 use rollcall_shared::id::{ClientId, RequestId};
 
-use super::log::Place;
+use super::log::Lease;
 use super::{Gateways, Outcome, Sim};
 use crate::invariants::Event;
 
 /// Tracks client connections and requests for these checks.
 #[derive(Default)]
-pub(super) struct Duties {
+pub(super) struct Obligations {
     links: BTreeMap<LinkId, Link>,
     /// Requests that await a response, by process, with the time at which each started waiting.
-    owed: BTreeMap<(u64, Owed), u64>,
+    owed: BTreeMap<(u64, PendingResponse), u64>,
     /// How often a process received each write, and how often it reported the write as not applied.
-    copies: BTreeMap<(u64, ClientId, RequestId), (u32, u32)>,
+    attempts: BTreeMap<(u64, ClientId, RequestId), (u32, u32)>,
     /// The process whose batch applied each write.
     done_by: BTreeMap<(ClientId, RequestId), u64>,
     /// The process that joined at each log position.
@@ -28,7 +28,7 @@ pub(super) struct Duties {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Owed {
+enum PendingResponse {
     Request(LinkId, RequestId),
     Read(ReadId),
 }
@@ -42,17 +42,17 @@ struct Link {
     answered: Option<u64>,
 }
 
-impl Duties {
+impl Obligations {
     pub(super) fn joined(&mut self, at: Position, process: u64) {
         self.joined.insert(at, process);
     }
 
     /// Records a client input to a gateway.
-    pub(super) fn asked(
+    pub(super) fn record_input(
         &mut self,
         (node, process): (u32, u64),
         now: u64,
-        place: Option<&Place>,
+        lease: Option<&Lease>,
         input: &ClientInput,
     ) {
         let owed = match input {
@@ -65,23 +65,23 @@ impl Duties {
             ClientInput::Suspect { .. } => return,
             ClientInput::Unlinked { link } => {
                 if let Some(link) = self.links.remove(link)
-                    && let Some(place) = place
-                    && link.answered.is_some_and(|at| at > place.since)
+                    && let Some(lease) = lease
+                    && link.answered.is_some_and(|at| at > lease.since)
                 {
                     self.held_until.insert(link.client, now);
                 }
-                let is_of = |owed: &Owed| matches!(owed, Owed::Request(it, _) if it == link);
+                let is_of = |owed: &PendingResponse| matches!(owed, PendingResponse::Request(it, _) if it == link);
                 self.owed.retain(|(_, owed), _| !is_of(owed));
                 return;
             }
-            ClientInput::Open { link, request } => Owed::Request(*link, *request),
+            ClientInput::Open { link, request } => PendingResponse::Request(*link, *request),
             ClientInput::Write { link, request, .. } => {
                 if let Some(Link { client, .. }) = self.links.get(link) {
-                    self.copies.entry((process, client.clone(), *request)).or_default().0 += 1;
+                    self.attempts.entry((process, client.clone(), *request)).or_default().0 += 1;
                 }
-                Owed::Request(*link, *request)
+                PendingResponse::Request(*link, *request)
             }
-            ClientInput::Read { read } => Owed::Read(*read),
+            ClientInput::Read { read } => PendingResponse::Read(*read),
         };
         self.owed.insert((process, owed), now);
     }
@@ -100,7 +100,7 @@ impl Duties {
 
 impl Sim<Gateways> {
     /// Records and checks a gateway's output to a client.
-    pub(super) fn look_at_answer(&mut self, node: u32, output: &ClientOutput) -> Outcome {
+    pub(super) fn check_client_output(&mut self, node: u32, output: &ClientOutput) -> Outcome {
         let Some(process) = self.world.machines.get(&node).map(|machine| machine.process) else {
             return Ok(());
         };
@@ -118,7 +118,7 @@ impl Sim<Gateways> {
                 let client = duties.links.get(link).map(|link| link.client.clone());
                 if let Some(client) = client.filter(|_| *why != Refused::OutcomeUnknown) {
                     let key = (process, client.clone(), *request);
-                    if let Some((_, refused)) = duties.copies.get_mut(&key) {
+                    if let Some((_, refused)) = duties.attempts.get_mut(&key) {
                         *refused += 1;
                     }
                     self.check_not_done(process, &client, *request)?;
@@ -126,7 +126,7 @@ impl Sim<Gateways> {
                 (*link, *request)
             }
             ClientOutput::Readable { read } | ClientOutput::Unreadable { read } => {
-                duties.owed.remove(&(process, Owed::Read(*read)));
+                duties.owed.remove(&(process, PendingResponse::Read(*read)));
                 return Ok(());
             }
             ClientOutput::SessionEnded { link } | ClientOutput::Ended { link } => {
@@ -143,18 +143,18 @@ impl Sim<Gateways> {
                 return Ok(());
             }
         };
-        self.world.duties.owed.remove(&(process, Owed::Request(link, request)));
+        self.world.duties.owed.remove(&(process, PendingResponse::Request(link, request)));
         Ok(())
     }
 
     /// Checks that a running gateway has no overdue responses.
     pub(super) fn check_answers(&mut self, node: u32) -> Outcome {
         let Some(machine) = self.world.machines.get(&node) else { return Ok(()) };
-        let (process, patience) = (machine.process, self.world.settings.patience);
+        let (process, timeout) = (machine.process, self.world.settings.timeout);
         // A write can wait one timeout for its session and another for the log.
-        let patience = 2 * u64::try_from(patience.as_micros()).unwrap_or(u64::MAX) + SLACK;
-        let late = |((of, _), since): &(&(u64, Owed), &u64)| {
-            *of == process && **since + patience < self.now
+        let timeout = 2 * u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX) + SLACK;
+        let late = |((of, _), since): &(&(u64, PendingResponse), &u64)| {
+            *of == process && **since + timeout < self.now
         };
         let late = self.world.duties.owed.iter().find(late);
         let what = late.map(|(owed, since)| format!("{node} owes {owed:?} since {since}"));
@@ -182,7 +182,7 @@ impl Sim<Gateways> {
             return Ok(());
         }
         let (given, refused) =
-            duties.copies.get(&(process, key.0, request)).copied().unwrap_or_default();
+            duties.attempts.get(&(process, key.0, request)).copied().unwrap_or_default();
         if given > refused {
             return Ok(());
         }
@@ -195,15 +195,15 @@ impl Sim<Gateways> {
     pub(super) fn check_ended(&mut self) -> Outcome {
         for ended in std::mem::take(&mut self.truth.ended) {
             let duties = &self.world.duties;
-            let lives = |link: &&Link| {
-                let place = self.world.log.places.get(&link.process);
+            let is_alive = |link: &&Link| {
+                let lease = self.world.log.leases.get(&link.process);
                 let is_there =
-                    place.is_some_and(|it| link.answered.is_some_and(|at| at > it.since));
+                    lease.is_some_and(|it| link.answered.is_some_and(|at| at > it.since));
                 let machine = self.world.machines.get(&link.node);
                 let is_awake = machine.is_some_and(|machine| machine.paused_until.is_none());
                 link.client.as_str() == ended && is_there && is_awake
             };
-            if duties.links.values().any(|link| lives(&link)) {
+            if duties.links.values().any(|link| is_alive(&link)) {
                 self.observe(&Event::EndedWhileLinked { client: &ended })?;
             }
             let duties = &self.world.duties;

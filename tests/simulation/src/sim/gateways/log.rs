@@ -5,11 +5,11 @@ use std::ops::Bound;
 
 use rollcall_replica::Format;
 use rollcall_replica::consensus::ids::Position;
-use rollcall_replica::gateway::entry::{About, Entry};
+use rollcall_replica::gateway::entry::{Entry, GatewayInfo};
 use rollcall_replica::gateway::state::State;
 use rollcall_shared::id::NodeId;
 
-use super::reading::first_state;
+use super::reference::first_state;
 use super::{Count, Gateways, Next, Outcome, Sim};
 
 /// The log store's contents.
@@ -17,19 +17,19 @@ pub(super) struct Log {
     /// Every entry ever appended, including trimmed ones.
     pub(super) entries: BTreeMap<Position, Entry>,
     /// The log is trimmed through this position, so a reader that starts earlier hits a gap.
-    pub(super) forgotten: Position,
+    pub(super) trimmed: Position,
     pub(super) newest_batch: Position,
     /// The newest snapshot in the store.
     pub(super) snapshot: State,
     /// The gateways' leases, by process.
-    pub(super) places: BTreeMap<u64, Place>,
+    pub(super) leases: BTreeMap<u64, Lease>,
     /// The store is unavailable until this time.
-    pub(super) away_until: u64,
+    pub(super) unavailable_until: u64,
 }
 
 /// A gateway's lease on its node id.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct Lease {
     pub(super) machine: u32,
     pub(super) node: NodeId,
     pub(super) joined: Position,
@@ -40,24 +40,31 @@ pub(super) struct Place {
 }
 
 /// The position of an empty log.
-pub(super) const BEGINNING: Position = Position(1);
+pub(super) const INITIAL_POSITION: Position = Position(1);
 
 impl Default for Log {
     fn default() -> Self {
         let (entries, places) = Default::default();
-        let (forgotten, newest_batch) = (BEGINNING, BEGINNING);
-        Self { entries, forgotten, newest_batch, snapshot: first_state(), places, away_until: 0 }
+        let (forgotten, newest_batch) = (INITIAL_POSITION, INITIAL_POSITION);
+        Self {
+            entries,
+            trimmed: forgotten,
+            newest_batch,
+            snapshot: first_state(),
+            leases: places,
+            unavailable_until: 0,
+        }
     }
 }
 
 impl Log {
     /// Whether the store has all entries after its snapshot.
     pub(super) fn is_complete(&self) -> bool {
-        self.snapshot.position >= self.forgotten
+        self.snapshot.position >= self.trimmed
     }
 
     pub(super) fn last(&self) -> Position {
-        self.entries.last_key_value().map_or(BEGINNING, |(at, _)| *at)
+        self.entries.last_key_value().map_or(INITIAL_POSITION, |(at, _)| *at)
     }
 
     /// The entries after `position`.
@@ -68,83 +75,83 @@ impl Log {
 
 impl Sim<Gateways> {
     /// Appends an entry and schedules its delivery to the gateways.
-    pub(super) fn take_entry(&mut self, entry: Entry) -> Result<Position, super::super::Failure> {
+    pub(super) fn append_entry(&mut self, entry: Entry) -> Result<Position, super::super::Failure> {
         let stride = self.random.between(1, self.world.settings.stride);
         let at = Position(self.world.log.last().0 + stride);
         if matches!(entry, Entry::Batch(_)) {
             self.world.log.newest_batch = at;
         }
-        self.read_plainly(at, &entry)?;
+        self.apply_to_reference(at, &entry)?;
         self.world.log.entries.insert(at, entry);
         for node in 1..=self.plan.members {
-            self.plan_to_hear(node);
+            self.schedule_delivery(node);
         }
         Ok(at)
     }
 
     /// Acquires a node id and lease for a process, releasing any previous one.
-    pub(super) fn take_place(
+    pub(super) fn acquire_lease(
         &mut self,
         machine: u32,
         process: u64,
     ) -> Result<Position, super::super::Failure> {
-        let before = self.give_back(process)?;
-        let taken: BTreeSet<_> = self.world.log.places.values().map(|place| place.node).collect();
+        let before = self.release_lease(process)?;
+        let taken: BTreeSet<_> = self.world.log.leases.values().map(|place| place.node).collect();
         let mut numbers = before.into_iter().chain((1..).map(NodeId));
         let node = numbers.find(|node| !taken.contains(node)).expect("there are enough numbers");
-        let about = About { format: Format::NEWEST, ..About::default() };
-        let joined = self.take_entry(Entry::Joined { node, about })?;
+        let about = GatewayInfo { format: Format::NEWEST, ..GatewayInfo::default() };
+        let joined = self.append_entry(Entry::Joined { node, about })?;
         self.note(|| format!("{machine} joins as {node} at {joined}"));
-        let place = Place { machine, node, joined, since: self.now, seen: self.now };
-        self.world.log.places.insert(process, place);
+        let place = Lease { machine, node, joined, since: self.now, seen: self.now };
+        self.world.log.leases.insert(process, place);
         self.world.duties.joined(joined, process);
         self.at(self.now, Next::Lease { process, joined });
         Ok(joined)
     }
 
     /// Releases a process's lease and returns the node id that it had.
-    pub(super) fn give_back(
+    pub(super) fn release_lease(
         &mut self,
         process: u64,
     ) -> Result<Option<NodeId>, super::super::Failure> {
-        let Some(place) = self.world.log.places.remove(&process) else { return Ok(None) };
+        let Some(place) = self.world.log.leases.remove(&process) else { return Ok(None) };
         self.note(|| format!("{} is gone, which was {}", place.node, place.machine));
-        self.take_entry(Entry::Gone { node: place.node })?;
+        self.append_entry(Entry::Gone { node: place.node })?;
         Ok(Some(place.node))
     }
 
-    pub(super) fn look_at_lease(&mut self, process: u64, joined: Position) -> Outcome {
+    pub(super) fn check_lease(&mut self, process: u64, joined: Position) -> Outcome {
         let (now, lease) = (self.now, self.world.settings.lease);
         let Gateways { log, machines, .. } = &mut self.world;
-        let Some(place) = log.places.get_mut(&process).filter(|place| place.joined == joined)
+        let Some(place) = log.leases.get_mut(&process).filter(|place| place.joined == joined)
         else {
             return Ok(());
         };
-        let lives = machines.get(&place.machine).is_some_and(|machine| {
+        let is_alive = machines.get(&place.machine).is_some_and(|machine| {
             machine.process == process && machine.gateway.is_some() && machine.reaches_log(now)
         });
         // A new etcd leader restarts all leases, so none expires during an outage.
-        if lives || now < log.away_until {
+        if is_alive || now < log.unavailable_until {
             place.seen = now;
         } else if place.seen + lease <= now {
             self.counts.add(Count::PlaceLost);
-            return self.give_back(process).map(|_| ());
+            return self.release_lease(process).map(|_| ());
         }
         self.at(now + lease / 3, Next::Lease { process, joined });
         Ok(())
     }
 
     /// Trims the log through a position, which a snapshot must cover.
-    pub(super) fn forget(&mut self, through: Position) -> Outcome {
-        let kept = self.world.machines.values().map(|machine| machine.kept_position()).max();
-        if kept.max(Some(self.world.log.snapshot.position)) < Some(through) {
-            let what = format!("forgotten up to {through}, while {kept:?} is kept");
+    pub(super) fn trim(&mut self, through: Position) -> Outcome {
+        let saved = self.world.machines.values().map(|machine| machine.saved_position()).max();
+        if saved.max(Some(self.world.log.snapshot.position)) < Some(through) {
+            let what = format!("forgotten up to {through}, while {saved:?} is kept");
             return Err(self.failure("trimmed entries are in a snapshot", what));
         }
-        if through > self.world.log.forgotten {
+        if through > self.world.log.trimmed {
             self.counts.add(Count::Trim);
             self.note(|| format!("the log forgets up to {through}"));
-            self.world.log.forgotten = through;
+            self.world.log.trimmed = through;
         }
         Ok(())
     }

@@ -10,9 +10,9 @@ use rollcall_replica::gateway::{Config, Gateway, Input, Output};
 use rollcall_replica::{ClientInput, ClientOutput};
 use rollcall_storage::gateway as stored;
 
-use super::log::BEGINNING;
-use super::mail::Wish;
-use super::reading::first_state;
+use super::log::INITIAL_POSITION;
+use super::reference::first_state;
+use super::requests::RequestKind;
 use super::{Count, Gateways, Next, Outcome, Sim};
 use crate::sim::server::Clock;
 
@@ -29,18 +29,18 @@ pub(super) struct Machine {
     /// Client inputs that arrived while the process was paused.
     inbox: VecDeque<ClientInput>,
     /// The encoded snapshot on disk and its position. It survives a restart.
-    pub(super) folder: Option<(Position, Vec<u8>)>,
+    pub(super) snapshot: Option<(Position, Vec<u8>)>,
     pub(super) trimmer: Trimmer,
     /// The coordinator's running task, and the state when it started.
     pub(super) task: Option<(Task, State)>,
     /// The snapshot being written to disk.
-    keeping: Option<(Position, Vec<u8>)>,
+    saving: Option<(Position, Vec<u8>)>,
     /// The applied index of the last local snapshot.
-    kept_at: u64,
+    saved_at: u64,
     /// The position after which the store delivers entries, or `None` while the gateway is not following the log.
     pub(super) follows: Option<Position>,
     /// Whether a delivery of log entries is scheduled.
-    hears: bool,
+    delivery_scheduled: bool,
     /// Whether the gateway is waiting for a snapshot.
     loads: bool,
     /// Batches that the store has not acknowledged. The first is in flight.
@@ -65,13 +65,13 @@ impl Machine {
             woken_at: 0,
             wake_at,
             inbox,
-            folder,
+            snapshot: folder,
             trimmer: Trimmer::default(),
             task: None,
-            keeping,
-            kept_at: 0,
+            saving: keeping,
+            saved_at: 0,
             follows,
-            hears: false,
+            delivery_scheduled: false,
             loads: false,
             batches,
             lags_until: 0,
@@ -90,8 +90,8 @@ impl Machine {
     }
 
     /// The log position of the snapshot on disk.
-    pub(super) fn kept_position(&self) -> Position {
-        self.folder.as_ref().map_or(BEGINNING, |(position, _)| *position)
+    pub(super) fn saved_position(&self) -> Position {
+        self.snapshot.as_ref().map_or(INITIAL_POSITION, |(position, _)| *position)
     }
 }
 
@@ -111,22 +111,22 @@ impl Sim<Gateways> {
             grace: timings.grace,
             bounds: Bounds::default(),
             messages: self.plan.messages,
-            patience: settings.patience,
+            timeout: settings.timeout,
             cutoff: settings.cutoff,
             trimmed_after: std::time::Duration::from_secs(1),
             trimmed_after_bytes: 10_000,
             erase_within: self.plan.compaction().erase_within,
             apply_at_once: self.plan.apply_at_once,
         };
-        let found = machine.folder.as_ref().map(|(_, bytes)| read(bytes));
+        let found = machine.snapshot.as_ref().map(|(_, bytes)| read(bytes));
         let state = found.unwrap_or_else(first_state);
         let now = machine.clock.local(self.now);
         let (position, revision) = (state.position, state.directory.revision());
         *machine = Machine {
-            kept_at: state.directory.applied().0,
+            saved_at: state.directory.applied().0,
             gateway: Some(Gateway::new(now, config, state)),
             process,
-            folder: machine.folder.take(),
+            snapshot: machine.snapshot.take(),
             follows: Some(position),
             lags_until: machine.lags_until,
             cut_until: machine.cut_until,
@@ -134,8 +134,8 @@ impl Sim<Gateways> {
         };
         self.note(|| format!("{node} starts at {position} as process {process}"));
         self.open_front(node, revision)?;
-        self.send(node, Wish::Join);
-        self.plan_to_hear(node);
+        self.send(node, RequestKind::Join);
+        self.schedule_delivery(node);
         self.drain(node)
     }
 
@@ -145,7 +145,7 @@ impl Sim<Gateways> {
         if machine.gateway.take().is_none() {
             return;
         }
-        (machine.paused_until, machine.keeping) = (None, None);
+        (machine.paused_until, machine.saving) = (None, None);
         let process = machine.process;
         self.counts.add(Count::Crash);
         self.note(|| format!("{node} crashes"));
@@ -154,12 +154,16 @@ impl Sim<Gateways> {
         self.drop_clients_of(node);
         self.drop_watchers_of(node);
         let most = if self.random.one_in(3) { 30_000 } else { 3_000_000 };
-        let back = if self.breaking { self.random.between(1_000, most) } else { 1_000 };
+        let back = if self.injecting_faults { self.random.between(1_000, most) } else { 1_000 };
         self.at(self.now + back, Next::Start { node });
     }
 
     /// If the process is paused, reschedules `next` and returns `true`. Ends a pause that is over.
-    pub(super) fn sleeps(&mut self, node: u32, next: Next) -> Result<bool, super::super::Failure> {
+    pub(super) fn defer_if_paused(
+        &mut self,
+        node: u32,
+        next: Next,
+    ) -> Result<bool, super::super::Failure> {
         let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(false) };
         let Some(until) = machine.paused_until else { return Ok(false) };
         if until > self.now {
@@ -172,12 +176,12 @@ impl Sim<Gateways> {
         let process = machine.process;
         self.world.duties.woken(process, self.now);
         let inbox = std::mem::take(&mut machine.inbox);
-        inbox.into_iter().for_each(|input| self.take_in(node, input));
+        inbox.into_iter().for_each(|input| self.handle_client_input(node, input));
         Ok(false)
     }
 
     /// Passes a client input to a gateway, or queues it while the process is paused.
-    pub(super) fn take_in(&mut self, node: u32, input: ClientInput) {
+    pub(super) fn handle_client_input(&mut self, node: u32, input: ClientInput) {
         let now = self.now;
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
         if machine.paused_until.is_some() {
@@ -186,14 +190,14 @@ impl Sim<Gateways> {
         }
         let local = machine.clock.local(now);
         let Some(gateway) = &mut machine.gateway else { return };
-        let place = self.world.log.places.get(&machine.process);
-        self.world.duties.asked((node, machine.process), now, place, &input);
+        let lease = self.world.log.leases.get(&machine.process);
+        self.world.duties.record_input((node, machine.process), now, lease, &input);
         gateway.set_date(local.as_micros() / 1_000);
         gateway.handle(local, Input::Client(input));
     }
 
     /// Passes an input from the log store or disk to a gateway.
-    pub(super) fn tell_of_log(&mut self, node: u32, input: Input) -> Outcome {
+    pub(super) fn handle_store_input(&mut self, node: u32, input: Input) -> Outcome {
         let now = self.now;
         let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
         let Some(gateway) = &mut machine.gateway else { return Ok(()) };
@@ -205,42 +209,42 @@ impl Sim<Gateways> {
         self.drain(node)
     }
 
-    pub(super) fn plan_to_hear(&mut self, node: u32) {
+    pub(super) fn schedule_delivery(&mut self, node: u32) {
         let at = self.now + self.random.between(1, self.plan.delay);
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
-        if machine.gateway.is_some() && machine.follows.is_some() && !machine.hears {
-            machine.hears = true;
+        if machine.gateway.is_some() && machine.follows.is_some() && !machine.delivery_scheduled {
+            machine.delivery_scheduled = true;
             let process = machine.process;
             let at = at.max(machine.lags_until).max(machine.cut_until);
-            self.at(at.max(self.world.log.away_until), Next::Hear { node, process });
+            self.at(at.max(self.world.log.unavailable_until), Next::Receive { node, process });
         }
     }
 
-    pub(super) fn hear(&mut self, node: u32, process: u64) -> Outcome {
+    pub(super) fn deliver_entries(&mut self, node: u32, process: u64) -> Outcome {
         let now = self.now;
         let some = usize::try_from(self.random.between(1, 6)).unwrap_or(1);
         let Gateways { machines, log, .. } = &mut self.world;
         let Some(machine) = machines.get_mut(&node).filter(|it| it.runs(process)) else {
             return Ok(());
         };
-        machine.hears = false;
-        if now < machine.lags_until.max(machine.cut_until).max(log.away_until) {
-            self.plan_to_hear(node);
+        machine.delivery_scheduled = false;
+        if now < machine.lags_until.max(machine.cut_until).max(log.unavailable_until) {
+            self.schedule_delivery(node);
             return Ok(());
         }
         let Some(after) = machine.follows else { return Ok(()) };
-        if after < log.forgotten {
+        if after < log.trimmed {
             machine.follows = None;
             self.note(|| format!("{node} is told that what comes after {after} is gone"));
             self.feed_all(node, vec![Input::Trimmed])?;
             // A gateway that does not request a snapshot receives the remaining entries.
-            let through = self.world.log.forgotten;
+            let through = self.world.log.trimmed;
             if let Some(machine) = self.world.machines.get_mut(&node)
                 && machine.runs(process)
                 && !machine.loads
             {
                 machine.follows = Some(through);
-                self.plan_to_hear(node);
+                self.schedule_delivery(node);
             }
             return Ok(());
         }
@@ -250,7 +254,7 @@ impl Sim<Gateways> {
         let is_last = *last == log.last();
         self.feed_all(node, next.into_iter().map(|(at, it)| Input::Entry(at, it)).collect())?;
         if !is_last {
-            self.plan_to_hear(node);
+            self.schedule_delivery(node);
         }
         Ok(())
     }
@@ -286,7 +290,7 @@ impl Sim<Gateways> {
             let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
             let Some(gateway) = &mut machine.gateway else { return Ok(()) };
             let Some(output) = gateway.poll_output() else { break };
-            if self.breaking && self.random.one_in(self.plan.crash_within) {
+            if self.injecting_faults && self.random.one_in(self.plan.crash_within) {
                 self.crash(node);
                 return Ok(());
             }
@@ -296,7 +300,7 @@ impl Sim<Gateways> {
         self.begin_subscriptions(node)?;
         self.check_state(node)?;
         self.check_answers(node)?;
-        self.keep(node);
+        self.save_snapshot(node);
         self.maintain(node);
         let now = self.now;
         let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
@@ -322,8 +326,8 @@ impl Sim<Gateways> {
         match output {
             Output::Client(output) => {
                 self.note(|| format!("{node} says {output:?}"));
-                self.look_at_answer(node, &output)?;
-                self.heard(node, &output)?;
+                self.check_client_output(node, &output)?;
+                self.handle_client_output(node, &output)?;
                 match output {
                     ClientOutput::CutOff => {
                         self.counts.add(Count::CutOff);
@@ -344,20 +348,20 @@ impl Sim<Gateways> {
                 let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
                 machine.batches.push_back((number, batch.clone()));
                 if machine.batches.len() == 1 {
-                    self.send(node, Wish::Append(number, batch));
+                    self.send(node, RequestKind::Append(number, batch));
                 }
             }
-            Output::AskReadPoint(ticket) => self.send(node, Wish::Ask(ticket)),
+            Output::RequestReadPoint(ticket) => self.send(node, RequestKind::ReadPoint(ticket)),
             Output::Trim(through) => {
                 let Some(machine) = self.world.machines.get_mut(&node) else { return Ok(()) };
                 machine.trimmer.request(through);
             }
             Output::Join => {
                 self.note(|| format!("{node} joins anew"));
-                self.counts.add(Count::JoinedAnew);
-                self.send(node, Wish::Join);
+                self.counts.add(Count::Rejoined);
+                self.send(node, RequestKind::Join);
             }
-            Output::Differs => {
+            Output::Diverged => {
                 return Err(self.failure("gateways agree", format!("{node} differs")));
             }
             Output::Load => {
@@ -391,7 +395,7 @@ impl Sim<Gateways> {
         let others: Vec<_> = others.map(Gateway::state).chain([&self.world.log.snapshot]).collect();
         let newer = |state: &&&State| !helps || Some(state.position) > ours;
         let others: Vec<&State> = others.iter().filter(newer).copied().collect();
-        let Some(state) = self.random.pick(&others).map(|state| read(&written(state))) else {
+        let Some(state) = self.random.pick(&others).map(|state| read(&encode_state(state))) else {
             self.at(self.now + 50_000, Next::Load { node, process });
             return Ok(());
         };
@@ -401,41 +405,41 @@ impl Sim<Gateways> {
         let Some(gateway) = &mut machine.gateway else { return Ok(()) };
         if gateway.install(state) {
             (machine.loads, machine.follows) = (false, Some(position));
-            self.plan_to_hear(node);
+            self.schedule_delivery(node);
         }
         self.drain(node)
     }
 
     /// Starts writing a local snapshot once enough commands have been applied.
-    fn keep(&mut self, node: u32) {
+    fn save_snapshot(&mut self, node: u32) {
         let every = self.plan.snapshot_every;
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
         let Some(gateway) = &machine.gateway else { return };
         let applied = gateway.state().directory.applied().0;
-        if machine.keeping.is_some()
+        if machine.saving.is_some()
             || !gateway.is_between_entries()
-            || applied < machine.kept_at + every && !gateway.must_save()
+            || applied < machine.saved_at + every && !gateway.must_save()
         {
             return;
         }
-        machine.kept_at = applied;
-        machine.keeping = Some((gateway.state().position, written(gateway.state())));
+        machine.saved_at = applied;
+        machine.saving = Some((gateway.state().position, encode_state(gateway.state())));
         let process = machine.process;
         let at = self.now + self.random.between(1, 1 + 2 * self.plan.fsync);
-        self.at(at, Next::Kept { node, process });
+        self.at(at, Next::SnapshotSaved { node, process });
     }
 
-    pub(super) fn kept(&mut self, node: u32, process: u64) -> Outcome {
+    pub(super) fn snapshot_saved(&mut self, node: u32, process: u64) -> Outcome {
         let machine = self.world.machines.get_mut(&node).filter(|it| it.runs(process));
         let Some(machine) = machine else { return Ok(()) };
-        let Some(kept) = machine.keeping.take() else { return Ok(()) };
-        let position = kept.0;
-        machine.folder = Some(kept);
-        self.tell_of_log(node, Input::Kept(position))
+        let Some(saved) = machine.saving.take() else { return Ok(()) };
+        let position = saved.0;
+        machine.snapshot = Some(saved);
+        self.handle_store_input(node, Input::Saved(position))
     }
 }
 
-pub(super) fn written(state: &State) -> Vec<u8> {
+pub(super) fn encode_state(state: &State) -> Vec<u8> {
     stored::encode(0, DIRECTORY, state.clone()).flatten().collect()
 }
 

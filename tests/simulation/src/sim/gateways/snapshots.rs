@@ -2,7 +2,7 @@
 
 use rollcall_replica::gateway::trimmer::{Finished, Stored, Task};
 
-use super::process::written;
+use super::process::encode_state;
 use super::{Count, Gateways, Next, Outcome, Sim};
 
 impl Sim<Gateways> {
@@ -22,7 +22,7 @@ impl Sim<Gateways> {
         let Some(machine) = machines.get_mut(&node).filter(|it| it.runs(process)) else {
             return Ok(());
         };
-        let is_reachable = machine.reaches_log(self.now) && self.now >= log.away_until;
+        let is_reachable = machine.reaches_log(self.now) && self.now >= log.unavailable_until;
         let (Some((task, state)), Some(gateway)) = (machine.task.take(), &mut machine.gateway)
         else {
             return Ok(());
@@ -31,13 +31,13 @@ impl Sim<Gateways> {
             self.counts.add(Count::StoreSnapshot);
             log.snapshot = state;
         }
-        let is_response_lost = self.breaking && self.random.one_in(10);
+        let is_response_lost = self.injecting_faults && self.random.one_in(10);
         let finished = match task {
             _ if !is_reachable || is_response_lost => Finished::Failed,
             Task::Trim(_) => Finished::Trimmed,
             Task::Inspect if !log.is_complete() => Finished::Incomplete,
             Task::Inspect | Task::Snapshot => {
-                let bytes = written(&log.snapshot).len() as u64;
+                let bytes = encode_state(&log.snapshot).len() as u64;
                 Finished::Stored(Stored { position: log.snapshot.position, bytes })
             }
         };
@@ -50,7 +50,7 @@ impl Sim<Gateways> {
                     format!("{node} trims through {through}, but the snapshot is at {stored}");
                 Err(self.failure("the store alone is enough", what))
             }
-            Task::Trim(through) if is_reachable => self.forget(through),
+            Task::Trim(through) if is_reachable => self.trim(through),
             _ => Ok(()),
         }
     }
@@ -62,6 +62,6 @@ impl Sim<Gateways> {
         }
         self.counts.add(Count::GatewaysReplaced);
         (1..=self.plan.members).for_each(|node| self.crash(node));
-        self.world.machines.values_mut().for_each(|machine| machine.folder = None);
+        self.world.machines.values_mut().for_each(|machine| machine.snapshot = None);
     }
 }

@@ -27,7 +27,7 @@ impl Scripted {
     }
 
     fn appends(&mut self) -> usize {
-        self.said_to(1, |it| matches!(it, Message::Append { entries, .. } if !entries.is_empty()))
+        self.sent_to(1, |it| matches!(it, Message::Append { entries, .. } if !entries.is_empty()))
     }
 
     /// A leader that holds entry 7 back.
@@ -45,7 +45,7 @@ fn messages_of_many_clients_share_disk_writes_and_frames() {
     let before = leader.stored;
     for millisecond in 1..=20 {
         (0..5).for_each(|n| leader.publish(5 * millisecond + n));
-        leader.pass(1);
+        leader.advance(1);
     }
     assert_eq!((leader.stored - before, leader.appends(), leader.held()), (10, 10, 0));
 }
@@ -57,7 +57,7 @@ fn sparse_messages_and_clients_that_take_turns_do_not_wait() {
         for n in 0..50 {
             leader.publish(n % clients);
             assert_eq!((leader.appends(), leader.held()), (1, 0), "{clients} clients");
-            leader.pass(pause_ms);
+            leader.advance(pause_ms);
         }
     }
 }
@@ -65,8 +65,8 @@ fn sparse_messages_and_clients_that_take_turns_do_not_wait() {
 #[test]
 fn a_held_batch_does_not_delay_earlier_commits() {
     let mut leader = Scripted::holding();
-    leader.hear(2, ack(6));
-    assert_eq!(leader.said_to(1, |it| *it == append(0, 7, Vec::new(), 6)), 1);
+    leader.receive(2, ack(6));
+    assert_eq!(leader.sent_to(1, |it| *it == append(0, 7, Vec::new(), 6)), 1);
 }
 
 #[test]
@@ -75,10 +75,10 @@ fn a_batch_is_stored_as_soon_as_anything_depends_on_it() {
         Scripted::write,
         |leader| leader.publish(0),
         |leader| (5..36).for_each(|client| leader.publish(client)),
-        |leader| leader.hear(2, Message::Prepare { epoch: Epoch(1) }),
+        |leader| leader.receive(2, Message::Prepare { epoch: Epoch(1) }),
         |leader| {
             let from = Position::Outline(leader.disk.log.outline());
-            leader.hear(2, Message::Fetch { epoch: Epoch(0), from });
+            leader.receive(2, Message::Fetch { epoch: Epoch(0), from });
         },
     ];
     for (index, cause) in causes.into_iter().enumerate() {

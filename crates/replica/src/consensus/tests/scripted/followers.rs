@@ -7,13 +7,13 @@ use crate::consensus::message::Opinion;
 fn blank_of_three() -> Scripted {
     let mut blank = Scripted::new(1, 3, Boot(99));
     blank.link(3);
-    blank.hear(3, new_epoch(0, 8, &[(0, 1)]));
+    blank.receive(3, new_epoch(0, 8, &[(0, 1)]));
     let log = std::iter::once(init(3)).chain((1..=7).map(|n| write(0, n))).collect();
-    blank.hear(3, part(0, 1, log, 8));
+    blank.receive(3, part(0, 1, log, 8));
     blank.take_closed();
     blank.link(3);
-    blank.hear(3, new_epoch(0, 8, &[(0, 1)]));
-    blank.hear(3, heartbeat(0, 5));
+    blank.receive(3, new_epoch(0, 8, &[(0, 1)]));
+    blank.receive(3, heartbeat(0, 5));
     assert_eq!(blank.core.role(), RoleKind::Blank);
     blank
 }
@@ -21,21 +21,21 @@ fn blank_of_three() -> Scripted {
 #[test]
 fn an_uncommitted_admission_supersedes_no_server() {
     let mut blank = blank_of_three();
-    blank.hear(3, append(0, 9, vec![admit(0, 1, Boot(99))], 6));
+    blank.receive(3, append(0, 9, vec![admit(0, 1, Boot(99))], 6));
     assert_eq!(blank.stopped, None, "entry 9 admits this very server");
-    blank.hear(3, append(0, 10, vec![], 9));
+    blank.receive(3, append(0, 10, vec![], 9));
     assert_eq!(blank.core.role(), RoleKind::Follower);
 }
 
 #[test]
 fn a_server_superseded_by_a_committed_admission_stops() {
     let mut old = Scripted::voter(1, 3, 3);
-    old.hear(3, heartbeat(0, 4));
-    old.hear(3, append(0, 5, vec![admit(0, 1, Boot(99))], 4));
+    old.receive(3, heartbeat(0, 4));
+    old.receive(3, append(0, 5, vec![admit(0, 1, Boot(99))], 4));
     assert_eq!(old.stopped, None);
-    old.hear(3, append(0, 6, vec![], 5));
+    old.receive(3, append(0, 6, vec![], 5));
     assert_eq!(old.stopped, Some(StopReason::Superseded));
-    old.hear(3, heartbeat(0, 5));
+    old.receive(3, heartbeat(0, 5));
 }
 
 /// A blank server makes no promises, but rejects older leaders once it has followed a newer one.
@@ -45,21 +45,21 @@ fn a_blank_server_follows_only_the_newest_leader() {
     for peer in [5, 4] {
         blank.link(peer);
     }
-    blank.hear(5, new_epoch(0, 2, &[(0, 1)]));
-    blank.hear(5, part(0, 1, vec![init(5), write(0, 1)], 2));
+    blank.receive(5, new_epoch(0, 2, &[(0, 1)]));
+    blank.receive(5, part(0, 1, vec![init(5), write(0, 1)], 2));
     blank.take_closed();
     for peer in [5, 4] {
         blank.link(peer);
     }
-    blank.hear(5, new_epoch(0, 2, &[(0, 1)]));
-    blank.hear(4, new_epoch(1, 4, &[(0, 1), (1, 3)]));
-    blank.hear(4, part(1, 3, vec![write(1, 2)], 4));
-    blank.said();
+    blank.receive(5, new_epoch(0, 2, &[(0, 1)]));
+    blank.receive(4, new_epoch(1, 4, &[(0, 1), (1, 3)]));
+    blank.receive(4, part(1, 3, vec![write(1, 2)], 4));
+    blank.sent();
     // The old leader does not know that it was replaced. This server must reject its entries and commit index.
-    blank.hear(5, append(0, 3, vec![write(0, 3), write(0, 4)], 4));
-    assert_eq!(blank.said_to(5, |m| matches!(m, Message::Nack { .. })), 1);
-    blank.hear(5, new_epoch(0, 2, &[(0, 1)]));
-    blank.hear(4, part(1, 4, vec![write(1, 5)], 4));
+    blank.receive(5, append(0, 3, vec![write(0, 3), write(0, 4)], 4));
+    assert_eq!(blank.sent_to(5, |m| matches!(m, Message::Nack { .. })), 1);
+    blank.receive(5, new_epoch(0, 2, &[(0, 1)]));
+    blank.receive(4, part(1, 4, vec![write(1, 5)], 4));
     assert_eq!(blank.core.last(), Index(4));
     assert_eq!(blank.core.stored().established, Epoch(1));
     assert_eq!(blank.take_closed(), []);
@@ -80,21 +80,21 @@ fn a_transfer_continues_while_the_leader_is_suspected() {
         if epoch == 0 {
             follower.link(leader);
         }
-        follower.hear(leader, new_epoch);
-        assert_eq!(follower.said_to(leader, |m| matches!(m, Message::Fetch { .. })), 1);
-        follower.pass(380);
+        follower.receive(leader, new_epoch);
+        assert_eq!(follower.sent_to(leader, |m| matches!(m, Message::Fetch { .. })), 1);
+        follower.advance(380);
         for peer in [2, 3] {
-            follower.hear(peer, Message::Alive);
+            follower.receive(peer, Message::Alive);
         }
-        follower.pass(80);
+        follower.advance(80);
         assert_eq!(follower.core.role(), RoleKind::Candidate, "it proposes an election");
-        follower.said();
-        follower.hear(leader, heartbeat(epoch, 3));
+        follower.sent();
+        follower.receive(leader, heartbeat(epoch, 3));
         let hurried = |m: &Message| matches!(m, Message::Fetch { .. } | Message::Ack { .. });
-        assert_eq!(follower.said_to(leader, hurried), 0, "what was asked for is on its way");
+        assert_eq!(follower.sent_to(leader, hurried), 0, "what was asked for is on its way");
         let rest = (3..6).map(|number| write(epoch, number)).collect();
-        follower.hear(leader, part(epoch, 4, rest, 6));
-        assert_eq!(follower.said_to(leader, |m| matches!(m, Message::Ack { .. })), 1);
+        follower.receive(leader, part(epoch, 4, rest, 6));
+        assert_eq!(follower.sent_to(leader, |m| matches!(m, Message::Ack { .. })), 1);
         assert_eq!(follower.core.last(), last);
         assert_eq!(follower.take_closed(), []);
     }
@@ -103,19 +103,19 @@ fn a_transfer_continues_while_the_leader_is_suspected() {
 #[test]
 fn a_read_point_request_is_resent_to_the_next_leader() {
     let mut follower = Scripted::voter(1, 3, 2);
-    follower.hear(3, heartbeat(0, 3));
+    follower.receive(3, heartbeat(0, 3));
     follower.core.read(follower.now, ReadId(7));
     follower.drain();
-    assert_eq!(follower.said_to(3, |m| matches!(m, Message::Read { .. })), 1);
-    follower.hear(2, new_epoch(1, 3, &[(0, 1)]));
-    follower.hear(2, heartbeat(1, 3));
-    let asked = follower.said();
-    let asked = asked.iter().find_map(|(to, message)| match message {
+    assert_eq!(follower.sent_to(3, |m| matches!(m, Message::Read { .. })), 1);
+    follower.receive(2, new_epoch(1, 3, &[(0, 1)]));
+    follower.receive(2, heartbeat(1, 3));
+    let requested = follower.sent();
+    let requested = requested.iter().find_map(|(to, message)| match message {
         Message::Read { read } if *to == 2 => Some(*read),
         _ => None,
     });
-    let read = asked.expect("the new leader is asked");
-    follower.hear(2, Message::ReadPoint { read, epoch: Epoch(1), point: Index(3) });
+    let read = requested.expect("the new leader is asked");
+    follower.receive(2, Message::ReadPoint { read, epoch: Epoch(1), point: Index(3) });
     assert_eq!(follower.read, [ReadId(7)]);
 }
 
@@ -123,11 +123,11 @@ fn a_read_point_request_is_resent_to_the_next_leader() {
 fn a_log_begins_with_init() {
     let mut blank = Scripted::new(1, 3, first_boot(1));
     blank.link(3);
-    blank.hear(3, new_epoch(0, 1, &[(0, 1)]));
-    blank.hear(3, part(0, 1, vec![write(0, 1)], 1));
+    blank.receive(3, new_epoch(0, 1, &[(0, 1)]));
+    blank.receive(3, part(0, 1, vec![write(0, 1)], 1));
     assert_eq!(blank.take_closed().len(), 1, "what does not begin with INIT is no log");
     blank.link(3);
-    blank.hear(3, Message::Init { entry: init(3) });
+    blank.receive(3, Message::Init { entry: init(3) });
     assert_eq!(blank.core.last(), Index(1));
 }
 
@@ -137,7 +137,7 @@ fn an_invalid_heartbeat_causes_no_promise() {
     let echo = Some(follower.now + Duration::from_secs(9));
     let (epoch, commit, grant) = (Epoch(1), Index(2), Duration::ZERO);
     let sent = follower.now;
-    follower.hear(2, Message::Heartbeat(Heartbeat { epoch, commit, sent, echo, grant }));
+    follower.receive(2, Message::Heartbeat(Heartbeat { epoch, commit, sent, echo, grant }));
     assert_eq!(follower.core.epoch(), Epoch(0), "nothing was promised");
     assert_eq!(follower.take_closed().len(), 1);
 }
@@ -145,20 +145,20 @@ fn an_invalid_heartbeat_causes_no_promise() {
 #[test]
 fn a_repeated_prepare_cancels_a_rival_pre_vote() {
     let mut follower = Scripted::voter(1, 3, 1);
-    follower.hear(2, Message::Prepare { epoch: Epoch(1) });
-    assert_eq!(follower.said_to(2, |m| matches!(m, Message::Promise(_))), 1);
-    follower.pass(390);
+    follower.receive(2, Message::Prepare { epoch: Epoch(1) });
+    assert_eq!(follower.sent_to(2, |m| matches!(m, Message::Promise(_))), 1);
+    follower.advance(390);
     for peer in [2, 3] {
-        follower.hear(peer, Message::Alive);
+        follower.receive(peer, Message::Alive);
     }
-    follower.pass(60);
-    let proposed = follower.said();
+    follower.advance(60);
+    let proposed = follower.sent();
     let round = proposed.iter().rev().find_map(|(_, message)| match message {
         Message::Propose { round } => Some(*round),
         _ => None,
     });
     let round = round.expect("it proposes");
-    follower.hear(2, Message::Prepare { epoch: Epoch(1) });
+    follower.receive(2, Message::Prepare { epoch: Epoch(1) });
     let opinion = Opinion {
         round,
         agrees: true,
@@ -168,11 +168,11 @@ fn a_repeated_prepare_cancels_a_rival_pre_vote() {
         commit: Index(1),
         snapshot: Index(0),
     };
-    follower.hear(3, Message::Opinion(opinion));
-    follower.pass(30);
+    follower.receive(3, Message::Opinion(opinion));
+    follower.advance(30);
     assert_eq!(follower.core.epoch(), Epoch(1), "the candidate is at work");
     assert_eq!(
-        follower.said_to(3, |m| matches!(m, Message::Elect { .. } | Message::Prepare { .. })),
+        follower.sent_to(3, |m| matches!(m, Message::Elect { .. } | Message::Prepare { .. })),
         0
     );
 }

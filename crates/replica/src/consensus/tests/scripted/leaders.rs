@@ -14,25 +14,25 @@ fn a_follower_far_behind_is_greeted_once() {
         for _ in 0..1_000 {
             leader.write();
         }
-        leader.hear(2, ack(leader.core.last().0));
+        leader.receive(2, ack(leader.core.last().0));
     }
     let commit = leader.core.commit();
     assert_eq!(commit, leader.core.last(), "no lease was given that a write would wait for");
-    leader.said();
+    leader.sent();
     let directory = Directory::new(Revision(1), Bounds::default());
     leader.core.compact(leader.now, commit, directory);
     leader.drain();
     for _ in 0..5 {
-        leader.hear(1, ack(2));
+        leader.receive(1, ack(2));
     }
-    assert_eq!(leader.said_to(1, |m| matches!(m, Message::NewEpoch { .. })), 1);
+    assert_eq!(leader.sent_to(1, |m| matches!(m, Message::NewEpoch { .. })), 1);
 }
 
 fn beats(leader: &mut Scripted, peers: &[u32]) {
-    leader.pass(25);
+    leader.advance(25);
     for &peer in peers {
         let (echo, sent) = (leader.now, leader.now);
-        leader.hear(peer, Message::HeartbeatAck { epoch: Epoch(0), echo, sent });
+        leader.receive(peer, Message::HeartbeatAck { epoch: Epoch(0), echo, sent });
     }
 }
 
@@ -45,27 +45,27 @@ fn only_a_follower_whose_lease_delayed_a_write_is_penalised() {
             beats(&mut leader, &[1, 2]);
         }
         leader.write();
-        leader.hear(2, ack(3));
+        leader.receive(2, ack(3));
         assert_eq!(leader.core.commit(), Index(2), "server 1 may answer reads, and lacks it");
         if !waited {
-            leader.hear(1, ack(3));
+            leader.receive(1, ack(3));
             assert_eq!(leader.core.commit(), Index(3));
         }
         // The lease granted on the replaced connection stays valid.
         leader.link(1);
-        leader.hear(1, ack(3));
+        leader.receive(1, ack(3));
         for _ in 0..6 {
             beats(&mut leader, &[1, 2]);
         }
         leader.write();
         for peer in [1, 2] {
-            leader.hear(peer, ack(4));
+            leader.receive(peer, ack(4));
         }
         assert_eq!(leader.core.commit(), Index(4));
-        leader.said();
-        leader.pass(25);
+        leader.sent();
+        leader.advance(25);
         let granted = |m: &Message| matches!(m, Message::Heartbeat(h) if !h.grant.is_zero());
-        assert_eq!(leader.said_to(1, granted) > 0, !waited);
+        assert_eq!(leader.sent_to(1, granted) > 0, !waited);
     }
 }
 
@@ -73,7 +73,7 @@ fn only_a_follower_whose_lease_delayed_a_write_is_penalised() {
 #[test]
 fn a_superseded_server_does_not_lead() {
     let mut old = Scripted::voter(1, 3, 3);
-    old.hear(3, append(0, 5, vec![admit(0, 1, Boot(99))], 4));
+    old.receive(3, append(0, 5, vec![admit(0, 1, Boot(99))], 4));
     assert!(old.core.campaign(old.now, Epoch(2)));
     old.drain();
     for peer in [2, 3] {
@@ -86,8 +86,8 @@ fn a_superseded_server_does_not_lead() {
             admissions: crate::consensus::admissions::Admissions::default(),
             hold: Duration::ZERO,
         };
-        old.hear(peer, Message::Promise(promise));
+        old.receive(peer, Message::Promise(promise));
     }
-    old.hear(3, part(2, 5, vec![], 4));
+    old.receive(3, part(2, 5, vec![], 4));
     assert_ne!(old.core.role(), RoleKind::Leader);
 }

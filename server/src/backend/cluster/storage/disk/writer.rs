@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use rollcall_replica::consensus::journal::Record;
 use rollcall_storage::{Failed, Journal};
 
-use super::keeper::Task;
-use super::{Inbox, Kept, Shared};
+use super::snapshot_thread::Task;
+use super::{Inbox, Shared, TaskResult};
 use crate::backend::folder::DiskFolder;
 
 /// Writes records until the node drops the storage or the disk fails.
@@ -26,7 +26,7 @@ struct Writer<'a> {
     journal: Journal<DiskFolder>,
     tasks: SyncSender<Task>,
     /// When to request the next spare segment. `None` while a request is pending.
-    ask_for_spare_at: Option<Instant>,
+    request_spare_at: Option<Instant>,
     /// When a snapshot or an erasure that found no space is tried again.
     retry_snapshot_at: Option<Instant>,
     is_snapshotting: bool,
@@ -44,7 +44,7 @@ impl<'a> Writer<'a> {
             shared,
             journal,
             tasks,
-            ask_for_spare_at: Some(Instant::now()),
+            request_spare_at: Some(Instant::now()),
             retry_snapshot_at: None,
             is_snapshotting: false,
             removing: None,
@@ -66,12 +66,12 @@ impl<'a> Writer<'a> {
                 }
             };
             records.append(&mut inbox.records);
-            for kept in inbox.kept {
-                self.take_kept(kept);
+            for result in inbox.task_results {
+                self.handle_task_result(result);
             }
             if !records.is_empty() && !self.must_wait() {
                 self.write_group(&mut records)?;
-            } else if self.journal.gathered() > 0 || self.journal.must_erase() {
+            } else if self.journal.buffered() > 0 || self.journal.must_erase() {
                 // A completed snapshot leaves a record in the journal's buffer, which is flushed even if no other
                 // record waits.
                 self.write_group(&mut VecDeque::new())?;
@@ -100,44 +100,44 @@ impl<'a> Writer<'a> {
     fn write_group(&mut self, records: &mut VecDeque<Record>) -> Result<(), Failed> {
         let mut count = 0;
         let group_bytes = self.journal.settings().segment_bytes / GROUPS_PER_SEGMENT;
-        while (self.journal.gathered() as u64) < group_bytes
+        while (self.journal.buffered() as u64) < group_bytes
             && let Some(record) = records.pop_front()
         {
             // A record that adopts a snapshot writes it here, reporting progress in steps.
             let Self { shared, journal, .. } = self;
-            let asked = &shared.writing;
-            asked.busy(|| journal.append_in_steps(record, || asked.goes_on()))?;
+            let activity = &shared.writing;
+            activity.busy(|| journal.append_in_steps(record, || activity.record_progress()))?;
             count += 1;
         }
         self.shared.writing.busy(|| self.journal.write())?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let through = self.shared.writing.busy(|| self.journal.sync())?;
-        self.shared.metrics.synced(begun.elapsed(), count);
+        self.shared.metrics.synced(started.elapsed(), count);
         self.shared.stored(through);
         Ok(())
     }
 
-    fn take_kept(&mut self, kept: Kept) {
-        match kept {
-            Kept::Spare(Some(file)) => {
+    fn handle_task_result(&mut self, result: TaskResult) {
+        match result {
+            TaskResult::Spare(Some(file)) => {
                 self.journal.offer_spare(file);
-                self.ask_for_spare_at = Some(Instant::now());
+                self.request_spare_at = Some(Instant::now());
             }
-            Kept::Spare(None) => {
+            TaskResult::Spare(None) => {
                 self.journal.spare_refused();
-                self.ask_for_spare_at = Some(Instant::now() + ASK_AGAIN);
+                self.request_spare_at = Some(Instant::now() + SPARE_RETRY_DELAY);
             }
-            Kept::Snapshot(Some(written)) => {
+            TaskResult::Snapshot(Some(written)) => {
                 self.is_snapshotting = false;
                 self.journal.snapshot_written(written);
                 self.shared.metrics.snapshot_written();
             }
-            Kept::Snapshot(None) => {
+            TaskResult::Snapshot(None) => {
                 self.is_snapshotting = false;
-                self.journal.snapshot_given_up();
-                self.retry_snapshot_at = Some(Instant::now() + ASK_AGAIN);
+                self.journal.snapshot_abandoned();
+                self.retry_snapshot_at = Some(Instant::now() + SPARE_RETRY_DELAY);
             }
-            Kept::Removed => self.removed = self.removing.take().unwrap_or(self.removed),
+            TaskResult::Removed => self.removed = self.removing.take().unwrap_or(self.removed),
         }
     }
 
@@ -149,7 +149,7 @@ impl<'a> Writer<'a> {
         self.shared
             .is_urgent
             .store(is_large || self.journal.is_short_of_space(), Ordering::Relaxed);
-        self.shared.metrics.holds(self.journal.snapshot_bytes(), bytes);
+        self.shared.metrics.set_sizes(self.journal.snapshot_bytes(), bytes);
         if urgency >= WARN_FROM && urgency > self.warned_at {
             tracing::warn!(
                 "the journal in {} has grown to {} MiB: snapshots do not keep up with the writes",
@@ -164,11 +164,11 @@ impl<'a> Writer<'a> {
             self.journal.retry_snapshot();
         }
         if self.journal.must_erase() && self.retry_snapshot_at.is_none() {
-            self.retry_snapshot_at = Some(Instant::now() + ASK_AGAIN);
+            self.retry_snapshot_at = Some(Instant::now() + SPARE_RETRY_DELAY);
         }
         if self.removing.is_none() {
             let obsolete = self.journal.take_obsolete();
-            if !obsolete.is_empty() && self.give(Task::Remove(obsolete)) {
+            if !obsolete.is_empty() && self.submit(Task::Remove(obsolete)) {
                 self.removing = Some(self.journal.discarded_bytes());
             }
         }
@@ -176,19 +176,19 @@ impl<'a> Writer<'a> {
         if self.removing.is_none()
             && let Some(job) = self.journal.poll_snapshot()
         {
-            self.is_snapshotting = self.give(Task::Snapshot(job));
+            self.is_snapshotting = self.submit(Task::Snapshot(job));
         }
         if self.journal.wants_spare()
             && !self.journal.is_oversized()
             && !self.must_wait()
-            && self.ask_for_spare_at.take_if(|at| *at <= Instant::now()).is_some()
+            && self.request_spare_at.take_if(|at| *at <= Instant::now()).is_some()
         {
-            self.give(Task::Spare(self.journal.settings()));
+            self.submit(Task::Spare(self.journal.settings()));
         }
     }
 
     /// The queue has space for one task of each kind, so this fails only if the snapshot thread has failed.
-    fn give(&self, task: Task) -> bool {
+    fn submit(&self, task: Task) -> bool {
         self.tasks.try_send(task).is_ok()
     }
 }
@@ -198,7 +198,7 @@ const WARN_FROM: u64 = 4;
 /// A group is closed when it has this fraction of a segment.
 const GROUPS_PER_SEGMENT: u64 = 4;
 /// How long to wait before a spare or a snapshot that found no space is tried again.
-const ASK_AGAIN: Duration = Duration::from_secs(10);
+const SPARE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
@@ -222,7 +222,7 @@ mod tests {
         let folder = lock_folder(directory.path()).unwrap();
         let settings = Settings { segment_bytes: 1 << 16, snapshot_after: 1, rewrite_bytes: 0 };
         let recovered = recover(&folder, NodeId(1)).unwrap();
-        let (journal, ..) = Journal::go_on(folder.clone(), recovered, settings, 1).unwrap();
+        let (journal, ..) = Journal::resume(folder.clone(), recovered, settings, 1).unwrap();
         let metrics = Metrics::new("", "");
         let (shared, tasks) = (&Shared::new(metrics.storage()), mpsc::sync_channel(0).0);
         let mut writer = Writer::new(shared, journal, tasks);
@@ -242,8 +242,8 @@ mod tests {
         writer.write_group(&mut records.into()).unwrap();
         let mut job = SnapshotWriter::new(folder, writer.journal.poll_snapshot().unwrap()).unwrap();
         let written = std::iter::repeat_with(|| job.step().unwrap()).flatten().next();
-        writer.take_kept(Kept::Snapshot(written));
-        let text = metrics.render(&metrics.moment(), false);
+        writer.handle_task_result(TaskResult::Snapshot(written));
+        let text = metrics.render(&metrics.scrape(), false);
         for sample in ["group_records_count 1", "group_records_sum 3.0", "snapshots_total 1"] {
             assert!(text.contains(&format!("rollcall_storage_{sample}\n")), "{sample}: {text}");
         }

@@ -1,0 +1,143 @@
+//! Load generator workloads that register, unregister and look up users.
+
+use std::{
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    io::{self, Write as _},
+    ops::Range,
+    time::Duration,
+};
+
+use futures::future::join_all;
+use rollcall_loadgen::{
+    Incoming, Link, Outcome, Protocol, request_all, request_for,
+    websocket::{WebSocket, round_trip, upgrade},
+};
+use rollcall_tests::server::Server;
+use tokio::net::TcpStream;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
+
+/// The requests that each connection sends.
+#[derive(Clone, Copy)]
+pub(crate) enum Workload {
+    /// Alternately register and unregister small batches of users.
+    Churn,
+    /// Register this many users and leave them registered.
+    Register(u64),
+    /// Look up users one at a time, from among this many registered earlier.
+    LookUp(u64),
+}
+
+/// Runs a workload for half a second on 64 new connections to these servers.
+pub(crate) async fn run_workload(servers: &[&Server], workload: Workload, round: u64) -> Outcome {
+    let pids: Vec<_> = servers.iter().map(|server| server.pid()).collect();
+    let links = open(servers, 0..LINKS, workload, round).await;
+    let outcome = request_for(links, IN_FLIGHT, TIME, &pids).await.expect("links stay");
+    assert!(outcome.errors.is_empty(), "requests failed: {:?}", outcome.errors);
+    outcome
+}
+
+/// The servers' CPU time per request over these runs, in microseconds.
+pub(crate) fn cost(outcomes: &[Outcome]) -> f64 {
+    let cpu_times = outcomes.iter().map(|it| it.cpu_servers.expect("Linux tells it"));
+    let done: u64 = outcomes.iter().map(Outcome::done).sum();
+    cpu_times.sum::<Duration>().as_secs_f64() * 1e6 / done as f64
+}
+
+/// Registers these users, `each` per connection, and leaves them registered.
+pub(crate) async fn register(server: &Server, users: Range<u64>, each: u64) {
+    // Open connections in batches, to stay within the limit for one client address.
+    let links: Vec<_> = (users.start / each..users.end / each).collect();
+    for links in links.chunks(CONCURRENT_LINKS) {
+        let (first, last) = (links[0], links[links.len() - 1]);
+        let links =
+            open(&[server], first..last + 1, Workload::Register(each), PERMANENT_ROUND).await;
+        let expected = links.len() as u64 * each;
+        let (_, outcome) = request_all(links, IN_FLIGHT).await.expect("links stay");
+        assert_eq!(outcome.done(), expected, "some were refused: {:?}", outcome.errors);
+    }
+}
+
+/// Opens connections round robin over these servers, and completes the `Hello` on each.
+async fn open(
+    servers: &[&Server],
+    links: Range<u64>,
+    workload: Workload,
+    round: u64,
+) -> Vec<(Link<TcpStream>, WebSocket<UserRequests>)> {
+    let open = async |link: u64| {
+        let server = servers[link as usize % servers.len()];
+        let request = server.url().into_client_request().expect("it is a URL");
+        let stream = TcpStream::connect(server.address()).await.expect("the server listens");
+        stream.set_nodelay(true).expect("TCP knows it");
+        let mut socket = upgrade(stream, request).await.expect("it speaks WebSocket");
+        let number = socket.next_number();
+        let hello = format!(r#"{{"type":"Hello","id":{number}}}"#);
+        round_trip(&mut socket, &hello).await.expect("it welcomes us");
+        (socket, WebSocket::new(UserRequests { round, link, workload }))
+    };
+    join_all(links.map(open)).await
+}
+
+/// Generates the requests of one connection. Usernames are hashed, so they spread evenly over the directory's key
+/// order.
+struct UserRequests {
+    round: u64,
+    link: u64,
+    workload: Workload,
+}
+
+impl Protocol for UserRequests {
+    fn request(&mut self, number: u64, to_send: &mut Vec<u8>) -> bool {
+        let Self { round, link, workload } = *self;
+        // Request 1 was the `Hello`.
+        let index = number - 2;
+        let (turn, slot) = (index / IN_FLIGHT as u64, index % IN_FLIGHT as u64);
+        let (kind, field, user) = match workload {
+            Workload::Register(users) if index >= users => return false,
+            Workload::Register(_) => ("ConnectUser", r#""username":"#, (round, link, index)),
+            Workload::Churn if turn.is_multiple_of(2) => {
+                ("ConnectUser", r#""username":"#, (round, link, turn << 8 | slot))
+            }
+            Workload::Churn => {
+                ("DisconnectUser", r#""username":"#, (round, link, (turn - 1) << 8 | slot))
+            }
+            Workload::LookUp(users) => {
+                let user = (link * users / LINKS + index * STRIDE) % users;
+                let user = (PERMANENT_ROUND, user / USERS_PER_SESSION, user % USERS_PER_SESSION);
+                ("GetUserAddress", r#""usernames":"#, user)
+            }
+        };
+        let mut name = DefaultHasher::new();
+        user.hash(&mut name);
+        let name = name.finish();
+        let name = if let Workload::LookUp(_) = workload {
+            format!(r#"["{name:016x}"]"#)
+        } else {
+            format!(r#""{name:016x}""#)
+        };
+        write!(to_send, r#"{{"type":"{kind}","id":{number},"payload":{{{field}{name}}}}}"#)
+            .expect("a Vec takes all that is written");
+        true
+    }
+
+    fn parse(&mut self, text: &[u8], _: &mut Vec<u8>) -> io::Result<Option<(usize, Incoming)>> {
+        let offline = br#""online":false"#;
+        let refused = text.starts_with(br#"{"type":"Error""#)
+            || matches!(self.workload, Workload::LookUp(_))
+                && text.windows(offline.len()).any(|part| part == offline);
+        let error = refused.then(|| String::from_utf8_lossy(text).into_owned());
+        Ok(Some((text.len(), Incoming::Answer { number: None, error })))
+    }
+}
+
+const LINKS: u64 = 64;
+const IN_FLIGHT: usize = 16;
+const TIME: Duration = Duration::from_millis(500);
+/// The round number that is hashed into the names of users that stay registered.
+const PERMANENT_ROUND: u64 = u64::MAX;
+/// Users per connection: half of a session's registration limit.
+pub(crate) const USERS_PER_SESSION: u64 = 5_000;
+/// The number of connections open at a time while registering.
+const CONCURRENT_LINKS: usize = 500;
+/// A prime stride, so that consecutive lookups are for distant users.
+const STRIDE: u64 = 7_919;

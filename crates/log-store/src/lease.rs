@@ -1,0 +1,93 @@
+//! Acquires, renews and releases the lease under which a gateway holds its node id.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use futures::future::pending;
+use rollcall_shared::id::NodeId;
+use tokio::{
+    select,
+    sync::mpsc::{Receiver, Sender},
+    time::sleep,
+};
+
+use crate::{engine::Client, interface::Event, settings::Settings};
+
+#[derive(Debug)]
+pub(crate) struct LeaseHolder<C> {
+    client: C,
+    /// How long the lease lasts without a renewal.
+    duration: Duration,
+    /// The id of the current lease, if there is one.
+    lease: Option<i64>,
+    /// The most recent node id. It is requested again, so that gateways keep their ids when all have to rejoin.
+    node: Option<NodeId>,
+    /// The file in which the node id and the lease id are persisted.
+    file: Option<PathBuf>,
+}
+
+impl<C: Client> LeaseHolder<C> {
+    /// Loads the previous process's node id and lease, if they were saved. That lease is released before a new one
+    /// is acquired.
+    pub(crate) fn new(client: C, settings: &Settings) -> Self {
+        let Settings { lease: duration, lease_file: file, .. } = settings.clone();
+        let written = file.as_ref().and_then(|file| fs::read_to_string(file).ok());
+        let saved = written.as_deref().and_then(|text| text.trim_end().split_once(' '));
+        let lease = saved.and_then(|(_, lease)| lease.parse().ok());
+        let node = saved.and_then(|(node, _)| node.parse().ok()).map(NodeId);
+        Self { client, duration, lease, node, file }
+    }
+
+    /// Acquires a lease for each join request, and renews it in between.
+    pub(crate) async fn hold(&mut self, mut joins: Receiver<Vec<u8>>, events: &Sender<Event>) {
+        loop {
+            let about = select! {
+                about = joins.recv() => about,
+                () = self.keep_alive() => joins.recv().await,
+            };
+            let Some(about) = about else { return };
+            // Reserve channel capacity first, so that a full channel cannot delay lease renewal after the join.
+            let Ok(answer) = events.reserve().await else { return };
+            let (node, at) = self.join(&about).await;
+            answer.send(Event::Joined { node, at });
+        }
+    }
+
+    /// Renews the lease periodically, and returns when it has expired.
+    async fn keep_alive(&mut self) {
+        let Some(lease) = self.lease else { return pending().await };
+        loop {
+            sleep(self.duration / 3).await;
+            if !self.client.renew_lease(lease, self.duration).await {
+                self.lease = None;
+                return;
+            }
+        }
+    }
+
+    async fn join(&mut self, about: &[u8]) -> (NodeId, u64) {
+        loop {
+            // Release the old lease first, or it would still hold the node id. A failed join may also have created
+            // one.
+            while !self.release().await {}
+            let Self { client, duration, lease, node, file } = self;
+            if let Some((number, at)) = client.join(about, *node, *duration, lease).await {
+                *node = Some(number);
+                if let (Some(file), Some(lease)) = (file, lease) {
+                    // Best effort: without the file, a lease that this process does not release simply expires.
+                    let _ = fs::write(file, format!("{number} {lease}\n"));
+                }
+                return (number, at);
+            }
+        }
+    }
+
+    /// Releases the lease, which other gateways see immediately. Returns whether no lease is held any more.
+    pub(crate) async fn release(&mut self) -> bool {
+        if let Some(lease) = self.lease
+            && self.client.leave(lease).await
+        {
+            self.lease = None;
+        }
+        self.lease.is_none()
+    }
+}

@@ -1,0 +1,178 @@
+//! The coordinator role: one gateway expires sessions that have no connection, replicates its settings, and decides
+//! how far the log is trimmed.
+//!
+//! The coordinator is the current gateway that joined first. A second or lagging coordinator is harmless, because
+//! its actions go through the log, and an expiry names the session and its last known attachment.
+
+use std::time::Duration;
+
+use rollcall_shared::id::ClientId;
+use rollcall_shared::time::Instant;
+
+use super::entry::Step;
+use super::erasure::Erasure;
+use super::queue::Waiter;
+use super::{Gateway, Output};
+use crate::Format;
+use crate::command::Command;
+use crate::consensus::ids::{Index, Position};
+use crate::erasure::Deadline;
+use crate::sessions::Identity;
+use crate::sessions::timers::Timers;
+
+/// The coordinator's state. It is unused on other gateways.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Coordinator {
+    is_active: bool,
+    /// The expiry timers of sessions without a connection.
+    timers: Timers,
+    /// The scan for sessions without a connection, if one is running, with the client after which it continues.
+    scan: Option<Option<ClientId>>,
+    /// When settings, retention and trimming are next checked.
+    next_maintenance: Instant,
+    /// The position up to which a trim was last requested.
+    trimmed: Position,
+    /// The next trim position, the time since which no gateway has needed earlier entries, and the bytes read by
+    /// then.
+    to_trim: (Position, Instant, u64),
+    pub(super) erasure: Erasure,
+}
+
+impl Coordinator {
+    pub(super) const fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let scan = self.scan.is_some().then(Instant::default);
+        [scan, self.timers.next()].into_iter().flatten().min()
+    }
+
+    /// Starts or stops acting as coordinator. A new coordinator has no timers and scans all sessions.
+    pub(super) fn set_active(&mut self, is_active: bool, bytes_read: u64) {
+        let to_trim = (Position::default(), Instant::default(), bytes_read);
+        *self = Self { is_active, trimmed: self.trimmed, to_trim, ..Self::default() };
+        self.start_scan();
+    }
+
+    /// Restarts the scan for sessions without a connection, for example after a gateway departs.
+    pub(super) fn start_scan(&mut self) {
+        if self.is_active {
+            self.scan = Some(None);
+        }
+    }
+
+    /// Stops a session's expiry timer, because it has a connection or has ended.
+    pub(super) fn stop_timer(&mut self, identity: &Identity) {
+        self.timers.stop(identity);
+    }
+}
+
+impl Gateway {
+    /// Performs the coordinator's due tasks, if this gateway is the coordinator.
+    pub(super) fn coordinate(&mut self) {
+        let first = self.state.coordinator().map(|(_, member)| member.joined);
+        let is_coordinator = first.is_some() && first == self.me;
+        if is_coordinator != self.coordinator.is_active {
+            self.coordinator.set_active(is_coordinator, self.bytes_read);
+            self.coordinator.erasure.deadline = Deadline::new(self.config.erase_within);
+            // The previous coordinator may have left an erasure unfinished.
+            if self.state.directory.applied() > Index(0) {
+                self.coordinator.erasure.deadline.arm_soon(self.now);
+            }
+        }
+        if !is_coordinator {
+            return;
+        }
+        self.scan_unattached();
+        for _ in 0..EXPIRED_AT_ONCE {
+            if self.queue.is_half_full() {
+                break;
+            }
+            let Some(identity) = self.coordinator.timers.poll(self.now) else { break };
+            let session = self.state.directory.live_session(&identity.0);
+            if let Some((generation, _)) = session
+                && self.is_unattached(&identity)
+            {
+                let attached_at = self.state.directory.attached_at(&identity.0);
+                let expire = Step::Expire { client: identity.0, generation, attached_at };
+                self.queue.push(expire, Waiter::None);
+            }
+        }
+        if self.now >= self.coordinator.next_maintenance {
+            self.coordinator.next_maintenance = self.now + MAINTENANCE_INTERVAL;
+            self.start_erasure();
+            self.maintain();
+        }
+    }
+
+    /// Starts the session's expiry timer if it has no connection.
+    pub(super) fn start_timer_if_unattached(&mut self, identity: Identity) {
+        if self.coordinator.is_active && self.is_unattached(&identity) {
+            self.coordinator.timers.set(self.now + self.state.directory.grace(), identity);
+        }
+    }
+
+    /// Scans the next portion of sessions and starts timers for those without a connection.
+    fn scan_unattached(&mut self) {
+        let Some(after) = self.coordinator.scan.take() else { return };
+        let sessions = self.state.directory.live_sessions_after(after.as_ref());
+        let sessions: Vec<Identity> = sessions
+            .take(SCANNED_AT_ONCE)
+            .map(|(client, principal)| (client.clone(), principal.clone()))
+            .collect();
+        if sessions.len() == SCANNED_AT_ONCE {
+            self.coordinator.scan = Some(sessions.last().map(|(client, _)| client.clone()));
+        }
+        for identity in sessions {
+            if !self.coordinator.timers.has(&identity) {
+                self.start_timer_if_unattached(identity);
+            }
+        }
+    }
+
+    /// Queues the due format, settings and retention commands, and requests a log trim if one is due.
+    fn maintain(&mut self) {
+        let directory = &self.state.directory;
+        let known = self.state.gateways.values().map(|member| member.about.format);
+        let format = known.min().unwrap_or_default().min(Format::NEWEST);
+        let (grace, bounds) = (self.config.grace, self.config.bounds);
+        let due = [
+            (directory.format() < format).then_some(Command::Format(format)),
+            (directory.grace() != grace).then_some(Command::Grace(grace)),
+            (directory.bounds() != bounds).then_some(Command::Bounds(bounds)),
+        ];
+        let housekeeping = directory.housekeeping(self.config.messages, self.date_ms);
+        due.into_iter()
+            .flatten()
+            .chain(housekeeping)
+            .for_each(|command| self.queue_command(command));
+        let (position, since, bytes_read) = self.coordinator.to_trim;
+        let is_long = self.bytes_read - bytes_read >= self.config.trimmed_after_bytes;
+        if self.now.since(since) < self.config.trimmed_after && !is_long {
+            return;
+        }
+        // Once the log is large, ignore gateways that never reported a saved position: they may never get a
+        // snapshot, and must not let the log fill up.
+        let kept = self.state.gateways.values().map(|member| member.saved_position);
+        let needed = kept.filter(|kept| kept.0 > 0 || !is_long).min();
+        let is_erasing = self.coordinator.trimmed < self.coordinator.erasure.marker;
+        let few = if is_long || is_erasing { 1 } else { super::REPORT_SAVED_EVERY };
+        if position.0 >= self.coordinator.trimmed.0.saturating_add(few) {
+            self.coordinator.trimmed = position;
+            self.outputs.push_back(Output::Trim(position));
+        }
+        self.coordinator.to_trim = (needed.unwrap_or_default(), self.now, self.bytes_read);
+    }
+
+    fn queue_command(&mut self, command: Command) {
+        self.queue.push(Step::Command(command), Waiter::None);
+    }
+}
+
+/// How often the coordinator checks settings, retention and trimming.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum number of sessions expired in one round.
+const EXPIRED_AT_ONCE: usize = 1_000;
+/// The maximum number of sessions scanned before other input is handled.
+const SCANNED_AT_ONCE: usize = 4_096;

@@ -1,0 +1,64 @@
+//! Tracks how long a gateway has been out of contact with its log store. Only time in which the process ran counts,
+//! because a paused process cannot receive anything.
+
+use std::time::Duration;
+
+use rollcall_shared::time::Instant;
+
+use super::{Config, reads};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LogContact {
+    /// How long the state has not been confirmed as current.
+    unconfirmed: Duration,
+    /// How long neither an entry nor a confirmation that the state is current has arrived.
+    silent: Duration,
+    /// When a snapshot was requested. No entries are expected while it loads.
+    loading_since: Option<Instant>,
+}
+
+/// The actions required after losing contact with the log store.
+pub(super) struct ContactLoss {
+    /// The state may be stale, so clients must move to another gateway.
+    pub(super) is_cut_off: bool,
+    /// The gateway must give up its lease, because it may be unusable for a long time.
+    pub(super) is_silent: bool,
+}
+
+impl LogContact {
+    /// Records that an entry or a snapshot arrived.
+    pub(super) const fn record_received(&mut self) {
+        (self.silent, self.loading_since) = (Duration::ZERO, None);
+    }
+
+    /// Records that a snapshot was requested.
+    pub(super) const fn start_loading(&mut self, now: Instant) {
+        self.loading_since = Some(now);
+    }
+
+    /// Accounts for `ran` of running time, given the latest time at which the state was known to be current.
+    pub(super) fn advance(
+        &mut self,
+        ran: Duration,
+        now: Instant,
+        current_as_of: Instant,
+        config: &Config,
+    ) -> ContactLoss {
+        let is_fresh = now.since(current_as_of) <= 2 * reads::POLL_INTERVAL;
+        let add = |time: Duration| if is_fresh { Duration::ZERO } else { time + ran };
+        (self.unconfirmed, self.silent) = (add(self.unconfirmed), add(self.silent));
+        // Limit the wait for a snapshot: a gateway that never gets one must not become the coordinator.
+        let is_young = |since| now.since(since) < config.trimmed_after.min(Config::TRIMMED_AFTER);
+        let waits =
+            self.loading_since.is_some_and(|since| current_as_of <= since && is_young(since));
+        let is_cut_off = self.unconfirmed >= config.cutoff;
+        let is_silent = self.silent >= config.cutoff && !waits;
+        if is_cut_off {
+            self.unconfirmed = Duration::ZERO;
+        }
+        if is_silent {
+            self.silent = Duration::ZERO;
+        }
+        ContactLoss { is_cut_off, is_silent }
+    }
+}

@@ -1,0 +1,164 @@
+//! The state that a gateway's node publishes to the shards: the applied state and the directory's status.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use arc_swap::ArcSwap;
+use rollcall_replica::consensus::ids::{ClusterId, Position};
+use rollcall_replica::directory::Bounds;
+use rollcall_replica::gateway::entry::GatewayInfo;
+use rollcall_replica::gateway::state::State as ReplicatedState;
+use rollcall_shared::id::NodeId;
+use rollcall_shared::time::Instant;
+use rollcall_shared::wire::{MemberState, MemberStatus, Role};
+
+use super::checkpoint::Checkpoint;
+use crate::backend::{Cluster, Member, State};
+use crate::context::Context;
+use crate::runtime::clock;
+
+/// The published state, shared by the node and the shards.
+pub(super) struct Published {
+    pub(super) context: Arc<Context>,
+    directory: ClusterId,
+    checkpoint: Mutex<Checkpoint>,
+    /// The applied state. The node stores it before sending any output that depends on it.
+    view: ArcSwap<State>,
+    position: AtomicU64,
+    /// When the state was last confirmed to include the whole log, in microseconds of the monotonic clock.
+    current_as_of: AtomicU64,
+    status: ArcSwap<GatewayStatus>,
+}
+
+/// The part of a gateway's status that rarely changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct GatewayStatus {
+    /// Whether the store is reachable and the state is current.
+    is_up_to_date: bool,
+    /// The coordinator: the gateway that expires sessions and trims the log.
+    coordinator: Option<NodeId>,
+    grace_ms: u64,
+    bounds: Bounds,
+    /// Each gateway with the log position at which it joined and its description.
+    gateways: Vec<(NodeId, Position, GatewayInfo)>,
+}
+
+impl GatewayStatus {
+    pub(super) fn new(replicated: &ReplicatedState, is_up_to_date: bool) -> Self {
+        let gateways = replicated.gateways.iter();
+        let gateways = gateways.map(|(node, it)| (*node, it.joined, it.about.clone()));
+        Self {
+            is_up_to_date,
+            coordinator: replicated.coordinator().map(|(node, _)| node),
+            grace_ms: u64::try_from(replicated.directory.grace().as_millis()).unwrap_or(u64::MAX),
+            bounds: replicated.directory.bounds(),
+            gateways: gateways.collect(),
+        }
+    }
+}
+
+impl Published {
+    pub(super) fn new(
+        context: Arc<Context>,
+        checkpoint: Checkpoint,
+        replicated: &ReplicatedState,
+    ) -> Self {
+        let state = State::new(replicated.directory.users().clone(), &context.config);
+        Self {
+            context,
+            directory: ClusterId(checkpoint.directory),
+            checkpoint: Mutex::new(checkpoint),
+            view: ArcSwap::from_pointee(state),
+            position: AtomicU64::new(replicated.position.0),
+            current_as_of: AtomicU64::new(clock::now().as_micros()),
+            status: ArcSwap::default(),
+        }
+    }
+
+    pub(super) const fn directory(&self) -> ClusterId {
+        self.directory
+    }
+
+    /// The checkpoint, which covers everything that clients and other gateways have received from this gateway.
+    pub(super) fn checkpoint(&self) -> MutexGuard<'_, Checkpoint> {
+        self.checkpoint.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn state(&self) -> Arc<State> {
+        self.view.load_full()
+    }
+
+    /// Publishes the new state. Must be called before any output that depends on it is sent.
+    pub(super) fn publish(
+        &self,
+        state: Option<Arc<State>>,
+        position: Position,
+        current_as_of: Instant,
+    ) {
+        if let Some(state) = state {
+            self.view.store(state);
+        }
+        self.position.store(position.0, Ordering::Relaxed);
+        self.current_as_of.store(current_as_of.as_micros(), Ordering::Relaxed);
+    }
+
+    /// Publishes the status, and logs changes that matter to operators.
+    pub(super) fn publish_status(&self, standing: GatewayStatus) {
+        let before = self.status.load();
+        if **before == standing {
+            return;
+        }
+        if standing.is_up_to_date != before.is_up_to_date {
+            if standing.is_up_to_date {
+                tracing::info!("gateway is up to date");
+            } else {
+                tracing::warn!("gateway is not up to date with the store; refusing requests");
+            }
+        }
+        let numbers = |standing: &GatewayStatus| -> Vec<NodeId> {
+            standing.gateways.iter().map(|(node, ..)| *node).collect()
+        };
+        let (now, then) = (numbers(&standing), numbers(&before));
+        for node in now.iter().filter(|node| !then.contains(node)) {
+            tracing::info!(gateway = node.0, "gateway joined");
+        }
+        for node in then.iter().filter(|node| !now.contains(node)) {
+            tracing::info!(gateway = node.0, "gateway left");
+        }
+        self.status.store(Arc::new(standing));
+    }
+
+    pub(super) fn cluster(&self) -> Cluster {
+        let standing = self.status.load();
+        let (me, links) = (self.context.node(), self.context.metrics.connections());
+        // A gateway that is not up to date cannot know the current coordinator.
+        let coordinator = standing.coordinator.filter(|_| standing.is_up_to_date);
+        let role = |node| if coordinator == Some(node) { Role::Leader } else { Role::Follower };
+        let member = |(node, joined, about): &(NodeId, Position, GatewayInfo)| {
+            let status = MemberStatus::new(*node, String::new(), MemberState::Up)
+                .role(role(*node))
+                .epoch(joined.0)
+                .links((*node == me).then_some(links))
+                .version(about.version.clone());
+            Member { urls: about.urls.clone(), status }
+        };
+        Cluster {
+            id: format!("{:016x}", self.directory.0),
+            role: role(me),
+            leader: coordinator,
+            epoch: 0,
+            commit: self.position.load(Ordering::Relaxed),
+            session_grace_ms: standing.grace_ms,
+            bounds: standing.bounds,
+            readable: standing.is_up_to_date,
+            behind: clock::now()
+                .since(Instant::from_micros(self.current_as_of.load(Ordering::Relaxed))),
+            client_links: CLIENT_LINKS,
+            peer_urls: Vec::new(),
+            members: standing.gateways.iter().map(member).collect(),
+        }
+    }
+}
+
+/// How many gateways a client connects to, so that it tolerates the loss of any two.
+const CLIENT_LINKS: usize = 3;

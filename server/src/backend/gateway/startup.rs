@@ -1,0 +1,247 @@
+//! Gateway startup: the base record that defines a log's initial state, and the state that one gateway starts from.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rollcall_log_store::{Secret, Settings};
+use rollcall_replica::Format;
+use rollcall_replica::command::Command;
+use rollcall_replica::consensus::ids::{ClusterId, Index, Position};
+use rollcall_replica::directory::{Bounds, Directory};
+use rollcall_replica::gateway::state::State as ReplicatedState;
+use rollcall_shared::id::Revision;
+use rollcall_storage::gateway as stored;
+use serde::{Deserialize, Serialize};
+
+use crate::backend::folder::DiskFolder;
+use crate::config::{Config, Log};
+use crate::error::{LogError, StartError};
+use crate::runtime::clock;
+
+/// The first record of a log. It identifies the directory and defines its initial state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Base {
+    directory: u64,
+    /// A bearer token for requesting snapshots from other gateways. It proves that the requester can read the log.
+    pub(super) key: String,
+    /// The revision before the first change.
+    revision: u64,
+    /// The log's initial format.
+    format: u32,
+    /// This and `max_registrations` come from the gateway that created the directory.
+    session_grace_ms: u64,
+    max_registrations: usize,
+    /// Identifies the backup that the directory starts from, if any. Gateways without that backup must load a
+    /// snapshot.
+    restored: Option<String>,
+    /// The ids of the incarnations that `rollcall resume` has replaced, starting with the first.
+    #[serde(default)]
+    replaced: Vec<u64>,
+    /// The sequence number at which this incarnation resumed.
+    #[serde(default)]
+    first_number: u64,
+    /// When this incarnation began, in Unix milliseconds. Releases before 0.3.0 omit it.
+    #[serde(default)]
+    created_ms: Option<u64>,
+}
+
+impl Base {
+    /// The base to use if the directory does not exist yet. `restored` is the backup in this gateway's data
+    /// directory.
+    pub(super) fn new(config: &Config, restored: Option<&Directory>) -> Result<Self, StartError> {
+        let (directory, key) = random_identity().map_err(StartError::Randomness)?;
+        let now_ms = clock::unix_millis();
+        Ok(Self {
+            directory,
+            key,
+            // Start above every revision of an earlier incarnation, assuming fewer than a million changes per
+            // second. A backup's revision can be ahead of this clock, as that of every recently restored cluster
+            // is.
+            revision: (now_ms << 10).max(restored.map_or(0, |state| state.revision().0 + 1)),
+            format: Format::NEWEST.0,
+            session_grace_ms: u64::try_from(config.tuning.session_grace.as_millis())
+                .unwrap_or(u64::MAX),
+            max_registrations: config.tuning.max_registrations,
+            restored: restored.map(name_of),
+            replaced: Vec::new(),
+            first_number: 0,
+            created_ms: Some(now_ms),
+        })
+    }
+
+    /// Reads the base record of a log.
+    pub(super) fn of(log: &rollcall_log_store::Log) -> Result<Self, LogError> {
+        let base = serde_json::from_slice::<Self>(&log.base).ok();
+        base.filter(|base| Format(base.format) <= Format::NEWEST).ok_or(LogError::Unreadable)
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("strings and numbers serialize")
+    }
+
+    /// The base of a new, empty directory with the same settings.
+    pub(super) fn renewed(&self) -> io::Result<Self> {
+        let (directory, key) = random_identity().map_err(io::Error::other)?;
+        let now_ms = clock::unix_millis();
+        let (revision, replaced, created_ms) = (now_ms << 10, Vec::new(), Some(now_ms));
+        Ok(Self {
+            directory,
+            key,
+            revision,
+            restored: None,
+            replaced,
+            first_number: 0,
+            created_ms,
+            ..*self
+        })
+    }
+
+    /// The base of an incarnation that replaces this one and the `reported` ones, and starts from `state`.
+    pub(super) fn successor(
+        &self,
+        state: &Directory,
+        first_number: u64,
+        reported: impl Iterator<Item = u64>,
+    ) -> io::Result<Self> {
+        let mut replaced = self.replaced.clone();
+        replaced.push(self.directory);
+        replaced.extend(reported);
+        replaced.dedup();
+        let renewed = self.renewed()?;
+        Ok(Self {
+            // Never go below the old state's revision, even if this machine's clock is behind.
+            revision: renewed.revision.max(state.revision().0 + 1),
+            format: state.format().0,
+            session_grace_ms: u64::try_from(state.grace().as_millis()).unwrap_or(u64::MAX),
+            max_registrations: state.bounds().registrations,
+            restored: Some(name_of(state)),
+            replaced,
+            first_number,
+            ..renewed
+        })
+    }
+
+    /// Whether this incarnation has replaced another one, and resumed the sequence above its numbers.
+    pub(super) fn supersedes(&self, directory: u64, next_number: u64) -> bool {
+        self.replaced.contains(&directory) && next_number <= self.first_number
+    }
+
+    /// The id of the first incarnation.
+    pub(super) fn origin(&self) -> u64 {
+        self.replaced.first().copied().unwrap_or(self.directory)
+    }
+
+    /// A name for this incarnation that sorts after those of earlier ones.
+    pub(super) fn sort_key(&self) -> String {
+        format!("{:06}-{:016x}", self.replaced.len(), self.directory)
+    }
+
+    /// When this incarnation began, in Unix milliseconds.
+    pub(super) fn created_ms(&self) -> u64 {
+        self.created_ms.unwrap_or(self.revision >> 10)
+    }
+
+    /// The id of the directory that this log belongs to.
+    pub(super) const fn directory(&self) -> ClusterId {
+        ClusterId(self.directory)
+    }
+
+    /// Whether the directory started from a state that is not in the log.
+    pub(super) const fn is_restored(&self) -> bool {
+        self.restored.is_some()
+    }
+
+    /// The state before the first log entry, including a restored backup if there is one.
+    pub(super) fn state(&self, begins_at: u64, restored: Option<&Directory>) -> ReplicatedState {
+        let bounds = Bounds { registrations: self.max_registrations, ..Bounds::default() };
+        let first = Revision(self.revision);
+        let directory = match restored {
+            Some(_) => Directory::to_be_loaded(first, bounds),
+            None => Directory::new(first, bounds),
+        };
+        let mut directory = directory
+            .in_format(Format(self.format))
+            .with_grace(Duration::from_millis(self.session_grace_ms));
+        let restored = restored.map(|it| it.clone().limited_to(directory.format()));
+        for (index, piece) in (1..).zip(restored.iter().flat_map(Directory::pieces)) {
+            directory.apply(Index(index), Command::Load(piece), &mut Vec::new());
+        }
+        ReplicatedState { position: Position(begins_at), gateways: BTreeMap::new(), directory }
+    }
+}
+
+/// The settings for opening the log store, for a gateway with this data directory.
+pub(super) fn settings(log: &Log, folder: Option<&DiskFolder>) -> Result<Settings, LogError> {
+    let Log { address, user, password_file, ca, cert, key } = log.clone();
+    let read =
+        |file: PathBuf| Secret::from_file(&file).map_err(|why| LogError::Password(file, why));
+    let password = password_file.map(read).transpose()?.unwrap_or_else(|| String::new().into());
+    let user = Some((user.unwrap_or_default(), password));
+    let lease_file = folder.map(|folder| folder.path().join("place"));
+    Ok(Settings { user, ca, client_cert: cert.zip(key), lease_file, ..Settings::new(address) })
+}
+
+/// The state that a gateway starts from, and how it catches up.
+pub(super) struct InitialState {
+    pub(super) state: ReplicatedState,
+    pub(super) source: CatchUp,
+}
+
+/// Where a starting gateway gets the changes that it is missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CatchUp {
+    Log,
+    /// From a snapshot, because the log does not have the initial state.
+    Snapshot,
+    /// Preferably from a snapshot, which is faster, and otherwise from the log.
+    SnapshotOrLog,
+}
+
+impl InitialState {
+    /// Picks the gateway's local snapshot, or else the restored backup, or else an empty state.
+    pub(super) fn find(
+        base: &Base,
+        begins_at: u64,
+        folder: Option<&DiskFolder>,
+        restored: Option<&Directory>,
+    ) -> Result<Self, StartError> {
+        let saved = folder.map(|folder| stored::load(folder, base.directory())).transpose();
+        let saved = saved.unwrap_or_else(|why| {
+            tracing::warn!(error = %why, "local snapshot unreadable; loading the state from the store");
+            None
+        });
+        if let Some(state) = saved.flatten() {
+            return Ok(Self { state, source: CatchUp::Log });
+        }
+        let is_restored = restored.is_some() && restored.map(name_of) == base.restored;
+        if restored.is_some() && !is_restored {
+            return Err(LogError::ThereBefore.into());
+        }
+        let is_missing = base.restored.is_some() && !is_restored;
+        // Position 0 makes any available snapshot count as newer.
+        let position = if is_missing { 0 } else { begins_at };
+        let source = if is_missing { CatchUp::Snapshot } else { CatchUp::Log };
+        Ok(Self { state: base.state(position, restored), source })
+    }
+}
+
+/// Generates a random directory id and gateway key.
+fn random_identity() -> Result<(u64, String), getrandom::Error> {
+    let mut key = [0; 32];
+    getrandom::fill(&mut key)?;
+    Ok((getrandom::u64()?, URL_SAFE_NO_PAD.encode(key)))
+}
+
+/// A name that distinguishes a backup from others.
+fn name_of(restored: &Directory) -> String {
+    format!("{}-{}-{}", restored.revision(), restored.applied(), restored.next_number())
+}
+
+/// The backup that was restored into a data directory, if any.
+pub(super) fn restored(folder: &DiskFolder) -> Result<Option<Directory>, StartError> {
+    stored::restored(folder).map_err(|error| StartError::Storage(folder.path().to_owned(), error))
+}

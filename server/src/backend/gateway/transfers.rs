@@ -1,0 +1,274 @@
+//! Transfers of a gateway's state: snapshots for other gateways, and backups for operators.
+//!
+//! A gateway requests a snapshot at `/peer` after proving the cluster secret, like a server of the built-in
+//! cluster. The response holds the whole state, including the secret client ids. A `HEAD` request returns only the
+//! checkpoint.
+
+use std::convert::Infallible;
+use std::io;
+use std::time::Duration;
+
+use axum::body::Body;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::future::join_all;
+use futures::stream;
+use http_body_util::{BodyExt as _, Empty};
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
+use hyper::http::uri::Uri;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use rollcall_log_store::{Evidence, Log};
+use rollcall_replica::consensus::ids::{ClusterId, Index, Position};
+use rollcall_replica::gateway::entry::GatewayInfo;
+use rollcall_replica::gateway::state::State as ReplicatedState;
+use rollcall_shared::id::NodeId;
+use rollcall_storage::{backup, gateway as stored};
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+
+use super::checkpoint::Checkpoint;
+use super::published::Published;
+use super::salt;
+use super::snapshots::Manifest;
+use super::startup::Base;
+use crate::backend::Backup;
+use crate::context::Context;
+use crate::net::cluster_secret::ClusterSecret;
+use crate::net::remote::{Channel, Remote};
+use crate::net::reply::{Reply, text};
+use crate::net::stream::{Socket, Stream};
+use crate::runtime::clock;
+
+/// Serves snapshots and backups of the node's state.
+pub(super) struct Transfers {
+    pub(super) to_node: mpsc::Sender<oneshot::Sender<ReplicatedState>>,
+    /// The bearer token that other gateways must present.
+    pub(super) key: String,
+}
+
+impl Transfers {
+    async fn take(&self) -> Option<ReplicatedState> {
+        let (to, snapshot) = oneshot::channel();
+        // Sending or receiving fails only if the node has no state to give.
+        let _ = self.to_node.send(to).await;
+        snapshot.await.ok()
+    }
+
+    /// A backup for `rollcall backup`, in the same format as from the built-in cluster.
+    pub(super) async fn backup(&self, directory: ClusterId) -> Option<Backup> {
+        let ReplicatedState { directory: state, .. } = self.take().await?;
+        let index = Index(state.applied().0);
+        let head = backup::Backup::of(directory, index, &state, clock::unix_millis());
+        Some(Box::new(backup::encode(salt().ok()?, &head, state)))
+    }
+
+    /// Responds to another gateway, which must present the key from the log and prove the cluster secret if one is
+    /// set.
+    pub(super) async fn serve(
+        &self,
+        request: Request<Body>,
+        remote: Remote,
+        published: &Published,
+    ) -> Reply {
+        let context = &published.context;
+        let is_proved = context.cluster_secret.is_none() || remote.channel == Channel::Peer;
+        let authorization = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
+        if !is_proved
+            || !authorization
+                .is_some_and(|published| constant_time_eq(published, bearer(&self.key).as_bytes()))
+        {
+            context.metrics.peer_refused("secret");
+            let why =
+                "this endpoint requires a gateway with the same --store and --cluster-secret\n";
+            return text(StatusCode::FORBIDDEN, why);
+        }
+        if request.method() == Method::HEAD {
+            return with_checkpoint(text(StatusCode::OK, ""), published);
+        }
+        let Some((state, salt)) = self.take().await.zip(salt().ok()) else {
+            return text(StatusCode::SERVICE_UNAVAILABLE, "this gateway has no state yet\n");
+        };
+        tracing::info!(peer = %remote.peer.ip(), "sending a snapshot to another gateway");
+        let parts = stored::encode(salt, published.directory(), state);
+        let frames = parts.map(|part| Ok::<_, Infallible>(Bytes::from(part)));
+        let body = Body::from_stream(stream::iter(frames));
+        with_checkpoint(Response::new(body), published)
+    }
+}
+
+fn with_checkpoint(mut reply: Reply, published: &Published) -> Reply {
+    let value = STANDARD.encode(published.checkpoint().encode());
+    reply
+        .headers_mut()
+        .insert(CHECKPOINT, value.try_into().expect("Base64 is a valid header value"));
+    reply
+}
+
+fn bearer(key: &str) -> String {
+    format!("Bearer {key}")
+}
+
+/// Compares digests, so that timing reveals nothing about the inputs.
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
+    let digest = |text| ring::digest::digest(&ring::digest::SHA256, text);
+    digest(one).as_ref() == digest(other).as_ref()
+}
+
+/// The checkpoints of the other gateways that respond in time. One of them may know of a rollback that it has not been
+/// able to report to the store.
+pub(super) async fn checkpoints(
+    log: &Log,
+    base: &Base,
+    own_urls: &[String],
+    secret: Option<&ClusterSecret>,
+) -> Vec<Checkpoint> {
+    let urls = peer_urls(log, |_, url| !own_urls.contains(url)).await;
+    let requests = urls
+        .iter()
+        .map(|url| timeout(CHECKPOINT_TIMEOUT, request_peer(Method::HEAD, url, base, secret)));
+    join_all(requests).await.into_iter().filter_map(|response| response.ok()?.ok()?.0).collect()
+}
+
+async fn peer_urls(log: &Log, is_peer: impl Fn(NodeId, &String) -> bool) -> Vec<String> {
+    let mut urls = Vec::new();
+    for gateway in log.gateways().await.unwrap_or_default() {
+        let about: GatewayInfo = serde_json::from_slice(&gateway.about).unwrap_or_default();
+        urls.extend(about.urls.into_iter().filter(|url| is_peer(gateway.node, url)));
+    }
+    urls
+}
+
+/// Fetches a state newer than `position` from the store or another gateway. Unless `is_needed`, each is tried once.
+pub(super) async fn fetch(
+    log: &Log,
+    base: &Base,
+    position: Position,
+    is_needed: bool,
+    context: &Context,
+) -> Option<ReplicatedState> {
+    loop {
+        match from_store(log, base, position).await {
+            Ok(None) => {}
+            Ok(state) => return state,
+            Err(error) => tracing::warn!(%error, "cannot load the snapshot from the store"),
+        }
+        for url in peer_urls(log, |node, _| node != context.node()).await {
+            match from_peer(&url, log, base, context).await {
+                Ok(state) if state.position > position => return Some(state),
+                Ok(_) => tracing::debug!(%url, "gateway has no newer state"),
+                Err(error) => tracing::warn!(%url, %error, "cannot load a snapshot from a gateway"),
+            }
+        }
+        if !is_needed {
+            return None;
+        }
+        context.throttled_log.warn("state", NO_SNAPSHOT);
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+async fn from_store(
+    log: &Log,
+    base: &Base,
+    after: Position,
+) -> io::Result<Option<ReplicatedState>> {
+    let mut records = log.records();
+    let manifest = Manifest::find(&mut records, base).await?;
+    let Some(manifest) = manifest.filter(|manifest| manifest.position > after) else {
+        return Ok(None);
+    };
+    let state = manifest.load(&mut records, base).await?;
+    drop(records);
+    adopt(log, &manifest.evidence).await?;
+    tracing::info!(position = state.position.0, "snapshot loaded from the store");
+    Ok(Some(state))
+}
+
+async fn from_peer(
+    url: &str,
+    log: &Log,
+    base: &Base,
+    context: &Context,
+) -> io::Result<ReplicatedState> {
+    let (checkpoint, bytes) =
+        request_peer(Method::GET, url, base, context.cluster_secret.as_ref()).await?;
+    let state = stored::read(url, base.directory(), &bytes);
+    let state = state.map_err(|error| io::Error::other(error.to_string()))?;
+    let state = state.ok_or_else(|| io::Error::other("it serves another directory"))?;
+    // Version 0.1 sends no checkpoint.
+    let checkpoint = checkpoint.unwrap_or_else(|| Checkpoint::of_state(log, base, &state));
+    adopt(log, &checkpoint.evidence).await?;
+    Ok(state)
+}
+
+/// Verifies a snapshot's evidence before the snapshot is used. If that fails, the next request halts the log.
+async fn adopt(log: &Log, evidence: &Evidence) -> io::Result<()> {
+    log.adopt(evidence);
+    if log.records().contains(evidence).await? {
+        return Ok(());
+    }
+    Err(io::Error::other("the snapshot includes entries that the store has lost"))
+}
+
+async fn request_peer(
+    method: Method,
+    url: &str,
+    base: &Base,
+    secret: Option<&ClusterSecret>,
+) -> io::Result<(Option<Checkpoint>, Vec<u8>)> {
+    let uri: Uri = url.parse().map_err(io::Error::other)?;
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+    let port =
+        uri.port_u16().unwrap_or_else(|| if uri.scheme_str() == Some("wss") { 443 } else { 80 });
+    let connecting = async {
+        let stream = TcpStream::connect((host, port)).await?;
+        match secret {
+            Some(secret) => secret.connect(stream).await,
+            None => Ok(Stream::Plain(Socket::new(stream))),
+        }
+    };
+    let stream = timeout(TIMEOUT, connecting).await??;
+    let (mut to, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(io::Error::other)?;
+    let exchange = async move {
+        let request = Request::builder().method(method).uri("/peer").header(HOST, "rollcall");
+        let request = request.header(AUTHORIZATION, bearer(&base.key)).body(Empty::<Bytes>::new());
+        let responding = to.send_request(request.map_err(io::Error::other)?);
+        let mut response = timeout(TIMEOUT, responding).await?.map_err(io::Error::other)?;
+        if response.status() != StatusCode::OK {
+            return Err(io::Error::other(format!("HTTP status {}", response.status())));
+        }
+        let (mut bytes, mut logged_at) = (Vec::new(), clock::now());
+        while let Some(frame) = timeout(TIMEOUT, response.frame()).await? {
+            if let Some(data) = frame.map_err(io::Error::other)?.data_ref() {
+                bytes.extend_from_slice(data);
+            }
+            if clock::now().since(logged_at) >= PROGRESS_INTERVAL {
+                logged_at = clock::now();
+                tracing::info!(%url, bytes = bytes.len(), "snapshot download in progress");
+            }
+        }
+        let header =
+            response.headers().get(CHECKPOINT).and_then(|value| STANDARD.decode(value).ok());
+        Ok((header.and_then(|json| serde_json::from_slice(&json).ok()), bytes))
+    };
+    // The connection closes once the request is done. A connection error also fails the response.
+    tokio::join!(exchange, connection).0
+}
+
+const NO_SNAPSHOT: &str = "the log is trimmed and no snapshot is available yet; start a gateway that still has its \
+                           data directory, or restore a backup under a new directory name";
+/// The response header with the sender's checkpoint, as Base64 of JSON.
+const CHECKPOINT: &str = "rollcall-checkpoint";
+/// How long an unreachable gateway can delay the start of another.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for connecting to another gateway, and for each part of its response.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval between progress logs of a snapshot download.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Delay before retrying when no snapshot is available.
+const RETRY_DELAY: Duration = Duration::from_millis(500);

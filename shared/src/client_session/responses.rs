@@ -1,0 +1,322 @@
+//! Handles messages from servers: responses, parts of large responses, and pushes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Session;
+use super::event::{ChangeKind, Code, Error, Event, LinkId, WatchId};
+use super::in_flight::{Owner, Pending};
+use super::link::{Link, Renewal};
+use super::tokens::UNAUTHENTICATED;
+use super::watches::{Subscribed, SubscriptionKey};
+use crate::envelope::Incoming;
+use crate::id::RequestId;
+use crate::json::{self, Json as _};
+use crate::wire::{
+    self, Away, ErrorCode, First, MembersChanged, Part, Request, RequestKind, SessionReplaced,
+    Subscribe, Unsubscribe, User, UserAddress, tag,
+};
+
+impl Session {
+    /// Handles a text message from a server.
+    pub(super) fn receive(&mut self, link: LinkId, text: &str) {
+        let Some(known) = self.links.get_mut(&link) else {
+            return;
+        };
+        known.handle_received(self.now);
+        let (hello, is_ready) = (known.hello(), known.ready().is_some());
+        let Some(message) = Incoming::decode(text) else {
+            self.drop_link(link, "unreadable message");
+            return;
+        };
+        let is_renewal = message.id.map(Renewal::Sent) == Some(known.renewal);
+        if is_renewal {
+            known.renewal = Renewal::Done;
+        }
+        match message.id {
+            Some(_) if is_renewal && message.r#type == tag::ERROR => {
+                let (error, retry) = refusal(&message);
+                self.handle_refused_renewal(link, error, retry.is_some());
+            }
+            // A further `Welcome` responds to a `Hello` that renewed the token.
+            Some(id) if hello == Some(id) || message.r#type == tag::WELCOME => {
+                self.handle_hello_response(link, &message);
+                self.share_newest_token();
+            }
+            // A `Pong` with an in-flight id answers the application's own `Ping`, and is handled like any other
+            // response.
+            Some(id) if message.r#type == tag::PONG && self.in_flight.get(id).is_none() => {
+                self.handle_pong(link, id);
+            }
+            Some(id) => self.handle_reply(link, id, &message),
+            None if is_ready => self.handle_push(link, &message),
+            None => {}
+        }
+    }
+
+    fn handle_push(&mut self, link: LinkId, message: &Incoming<'_>) {
+        match message.r#type.as_str() {
+            // The server is shutting down: move everything to another server, immediately if one is connected.
+            tag::GOING_AWAY => {
+                let away = message.read().and_then(|Away { retry_after_ms }| retry_after_ms);
+                let until = self.now + Duration::from_millis(away.unwrap_or_default());
+                self.servers.defer_reconnect(link, until);
+                self.drop_link(link, "going away");
+            }
+            tag::MEMBERS_CHANGED => {
+                if let Some(MembersChanged { node, members }) = message.read() {
+                    self.update_members(link, node, &members);
+                }
+            }
+            tag::SESSION_REPLACED => {
+                let Some(SessionReplaced { username, device }) = message.read() else {
+                    return;
+                };
+                let key = (username, device);
+                let links: Vec<LinkId> = self.ready_links().map(|(id, _)| id).collect();
+                // Every connection of the session delivers this push, so emit the event only once.
+                if self.registrations.handle_replaced(&key, link, &links, self.now) {
+                    let (username, device) = key;
+                    self.event(Event::SessionReplaced { username, device });
+                }
+            }
+            tag::MESSAGE_DELETED => match message.read().zip(message.read()) {
+                Some((Unsubscribe { subscription }, deletion)) => {
+                    self.outputs
+                        .extend(self.watches.handle_deletion((link, subscription), deletion));
+                }
+                None => self.drop_link(link, "unreadable message"),
+            },
+            other => {
+                let Some(kind) = ChangeKind::from_tag(other) else {
+                    return; // an unknown push type, from a newer server
+                };
+                let Some(change) = message.read() else {
+                    // Skipping the change would leave an undetected gap, so drop the connection.
+                    self.drop_link(link, "unreadable message");
+                    return;
+                };
+                self.note_traffic(link);
+                let origin = origin(message);
+                self.outputs.extend(self.watches.handle_change(link, kind, change, &origin));
+            }
+        }
+    }
+
+    fn handle_reply(&mut self, link: LinkId, id: RequestId, message: &Incoming<'_>) {
+        let response = message.r#type.as_str();
+        let refusal = (response == tag::ERROR).then(|| refusal(message));
+        let now = self.now;
+        if let Some(ready) = self.ready_mut(link) {
+            ready.round_trips.answered(id, now);
+            if !matches!(refusal, Some((_, Some(_)))) {
+                ready.health.handle_response();
+            }
+        }
+        if matches!(response, tag::SENT | tag::PUBLISHED | tag::SUBSCRIBED | tag::USERS) {
+            self.note_traffic(link);
+        }
+        match refusal {
+            // The token expired or was revoked. The request is repeated with a new one.
+            Some((error, _))
+                if error.code == UNAUTHENTICATED
+                    && self.retries_tokens()
+                    && self.in_flight.get(id).is_some()
+                    && self.ready_mut(link).is_some() =>
+            {
+                self.drop_link(link, error.code.as_str());
+                self.error = Some(error);
+                return;
+            }
+            // The server may have checked the request against the previous token.
+            Some((error, _))
+                if error.code == FORBIDDEN
+                    && self.links.get(&link).is_some_and(Link::is_renewing) =>
+            {
+                return self.handle_refusal(link, id, error, Duration::ZERO);
+            }
+            Some((error, _)) if error.code == NOT_OWNER && self.inbox_is_changing(id) => {
+                return self.handle_refusal(link, id, error, Duration::ZERO);
+            }
+            Some((error, Some(after))) => return self.handle_refusal(link, id, error, after),
+            Some((error, None)) => return self.complete(id, Err(error)),
+            None => {}
+        }
+        let Some(pending) = self.in_flight.get_mut(id) else {
+            return; // a late or duplicate response
+        };
+        let kind = pending.request.kind();
+        let continues = response == tag::USERS;
+        if continues && pending.parts.as_ref().is_none_or(|(from, _)| *from != link) {
+            return; // the first part came on another connection, or belongs to an earlier attempt
+        }
+        if !continues && response != kind.reply() {
+            self.complete(id, Err(unreadable()));
+            return;
+        }
+        let in_parts = kind == RequestKind::Subscribe
+            || continues
+            || (kind == RequestKind::GetUserAddress
+                && message.read().is_some_and(|part: First| part.more == Some(true)));
+        if in_parts {
+            self.handle_part(link, id, message);
+        } else {
+            self.complete(id, Ok(message.payload.to_owned()));
+        }
+    }
+
+    /// Whether this request renews a subscription whose inbox name the session itself is leaving or rejoining.
+    fn inbox_is_changing(&self, id: RequestId) -> bool {
+        let Some(Pending {
+            owner: Owner::Watch(watch),
+            request: Request::Subscribe(subscribe),
+            ..
+        }) = self.in_flight.get(id)
+        else {
+            return false;
+        };
+        let is_changing = |name| {
+            let has_left = self.registrations.holds(name).is_none() && !subscribe.filter.is_empty();
+            has_left || self.registrations.is_changing(name)
+        };
+        self.watches.call(*watch).is_none() && subscribe.inbox.as_ref().is_some_and(is_changing)
+    }
+
+    /// Collects one part of a large response, and completes the request after the last part.
+    fn handle_part(&mut self, link: LinkId, id: RequestId, message: &Incoming<'_>) {
+        let Ok(part) = Part::read(message.payload) else {
+            self.complete(id, Err(unreadable()));
+            return;
+        };
+        let more = part.more;
+        let source = self.in_flight.get(id).and_then(|it| Some(it.parts.as_ref()?.0));
+        let stalled = source.filter(|source| *source != link && !self.is_downloading(*source));
+        if more || source == Some(link) {
+            self.note_part(link, id, more);
+        }
+        let Some(pending) = self.in_flight.get_mut(id) else {
+            return;
+        };
+        if let Some(stalled) = stalled {
+            pending.forget_attempt(stalled);
+        }
+        match &mut pending.parts {
+            Some((from, parts)) if *from == link => {
+                parts.users.extend(part.users);
+                parts.unknown.extend(part.unknown);
+                parts.messages.extend(part.messages);
+                parts.messages_lost |= part.messages_lost;
+            }
+            Some(_) => {
+                // Another connection is already delivering this response. Stop expecting this duplicate: its parts
+                // are discarded, so it cannot take over if the other one breaks off.
+                pending.forget_attempt(link);
+                return;
+            }
+            none => *none = Some((link, part)),
+        }
+        if more {
+            return;
+        }
+        let Some((_, response)) = pending.parts.take() else {
+            return;
+        };
+        match pending.owner {
+            Owner::Watch(watch) => {
+                if let Some(Request::Subscribe(subscribe)) =
+                    self.in_flight.remove(id).map(|it| it.request)
+                {
+                    self.handle_subscribed(link, watch, &subscribe, response, origin(message));
+                }
+            }
+            _ => self.complete(id, Ok(merge_parts(response))),
+        }
+    }
+
+    fn handle_subscribed(
+        &mut self,
+        link: LinkId,
+        watch: WatchId,
+        subscribe: &Subscribe,
+        response: Part,
+        origin: Arc<str>,
+    ) {
+        let Some(number) = response.subscription else {
+            self.refuse_watch(watch, unreadable());
+            return;
+        };
+        self.watches.handle_answered(watch, link);
+        let current_link = self.watches.link_of(watch).filter(|current_link| *current_link != link);
+        let granted = if current_link.is_some() && current_link == self.primary {
+            None // A late response: the subscription already runs on the primary connection.
+        } else if self.watches.is_snapshot_only(watch, subscribe) {
+            self.watches.handle_snapshot(watch, response);
+            None
+        } else {
+            let stays = current_link
+                .filter(|current_link| self.is_link_healthy(*current_link))
+                .map(|_| subscribe.since.unwrap_or_default());
+            self.watches.handle_subscribed(watch, (link, number), response, &origin, stays)
+        };
+        let Some(Subscribed { events, call, before }) = granted else {
+            self.end_subscription((link, number));
+            return;
+        };
+        if let Some(call) = call {
+            self.finish_call(call, Ok("{}".to_owned()));
+        }
+        for event in events {
+            self.outputs.push_back(event);
+        }
+        if let Some(before) = before {
+            self.end_subscription(before);
+        }
+    }
+
+    /// Sends `Unsubscribe` for a subscription that is no longer needed, if its connection is still ready.
+    pub(super) fn end_subscription(&mut self, (link, subscription): SubscriptionKey) {
+        if self.links.get(&link).is_some_and(|link| link.ready().is_some()) {
+            let unsubscribe = Request::Unsubscribe(Unsubscribe { subscription });
+            self.start_request(unsubscribe, Owner::Detached, Some(link));
+        }
+    }
+}
+
+/// Parses an `Error` message. Returns the error and, if it is retryable, the minimum delay before a retry.
+pub(super) fn refusal(message: &Incoming<'_>) -> (Error, Option<Duration>) {
+    let Some(refusal) = message.read::<wire::Error>() else {
+        return (unreadable(), None);
+    };
+    let after = Duration::from_millis(refusal.retry_after_ms.unwrap_or(0));
+    let after = refusal.retry.then_some(after);
+    (refusal.into(), after)
+}
+
+/// Encodes the collected parts of a lookup as one `UserAddress`, merging any user that was split between parts.
+fn merge_parts(response: Part) -> String {
+    let mut users: Vec<User> = Vec::new();
+    for user in response.users {
+        match users.last_mut() {
+            Some(last) if last.username == user.username => last.addresses.extend(user.addresses),
+            _ => users.push(user),
+        }
+    }
+    let whole = UserAddress {
+        users,
+        unknown: response.unknown,
+        revision: response.revision.unwrap_or_default(),
+    };
+    json::text(&whole)
+}
+
+fn origin(message: &Incoming<'_>) -> Arc<str> {
+    Arc::from(message.origin.as_deref().unwrap_or_default())
+}
+
+fn unreadable() -> Error {
+    let code = Code::Refused(ErrorCode::Internal);
+    Error::new(code, "the server's response could not be parsed")
+}
+
+const FORBIDDEN: Code = Code::Refused(ErrorCode::Forbidden);
+pub(super) const NOT_OWNER: Code = Code::Refused(ErrorCode::NotOwner);
