@@ -96,7 +96,7 @@ impl SmallDisk {
 /// The names of the files in a directory that contain this text.
 pub fn files_with(directory: &Path, text: &str) -> Vec<String> {
     let mut grep = Command::new("grep");
-    // A file may vanish meanwhile, so only the output counts.
+    // grep fails if a file is deleted during the search, so ignore its exit status.
     let found = grep.args(["-rlsaF", "-e", text, "."]).current_dir(directory).output();
     let found = String::from_utf8(found.expect("grep is installed").stdout);
     found.expect("the names are UTF-8").lines().map(str::to_owned).collect()

@@ -1,6 +1,7 @@
-//! The HTTP/1.1 client of the tests. It adds no header except `Host` and `Content-Length`, and can send malformed requests.
+//! The tests' HTTP/1.1 client. It adds no header except `Host` and `Content-Length`, and can send malformed
+//! requests.
 //!
-//! Knows nothing of WebSocket beyond sending an upgrade request and reading the head of its answer.
+//! WebSocket support is limited to sending an upgrade request and reading the response head.
 
 use std::net::SocketAddr;
 
@@ -59,7 +60,7 @@ impl Response {
     }
 }
 
-/// One kept-alive connection.
+/// A persistent HTTP connection.
 #[derive(Debug)]
 pub struct Connection {
     address: SocketAddr,

@@ -34,8 +34,8 @@ impl LogStore for Etcd {
     }
 
     async fn contains(&self, text: &str) -> bool {
-        // All keys, at each revision from the newest back to the compacted one. The first request names no
-        // revision, so a concurrent compaction cannot hide a key that is still there.
+        // Search all keys at each etcd revision, from the newest back to the compacted one. The first request names
+        // no revision, so a concurrent compaction cannot hide a key that is still there.
         let mut request = json!({ "key": "AA==", "range_end": "AA==" });
         loop {
             let found = self.request(0, "kv/range", &request).await;

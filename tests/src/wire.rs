@@ -170,7 +170,7 @@ impl Client {
         succeeded(kind, &self.retry_as(id, kind, payload).await)
     }
 
-    /// Like [`Self::refused`], but first retries the errors that allow it, such as those of an election.
+    /// Like [`Self::refused`], but first retries on retryable errors, such as those during an election.
     pub async fn refused_after_retries(&mut self, kind: &str, payload: Value, code: &str) -> Value {
         failed(code, &self.retry_as(self.last_id + 1, kind, payload).await)
     }

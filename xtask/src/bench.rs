@@ -1,7 +1,6 @@
-//! `cargo xtask bench`: builds the server as users get it, installs what it is compared with, and has a program measure
-//! all of them.
+//! `cargo xtask bench`: builds the release server, installs the competitors and runs the comparison benchmark.
 //!
-//! What is measured, and how, is that program's: `bench/src/bin/compare`.
+//! The workloads and measurements are in `bench/src/bin/compare`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -7,7 +7,7 @@ use crate::dev;
 use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 
-/// Runs the program with these environment variables.
+/// Runs the `figures` benchmarks with these arguments and environment variables.
 pub(crate) fn run(
     workspace: &Workspace,
     args: Vec<String>,

@@ -373,7 +373,7 @@ fn every_released_variable_is_read() {
     for name in names.into_iter().filter(|name| *name != CONFIG) {
         let setting = settings.iter().find(|setting| setting.variables().any(|it| it == name));
         let sub = command.find_subcommand(&setting.expect(name).command).expect(name);
-        // The room of `publish` is required only without a recipient.
+        // The `room` argument of `publish` is required only if no recipient is given.
         let is_required = |arg: &&Arg| arg.is_required_set() || arg.get_id() == "room";
         let required = sub.get_positionals().filter(is_required).map(|_| "1");
         let line = ["rollcall", sub.get_name()].into_iter().chain(required).map(OsString::from);

@@ -93,7 +93,7 @@ pub struct Consensus {
     contact: Option<Contact>,
     silences: Silences,
     election: Election,
-    /// The candidate process that received the highest promise, if it was made since this server started (R7).
+    /// The candidate process that this server promised its highest epoch to, if it did so since it started (R7).
     promised_to: Option<ProcessId>,
     promise_due: Option<PromiseDue>,
     transfers: Transfers,

@@ -10,7 +10,7 @@ use rollcall_shared::time::Instant;
 use crate::Directory;
 use crate::command::{Call, Command, Write};
 
-/// The default time limit.
+/// The default time limit for erasing discarded messages from disk.
 pub const DEFAULT_WITHIN: Duration = Duration::from_secs(3_600);
 
 /// When the next erasure starts. Later messages never bring it forward, so no client can make erasures more frequent.
@@ -21,7 +21,7 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// An erasure starts after half of `within`, which leaves the other half for writing.
+    /// Creates a deadline with a delay of half of `within`, which leaves the other half for the erasure itself.
     pub(crate) fn new(within: Duration) -> Self {
         Self { delay: within / 2, due: None }
     }
@@ -38,13 +38,13 @@ impl Deadline {
         self.due.get_or_insert(now + self.delay);
     }
 
-    /// Arms the deadline for messages of unknown age, such as those of an earlier process.
+    /// Schedules an early erasure for messages of unknown age, such as those written before a restart.
     pub(crate) fn arm_soon(&mut self, now: Instant) {
         let soon = now + self.delay.min(SOON);
         self.due.get_or_insert(soon);
     }
 
-    /// Arms the deadline if `command`, which is about to be applied, carries or may remove a message.
+    /// Schedules an erasure if `command`, which is about to be applied, carries or may remove a message.
     pub(crate) fn observe(&mut self, now: Instant, directory: &Directory, command: &Command) {
         if self.due.is_none() && concerns_messages(directory, command) {
             self.arm(now);
@@ -67,5 +67,5 @@ fn concerns_messages(directory: &Directory, command: &Command) -> bool {
     }
 }
 
-/// The longest delay for messages of unknown age. It keeps the erasure apart from the load of a restart.
+/// The longest delay before erasing messages of unknown age. The delay avoids adding to the load of a restart.
 const SOON: Duration = Duration::from_secs(60);

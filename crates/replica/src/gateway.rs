@@ -124,7 +124,7 @@ pub struct Gateway {
     unanswered: VecDeque<(Instant, LinkId, RequestId)>,
     /// The position up to which the state is saved and survives a restart.
     saved_position: Position,
-    /// The gateway must save the state up to this position and report that (G17).
+    /// The log position up to which an erasure requires this gateway to save its state and report the save (G17).
     save_point: Position,
     /// When `handle_timeout` last ran.
     ticked: Instant,

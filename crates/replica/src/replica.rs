@@ -43,7 +43,7 @@ pub struct Config {
     pub timeout: Duration,
     /// The number of entries between snapshots, each of which compacts the log.
     pub snapshot_every: u64,
-    /// The other triggers of a snapshot.
+    /// The snapshot triggers besides `snapshot_every`.
     pub compaction: Compaction,
     /// How many committed entries are applied before other input is handled. With a large backlog, 1/16 of it is
     /// applied instead.
@@ -448,7 +448,8 @@ impl Replica {
                 self.outputs.push_back(Output::ClosePeer { peer, link, why });
             }
             ConsensusOutput::Store(record) => {
-                // The entries that a new log replaces are never applied here, but stay on disk.
+                // Entries that an adopted log replaces are never applied here, but stay on disk, so schedule an
+                // erasure.
                 if matches!(record, Record::Adopt(_)) {
                     self.compactor.erasure.arm(self.now);
                 }

@@ -41,7 +41,7 @@ pub(crate) struct World {
     pub(crate) grace: Duration,
     /// The number of entries between snapshots for servers that start later.
     pub(crate) snapshot_every: u64,
-    /// Their other snapshot triggers.
+    /// The size and erasure triggers of snapshots, for servers that start later.
     pub(crate) compaction: Compaction,
     /// The number of entries per apply round for servers that start later.
     pub(crate) apply_at_once: u64,

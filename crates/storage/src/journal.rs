@@ -46,7 +46,7 @@ impl Settings {
         Self { segment_bytes, snapshot_after, rewrite_bytes: segment_bytes / 4 }
     }
 
-    /// The journal size at which a snapshot is due, after one of `snapshot_bytes`.
+    /// The journal size at which a snapshot is due, given the size of the previous snapshot.
     fn threshold(&self, snapshot_bytes: u64) -> u64 {
         self.snapshot_after.max(snapshot_bytes).max(1)
     }
@@ -103,7 +103,7 @@ struct Snapshots {
     newest: Option<(Lsn, Arc<Snapshot>)>,
     /// The number of the snapshot file that is being written.
     writing: Option<u64>,
-    /// An erasure needs a snapshot of at least this entry.
+    /// The lowest log index that a snapshot must include to complete an erasure.
     required: Index,
     /// The numbers of the snapshot files on disk.
     files: BTreeSet<u64>,
@@ -244,7 +244,8 @@ impl<F: Folder> Journal<F> {
         self.is_short_of_space = false;
     }
 
-    /// Reports that the disk has no space for a spare. A snapshot is then due as soon as it frees a segment.
+    /// Records that the disk has no space to preallocate a segment. A snapshot is then due as soon as it would free
+    /// one.
     pub const fn spare_refused(&mut self) {
         self.is_short_of_space = true;
     }
@@ -308,12 +309,12 @@ impl<F: Folder> Journal<F> {
         self.urgency() > 0 || self.is_erasing() || self.is_short_of_space && frees_segment()
     }
 
-    /// Whether an erasure has yet to start its segment. [`Journal::sync`] tries that again.
+    /// Whether a pending erasure has yet to create its new segment. [`Journal::sync`] retries the creation.
     pub const fn must_erase(&self) -> bool {
         self.must_erase
     }
 
-    /// Whether an erasure waits for its snapshot.
+    /// Whether an erasure is still waiting for its snapshot to be written.
     fn is_erasing(&self) -> bool {
         self.snapshots.last().map_or(Index(0), |last| last.index) < self.snapshots.required
     }
@@ -323,18 +324,18 @@ impl<F: Folder> Journal<F> {
         self.settings.threshold(self.snapshot_bytes())
     }
 
-    /// Whether the journal has outgrown its share of the disk, twice the threshold. The remaining space is then left to
-    /// the snapshot.
+    /// Whether the journal has reached twice the snapshot threshold. The remaining disk space is then left for the
+    /// snapshot.
     pub fn is_oversized(&self) -> bool {
         self.urgency() >= 2
     }
 
-    /// The total size of all segments that became obsolete since the start.
+    /// The total size of all segments that became obsolete since the journal was opened.
     pub const fn discarded_bytes(&self) -> u64 {
         self.discarded_bytes
     }
 
-    /// The sizes in use.
+    /// The journal's size settings.
     pub const fn settings(&self) -> Settings {
         self.settings
     }
@@ -369,7 +370,7 @@ impl<F: Folder> Journal<F> {
         self.snapshots.writing = None;
     }
 
-    /// Offers the newest snapshot to [`Journal::poll_snapshot`] again, after it was given up.
+    /// Offers the newest snapshot to [`Journal::poll_snapshot`] again, after an attempt to write it was abandoned.
     pub fn retry_snapshot(&mut self) {
         let newest = self.stored.log.snapshot();
         self.snapshots.newest = newest.map(|snapshot| (self.appended, Arc::clone(snapshot)));
@@ -423,7 +424,7 @@ impl<F: Folder> Journal<F> {
 
     /// Marks the segments and snapshots that the new base snapshot replaces as obsolete.
     fn mark_obsolete(&mut self, base: SnapshotRef) {
-        // Recovery starts at the same segment.
+        // Keep the segments from the one at which recovery would start with this snapshot.
         let first = self.segments.iter().rposition(|segment| segment.last <= base.index);
         for segment in self.segments.drain(..first.unwrap_or(0)) {
             self.discarded_bytes += segment.bytes;

@@ -31,12 +31,12 @@ pub(crate) struct Segment<File> {
     buffer: Vec<u8>,
 }
 
-/// The space for a new segment.
+/// The disk space that a new segment needs.
 #[derive(Clone, Copy)]
 pub(crate) struct Size {
-    /// The length of the file.
+    /// The length of the segment file.
     pub(crate) bytes: u64,
-    /// How many more bytes must be free on the disk.
+    /// The bytes that must remain free on the disk after the segment is allocated.
     pub(crate) reserve: u64,
 }
 
@@ -82,8 +82,8 @@ fn prepare<F: Folder>(folder: &F, name: &str, bytes: u64, reserve: u64) -> Resul
     Ok(file)
 }
 
-/// Makes a segment of this size, or more if its beginning and the `next` bytes of frames need more,
-/// that begins with a group unless that is empty. `spare` is the file of [`make_spare`] with that size.
+/// Creates a segment of `size`, or larger if its initial contents and `next` more bytes of frames need it. The
+/// segment starts with `group` unless that is empty. `spare` is a file of that size from [`make_spare`].
 pub(crate) fn make<F: Folder>(
     folder: &F,
     spare: Option<F::File>,

@@ -336,7 +336,7 @@ fn replica_config(config: &Config) -> Result<(rollcall_replica::Config, u64), St
         timeout: rollcall_replica::Config::TIMEOUT,
         snapshot_every: rollcall_replica::Config::SNAPSHOT_EVERY,
         compaction: Compaction {
-            // The snapshot that the storage writes is then at most one segment old.
+            // This keeps the newest snapshot at most one journal segment behind the log.
             bytes: Compaction::default().bytes.min(config.tuning.journal_bytes / 4),
             erase_within: config.tuning.erase_within(),
         },

@@ -62,7 +62,7 @@ pub(super) struct SubscribeRequest {
 }
 
 impl SubscribeRequest {
-    /// Removes it from the counts that pause its link's reading and delay a graceful close.
+    /// Removes this request from its connection's pending counts, which pause reading and delay a graceful close.
     fn stop_waiting(&self) {
         let mut state = self.link.state();
         state.waiting -= 1;

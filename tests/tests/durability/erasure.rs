@@ -1,4 +1,4 @@
-//! Messages that are not in the state leave the data directory, also on a quiet server.
+//! Tests that discarded messages are erased from the data directory, even on an idle server.
 
 use rollcall_tests::{
     api,
@@ -21,7 +21,7 @@ async fn delete(server: &Server, revision: u64) {
     api::send(server, &request, "", "").await.expect(200);
 }
 
-/// Waits until a snapshot contains the text, so that more than the journal must be erased later.
+/// Waits until a snapshot contains the text, so that a later erasure must cover snapshots as well as the journal.
 async fn is_in_snapshot(server: &Server, text: &str) {
     eventually("a snapshot has the message", async || {
         let files = files_with(&server.data_dir(), text);

@@ -1,4 +1,4 @@
-//! Writes that are large in the log and leave nothing in the state do not fill the disk.
+//! Tests that large writes that leave nothing in the state, such as rejected messages, do not fill the disk.
 
 use rollcall_tests::{
     api,
@@ -9,11 +9,11 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// The defaults at a scale of 1:64.
+/// The default journal size, scaled down by 64.
 const SMALL_JOURNAL: &str = "--journal-bytes=1048576";
-/// The recommended 300 MiB at that scale, rounded up.
+/// The recommended disk size of 300 MiB, scaled down by 64 and rounded up.
 const DISK_MIB: u64 = 5;
-/// Messages of 16 KB that are twice as large as the disk.
+/// The number of 16 KB messages that add up to twice the disk size.
 const MESSAGES: usize = 640;
 const UNLIMITED: &str = "--session-messages-s=1000000";
 
@@ -47,7 +47,7 @@ async fn repeated_transient_and_evicted_batches_do_not_fill_the_disk() {
     let disk = SmallDisk::new(DISK_MIB);
     let flags = [SMALL_JOURNAL, "--message-bytes=1048576"];
     let server = Server::with_storage(StorageMode::In(disk.path().join("data")), &flags);
-    // The evicted messages come first, so that all snapshots have a full history.
+    // Send the stored messages first, so that every snapshot contains a full message history.
     for (headers, store) in [("", true), ("Idempotency-Key: same\r\n", true), ("", false)] {
         let message = json!({ "room": "room", "data": data(), "store": store });
         let batch = json!({ "messages": vec![message; 8] });
@@ -58,7 +58,7 @@ async fn repeated_transient_and_evicted_batches_do_not_fill_the_disk() {
     assert!(!server.log().contains("no space for a snapshot"), "{}", server.log());
 }
 
-/// Release 6aee268 left such a journal: far beyond the threshold, without a snapshot or a spare.
+/// Release 6aee268 can leave a journal far beyond the snapshot threshold, with no snapshot or preallocated segment.
 #[tokio::test]
 async fn a_server_starts_on_a_disk_that_its_journal_filled_and_frees_it() {
     let disk = SmallDisk::new(48);

@@ -32,7 +32,7 @@ async fn server_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
     // The server warned earlier, while there was still time to act.
     assert_contains(&log, &["no space for the next segment"]);
 
-    // It has left enough space to start again.
+    // The server has left enough disk space to restart.
     let mut load = writer.end().await;
     server.restart();
     Client::new(&server).await.lookup(&["ann"]).await;
@@ -131,7 +131,7 @@ async fn wait_for_exit(server: &mut Server) {
     }
 }
 
-/// Space for one segment of 16 MiB and the reserve for a restart, but not for a small segment, in MiB.
+/// A disk size in MiB that fits one 16 MiB segment and the reserve for a restart, but no additional small segment.
 const ONE_SEGMENT: u64 = 21;
 /// The size of a large write, in bytes.
 const LARGE: usize = 900;

@@ -1,4 +1,5 @@
-//! Discarded messages leave the gateways' data directories, the store's log and its snapshot.
+//! Tests that discarded messages are erased from the gateways' data directories and the log store's log and
+//! snapshot.
 
 use rollcall_tests::{
     api,

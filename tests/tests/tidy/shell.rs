@@ -98,7 +98,8 @@ fn forbidden_writes(path: &str, code: &str) -> Vec<&'static str> {
 fn server_uses_only_the_allowed_consensus_items() {
     for file in server_files() {
         let code = without_tests(&file.text);
-        // `server/clippy.toml` does the same for the fields of a frame.
+        // The server must not inspect journal records. `server/clippy.toml` likewise forbids reading a frame's
+        // fields.
         assert!(!code.contains("Record::"), "{} inspects a journal record", file.path.display());
         for named in code.split("consensus::").skip(1) {
             let path = file.path.display();

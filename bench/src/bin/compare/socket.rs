@@ -32,7 +32,8 @@ impl Socket {
         })
     }
 
-    /// Reads all available data. A short read ends the loop, which saves a system call, unless the server has closed.
+    /// Reads all available data. Unless the server has closed the socket, a short read ends the loop to save a
+    /// system call.
     pub(crate) fn read(
         &mut self,
         buffer: &mut [u8],

@@ -93,7 +93,7 @@ impl Measured {
         aligned(&lines, 1) + &self.notes(row)
     }
 
-    /// Skipped systems, failures and disturbances, one paragraph each.
+    /// Formats the notes on skipped systems, failures and disturbed measurements, one paragraph each.
     fn notes(&self, row: &Row) -> String {
         let mut notes = String::new();
         for cell in &self.cells {
@@ -112,7 +112,8 @@ impl Measured {
     }
 }
 
-/// One table for rows that differ only in their number of servers. Errors that occurred always get a column.
+/// Formats one table for rows that differ only in their number of servers. Nonzero error counts always get a
+/// column.
 pub(crate) fn published(rows: &[(&Row, Measured)]) -> String {
     let mut metrics = rows[0].0.published_metrics().to_vec();
     let samples = rows.iter().flat_map(|(_, it)| &it.cells).flat_map(|cell| &cell.samples);

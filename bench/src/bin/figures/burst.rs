@@ -1,6 +1,5 @@
-//! More to do than the processors can: thousands of clients that link and register in one moment, and
-//! programs of others that want the processors too. No client loses its link, and no burst costs
-//! the cluster its leader.
+//! Benchmarks CPU overload: thousands of clients connect and register at once, and busy threads compete with the
+//! servers. No client may lose its connection, and no burst may cause a leader change.
 
 use std::{
     collections::BTreeMap,

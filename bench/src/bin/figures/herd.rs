@@ -1,5 +1,5 @@
-//! Many clients of a server that dies: all have another server at once, and come back to it spread over time, while
-//! the servers that stay go on answering.
+//! Benchmarks a thundering herd. When a server dies, its clients must fail over at once and reconnect to it
+//! gradually, while the other servers keep responding.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ pub(crate) const FIGURE: Figure = Figure {
 /// Each client connects to all three servers.
 const SOCKETS_EACH: u64 = 3;
 const SURVIVORS: [u64; 2] = [2, 3];
-/// Whom the herd watches.
+/// The username that all clients subscribe to.
 const NEWS: &str = "news";
 /// How long the server stays down. It is short enough that clients without jitter would all return at once.
 const DOWN: Duration = Duration::from_millis(300);
@@ -103,8 +103,8 @@ async fn back(cluster: &Cluster, size: u64) -> Vec<(Instant, u64)> {
     looks
 }
 
-/// Fails if many of them came at once: in any short time there is not much more than its share, though
-/// a busy machine may let some wait and come together.
+/// Fails if too many clients reconnected at once. Each interval may exceed its proportional share only by a margin
+/// that allows for a busy machine.
 ///
 /// Returns the seconds until half and all of the clients had reconnected.
 fn judge(arrivals: &[(Instant, u64)], size: u64) -> [f64; 2] {

@@ -107,7 +107,8 @@ fn is_self_signed(certificate: &Certificate) -> bool {
         })
 }
 
-/// The extensions that may be critical. As in libpq, policies are not evaluated and no list is downloaded.
+/// The certificate extensions that may be marked critical. As in libpq, policies are not evaluated and no
+/// revocation list is downloaded.
 const KNOWN_EXTENSIONS: [ObjectIdentifier; 10] = [
     BasicConstraints::OID,
     CertificatePolicies::OID,

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use crate::directory::{Bounds, MessageBounds};
 
-/// What must be known at the start.
+/// The startup settings of a gateway.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
     /// How long a session outlives its last connection. Like `bounds` and `messages`, it applies only while this
     /// gateway is the coordinator.
     pub grace: Duration,
-    /// How many of everything there may be.
+    /// The limits on registrations and sessions.
     pub bounds: Bounds,
     /// The message retention limits.
     pub messages: MessageBounds,
@@ -25,7 +25,7 @@ pub struct Config {
     /// The number of bytes read that triggers an early trim. While gateways keep saving snapshots, the log stays
     /// below about three times this size.
     pub trimmed_after_bytes: u64,
-    /// How long a message that is not in the state may stay in snapshots, if this gateway is the coordinator.
+    /// How long a deleted or otherwise discarded message may stay in snapshots. The coordinator's value applies.
     pub erase_within: Duration,
     /// The maximum number of steps applied before other input is handled.
     pub apply_at_once: u64,

@@ -11,13 +11,13 @@ use crate::command::Command;
 use crate::consensus::ids::Position;
 use crate::erasure::Deadline;
 
-/// The coordinator's progress. A new coordinator starts over.
+/// The coordinator's progress in erasing discarded messages. A new coordinator starts over.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Erasure {
     pub(super) deadline: Deadline,
-    /// Step 1 is pending.
+    /// Whether the log store's snapshot has yet to be replaced, which is the first step of an erasure.
     pub(super) wants_snapshot: bool,
-    /// The position of the newest marker.
+    /// The log position of the newest erasure marker.
     pub(super) marker: Position,
 }
 
@@ -31,21 +31,22 @@ impl Gateway {
     /// Starts an erasure if one is due.
     pub(super) fn start_erasure(&mut self) {
         let erasure = &mut self.coordinator.erasure;
-        // A running snapshot may predate the messages that armed the deadline.
+        // A snapshot in progress may predate the messages to erase, so the next erasure waits for it to finish.
         if !erasure.wants_snapshot && erasure.deadline.due().is_some_and(|due| due <= self.now) {
             erasure.deadline.clear();
             erasure.wants_snapshot = true;
         }
     }
 
-    /// Continues after step 1. The marker is lost only with this gateway's lease, and so with its role.
+    /// Appends the erasure marker once the log store's snapshot is replaced. The marker can be lost only if this
+    /// gateway loses its lease, and with it the coordinator role.
     pub(super) fn append_marker(&mut self) {
         if std::mem::take(&mut self.coordinator.erasure.wants_snapshot) {
             self.queue.push(Step::Command(Command::Begin), Waiter::None);
         }
     }
 
-    /// Notes a command of the batch at position `at` before it is applied.
+    /// Updates the erasure state for a command of the batch at position `at`, before the command is applied.
     pub(super) fn observe(&mut self, at: Position, command: &Command) {
         if *command == Command::Begin {
             (self.save_point, self.coordinator.erasure.marker) = (at, at);

@@ -53,7 +53,7 @@ impl Queue {
         self.waiting.is_empty() && self.sent.is_empty()
     }
 
-    /// The saved position that this gateway reported last.
+    /// The log position that this gateway last reported as saved.
     pub(super) const fn reported(&self) -> Position {
         self.reported
     }
@@ -68,8 +68,9 @@ impl Queue {
         self.waiting.len() >= MAX_WAITING / 2
     }
 
-    /// The next batch and its number, if something waits or much more is kept than was said, and the log has the one before.
-    /// If a trim is urgent, any newly saved position is reported.
+    /// Returns the next batch and its number, if the log store has appended the previous batch and either steps are
+    /// waiting or the saved position is far past the last reported one. If a trim is urgent, any newly saved
+    /// position is reported.
     pub(super) fn poll(
         &mut self,
         format: Format,

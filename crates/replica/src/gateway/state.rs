@@ -58,7 +58,8 @@ impl State {
         first.map(|(node, member)| (*node, member))
     }
 
-    /// The save point of a gateway that starts from this state, which may include a marker (G17).
+    /// The position that a gateway starting from this state must save, since the state may include an erasure
+    /// marker (G17).
     pub(super) fn save_point(&self) -> Position {
         if self.directory.applied() > Index(0) { self.position } else { Position(0) }
     }

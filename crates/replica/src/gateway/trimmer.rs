@@ -17,7 +17,7 @@ pub struct Trimmer {
     /// The requested trim position, until the trim completes.
     requested: Option<Position>,
     stored: Option<Stored>,
-    /// The last position that this gateway trimmed.
+    /// The position through which this gateway last trimmed the log.
     trimmed: Position,
     /// Whether the running task is the first step of an erasure (G17).
     is_erasing: bool,
@@ -97,7 +97,8 @@ impl Trimmer {
             return Some(Task::Trim(through));
         }
         if self.trimmed < erasure.marker {
-            // Requests may advance faster than snapshots, so each snapshot is used for a trim.
+            // The requested trim position may advance faster than snapshots are written, so trim to each snapshot
+            // before taking the next.
             let is_unused = self.trimmed < stored.position;
             return Some(if is_unused { Task::Trim(stored.position) } else { Task::Snapshot });
         }

@@ -13,9 +13,9 @@ use crate::format::encoded_bytes;
 /// The triggers of a snapshot besides the number of entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Compaction {
-    /// A snapshot is taken after this many bytes of entries, whatever their outcome.
+    /// A snapshot is taken after this many bytes of log entries, including those of rejected writes.
     pub bytes: u64,
-    /// How long a message that is not in the state may stay on disk.
+    /// How long a deleted or otherwise discarded message may stay on disk.
     pub erase_within: Duration,
 }
 
@@ -25,12 +25,12 @@ impl Default for Compaction {
     }
 }
 
-/// Progress toward the next snapshot.
+/// Tracks when the next snapshot is due.
 #[derive(Clone, Debug)]
 pub(super) struct Compactor {
     every_entries: u64,
     every_bytes: u64,
-    /// The bytes of entries since the last snapshot point.
+    /// The total size of the log entries applied since a snapshot was last due.
     bytes: u64,
     pub(super) erasure: Deadline,
 }
@@ -42,12 +42,12 @@ impl Compactor {
         Self { every_entries, every_bytes: compaction.bytes, bytes: 0, erasure }
     }
 
-    /// Counts the next applied entry, and returns whether it is a snapshot point.
+    /// Counts the next applied entry, and returns whether a snapshot is due at its index.
     ///
-    /// The points depend only on the log, so servers agree on them (R11). A server that starts from an erasure
+    /// These indexes depend only on the log, so servers agree on them (R11). A server that starts from an erasure
     /// snapshot agrees again from the next multiple of `every_entries`.
     pub(super) fn count(&mut self, index: Index, entry: &Entry) -> bool {
-        // The estimate covers memory, but omits long names.
+        // `Entry::bytes` estimates the size in memory but omits long names, so the encoded size can be larger.
         self.bytes += entry.bytes().max(encoded_bytes(entry) as u64);
         let is_point = self.bytes >= self.every_bytes || index.0.is_multiple_of(self.every_entries);
         if is_point {
@@ -56,7 +56,7 @@ impl Compactor {
         is_point
     }
 
-    /// Restarts the count after an installed snapshot.
+    /// Resets the byte count after a snapshot from another server is installed.
     pub(super) const fn installed(&mut self) {
         self.bytes = 0;
     }
@@ -75,7 +75,8 @@ impl Replica {
         }
         self.compactor.erasure.clear();
         let log = &self.consensus.stored().log;
-        // The storage copies the unapplied entries, so they must be few. A new cluster still needs INIT (R26).
+        // An erasure copies the unapplied entries, so postpone it while there are many. A new cluster must also
+        // keep its INIT entry (R26).
         if log.bytes_between(self.applied, log.last()) > self.compactor.every_bytes
             || self.directory.applied() == Index(0)
         {

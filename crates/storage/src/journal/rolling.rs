@@ -1,4 +1,4 @@
-//! Starts the next segment: when the current one is full, and to erase old entries.
+//! Starts a new journal segment when the current one is full or old entries must be erased.
 
 use rollcall_replica::consensus::ids::Index;
 
@@ -75,12 +75,12 @@ impl<F: Folder> Journal<F> {
     }
 }
 
-/// Whether a segment could not be made for lack of space, before it became part of the journal.
+/// Whether creating a segment failed for lack of space, before the segment became part of the journal.
 fn is_unallocated(why: &Failed) -> bool {
     why.is_full() && why.file == names::NEXT
 }
 
-/// The largest segment of an oversized journal.
+/// The maximum size of a new segment while the journal is oversized, which leaves disk space for the snapshot.
 const SAVING_BYTES: u64 = 1 << 20;
-/// A small segment is this fraction of a regular one.
+/// The size of a regular segment divided by that of a small one, which is used when disk space is short.
 const SMALL_PART: u64 = 16;

@@ -33,8 +33,8 @@ impl<F: Folder> Journal<F> {
         Ok(Self::resume(folder, recovered, settings, seed)?)
     }
 
-    /// Goes on with what [`recover`] has found in the same folder. `seed` is random. On a full disk, this needs space
-    /// only for a small segment.
+    /// Opens the journal from the result of [`recover`] on the same directory. `seed` must be random. On a full
+    /// disk, this needs space only for a small segment.
     ///
     /// # Errors
     /// The disk fails.
@@ -50,8 +50,8 @@ impl<F: Folder> Journal<F> {
         let mut salts = Salts::new(seed);
         let bytes: u64 = found.iter().map(|found| found.end.offset).sum();
         let is_oversized = bytes / settings.threshold(base.map_or(0, |base| base.bytes)) >= 2;
-        // Before there is a log there is little to keep, and the log goes on in a new segment where it is of a
-        // newer format. An oversized journal leaves the space to its snapshot.
+        // An empty log gets a small segment: there is little to store, and a log in a newer format starts a new
+        // segment anyway. So does an oversized journal, to leave disk space for its snapshot.
         let is_small = stored.log.last() == Index(0) || is_oversized;
         let small = Size { bytes: settings.segment_bytes.min(SMALL_BYTES), reserve: 0 };
         let smallest = Size { bytes: small.bytes.min(settings.segment_bytes / 16), reserve: 0 };
@@ -115,7 +115,7 @@ impl<F: Folder> Journal<F> {
     }
 }
 
-/// Removes the files that recovery does not need besides these segments and this snapshot.
+/// Removes leftover files, keeping the given segments, the base snapshot and any other file that recovery needs.
 fn remove_leftovers<F: Folder>(
     folder: &F,
     stored: &Stored,
@@ -172,5 +172,5 @@ fn initial_contents(
     (state, group)
 }
 
-/// The length of the first segment of a new data directory, and after a start on a full disk.
+/// The size of the first segment in a new data directory, or after a start on a full disk.
 const SMALL_BYTES: u64 = 64 << 10;

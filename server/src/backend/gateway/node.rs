@@ -69,7 +69,7 @@ pub(super) struct Node {
     /// The applied commands and the log bytes read at the last local snapshot. `None` if a new snapshot is due at
     /// once.
     saved_at: Option<(u64, u64)>,
-    /// After a failed save, the earliest time for one that an erasure needs.
+    /// The earliest time to retry a failed save of the state, if an erasure needs one.
     retry_save_at: Instant,
     /// Reports why the node stopped. `None` once it has.
     stopped: Option<oneshot::Sender<StopResult>>,
@@ -577,7 +577,7 @@ const BACKLOG: usize = 16;
 const SAVE_EVERY: u64 = 32_768;
 /// A local snapshot is also written after this many log bytes, because the store must retain them until then.
 const SAVE_EVERY_BYTES: u64 = 128 << 20;
-/// The pause after a failed save.
+/// The delay before retrying a failed save of the state.
 const RETRY_SAVE: Duration = Duration::from_secs(10);
 /// A gateway counts as up to date for this long after its state was last confirmed as current.
 const UP_TO_DATE: Duration = Duration::from_secs(2);

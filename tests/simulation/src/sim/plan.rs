@@ -280,7 +280,7 @@ impl Plan {
         }
     }
 
-    /// The snapshot triggers, from a separate random stream.
+    /// Chooses the snapshot triggers, using a separate random stream.
     pub(super) fn compaction(&self) -> rollcall_replica::Compaction {
         let mut random = Random::new(self.seed.rotate_left(40));
         let default = rollcall_replica::Compaction::default();

@@ -4,7 +4,7 @@ use super::*;
 use crate::command::{Call, CallId};
 use crate::gateway::trimmer::{Finished, Stored, Task, Trimmer};
 
-/// Lets time pass with drivers that save and trim at once. Returns the coordinator's snapshots and trims.
+/// Advances time, completing every save and trim immediately. Returns the coordinator's snapshot and trim tasks.
 fn maintain(world: &mut World, trimmer: &mut Trimmer, time: Duration) -> Vec<Task> {
     let (end, mut tasks) = (world.now + time, Vec::new());
     let mut stored = Stored { position: Position(1), bytes: u64::MAX };

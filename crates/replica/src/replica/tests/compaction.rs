@@ -1,4 +1,4 @@
-//! Snapshots that follow the bytes of the log, and snapshots that erase messages.
+//! Tests of snapshots that are triggered by the log's size or by the erasure of discarded messages.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Full disks and erasure, after seeded histories.
+//! Tests of the journal on a full disk and of erasure, after seeded random operations.
 
 use super::*;
 
@@ -54,7 +54,7 @@ fn a_journal_restarts_on_the_disk_that_it_filled() {
         let mut run = Run::new(seed, settings);
         run.folder.set_capacity(Some(200_000 + seed * 16_384));
         let mut life = run.open().unwrap();
-        // No snapshot is written and no file is removed.
+        // Append until the disk is full, without writing snapshots or removing files.
         let full =
             std::iter::repeat_with(|| run.append(&mut life).and_then(|()| run.finish(&mut life)))
                 .find_map(Result::err);

@@ -308,7 +308,7 @@ impl Shared {
         if inbox.is_empty() { None } else { Some(inbox.take()) }
     }
 
-    /// Waits until something has come, or until the deadline.
+    /// Blocks until the inbox has work or the deadline passes.
     pub(super) fn wait(&self, deadline: Option<Instant>) -> Inbox {
         let inbox = self.lock();
         let time =

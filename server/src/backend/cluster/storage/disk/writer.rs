@@ -27,12 +27,12 @@ struct Writer<'a> {
     tasks: SyncSender<Task>,
     /// When to request the next spare segment. `None` while a request is pending.
     request_spare_at: Option<Instant>,
-    /// When a snapshot or an erasure that found no space is tried again.
+    /// When to retry a snapshot or an erasure that failed for lack of disk space.
     retry_snapshot_at: Option<Instant>,
     is_snapshotting: bool,
-    /// [`Journal::discarded_bytes`] when the running removal started.
+    /// The value of [`Journal::discarded_bytes`] when the running removal of obsolete files started.
     removing: Option<u64>,
-    /// The same for the last finished removal.
+    /// The total size of the obsolete segments that have been removed from disk.
     removed: u64,
     /// The journal urgency at the last warning.
     warned_at: u64,
@@ -54,7 +54,7 @@ impl<'a> Writer<'a> {
     }
 
     fn run(&mut self) -> Result<(), Failed> {
-        // Bounded by what the replica lets wait for the disk.
+        // This queue is bounded, because the replica limits how many records may wait for the disk.
         let mut records = VecDeque::new();
         loop {
             let mut inbox = match self.shared.take() {
@@ -144,7 +144,7 @@ impl<'a> Writer<'a> {
     /// Hands background work to the snapshot thread.
     fn delegate(&mut self) {
         let (urgency, bytes) = (self.journal.urgency(), self.journal.bytes());
-        // Halfway between the threshold and the size at which records wait.
+        // Snapshots become urgent halfway between the snapshot threshold and the size at which writes are paused.
         let is_large = self.bytes_on_disk() >= self.journal.threshold() * 3 / 2;
         self.shared
             .is_urgent
@@ -172,7 +172,7 @@ impl<'a> Writer<'a> {
                 self.removing = Some(self.journal.discarded_bytes());
             }
         }
-        // The space of the previous snapshot is free before the next one starts.
+        // Start a snapshot only after obsolete files, including the previous snapshot, are removed.
         if self.removing.is_none()
             && let Some(job) = self.journal.poll_snapshot()
         {
@@ -187,7 +187,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The queue has space for one task of each kind, so this fails only if the snapshot thread has failed.
+    /// Queues a task for the snapshot thread. There is space for one of each kind, so this fails only if that
+    /// thread failed.
     fn submit(&self, task: Task) -> bool {
         self.tasks.try_send(task).is_ok()
     }
@@ -195,9 +196,9 @@ impl<'a> Writer<'a> {
 
 /// At this [`Journal::urgency`] or above, warn that snapshots are not keeping up.
 const WARN_FROM: u64 = 4;
-/// A group is closed when it has this fraction of a segment.
+/// A group of records is written once it reaches the segment size divided by this number.
 const GROUPS_PER_SEGMENT: u64 = 4;
-/// How long to wait before a spare or a snapshot that found no space is tried again.
+/// The delay before retrying a segment preallocation or a snapshot that failed for lack of disk space.
 const SPARE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
