@@ -2,7 +2,7 @@
 //!
 //! The state machine is deterministic: the same commands in the same order produce the same states, outcomes and
 //! changes on every server. It has no clock (expiry is a command) and does not track connections (see
-//! `attachment`).
+//! `sessions::attached`).
 
 mod call_results;
 mod calls;

@@ -1,6 +1,6 @@
 //! Many clients lose a server and return to it.
 //!
-//! The timing of their return is tested in simulated time (`shared/src/session/tests`) and measured
+//! The timing of their return is tested in simulated time (`shared/src/client_session/tests`) and measured
 //! by `cargo xtask herd` and `cargo xtask burst`.
 
 use futures::{StreamExt as _, future::join_all, stream};

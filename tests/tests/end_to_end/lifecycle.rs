@@ -3,7 +3,7 @@
 //! Headless Chromium does all of this by itself unless chromedriver disables it (see `Browser::open_with_user_defaults`).
 //! Windows are minimised and pages frozen through the DevTools protocol, and each test verifies in the page that
 //! its timers are slow or stopped. Throttling to once a minute takes five minutes to begin, so it is tested with an
-//! injected clock in `shared/src/session/tests/links.rs`.
+//! injected clock in `shared/src/client_session/tests/links.rs`.
 //!
 //! Chromium 156 answers a server's pings for a frozen page, and closes the page's sockets when it resumes.
 

@@ -22,7 +22,7 @@ pub(super) struct Erasure {
 }
 
 impl Gateway {
-    /// Whether the driver must save the state at once, and report it with [`Input::Kept`](super::Input::Kept).
+    /// Whether the driver must save the state at once, and report it with [`Input::Saved`](super::Input::Saved).
     #[must_use]
     pub fn must_save(&self) -> bool {
         self.saved_position < self.save_point
