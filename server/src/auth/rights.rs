@@ -44,7 +44,9 @@ where
 
 impl Claimed {
     pub(super) fn from_json(claim: &Value) -> Result<Self, String> {
-        Self::deserialize(claim).map_err(|_| {
+        // serde would assign the elements of an array to the fields in order. PHP encodes an empty map as `[]`.
+        let is_list = claim.as_array().is_some_and(|it| !it.is_empty());
+        Self::deserialize(claim).ok().filter(|_| !is_list).ok_or_else(|| {
             // serde does not name the field of an invalid value.
             let mut fields = claim.as_object().into_iter().flatten();
             let invalid = fields.find_map(|(name, value)| {
@@ -216,6 +218,15 @@ mod tests {
             assert_eq!(granted(json!({ name: null })), granted(json!({ name: nothing })), "{name}");
         }
         assert!(Claimed::from_json(&Value::Null).is_err());
+    }
+
+    #[test]
+    fn only_an_empty_array_stands_for_an_object() {
+        assert_eq!(Claimed::from_json(&json!([])), Ok(Claimed::default()));
+        for claim in [json!([null]), json!([["*"]]), json!([[], [], [], true, true])] {
+            let error = Claimed::from_json(&claim).unwrap_err();
+            assert!(error.contains("expected an object"), "{error}");
+        }
     }
 
     #[test]

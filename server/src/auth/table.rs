@@ -133,6 +133,12 @@ impl Auth {
     }
 
     fn add_token(&mut self, digest: &str, entry: &Spanned<DeValue<'_>>) -> Result<(), String> {
+        // serde would assign the elements of an array to the fields in order.
+        let is_list =
+            |it: &Spanned<DeValue<'_>>| it.get_ref().as_array().is_some_and(|it| !it.is_empty());
+        if is_list(entry) || entry.get_ref().get("rights").is_some_and(is_list) {
+            return Err(format!("invalid entry. {TOKEN_FORMAT}"));
+        }
         let entry = Entry::deserialize(ValueDeserializer::from(entry.clone()));
         let Entry { sub, rights } = entry.map_err(|error| {
             // The parser's other messages quote the file, which may contain a token.
@@ -232,7 +238,14 @@ mod tests {
 
     #[test]
     fn invalid_tables_are_rejected_without_quoting_tokens() {
-        for entry in ["5", "{ sub = \"\" }", "{ sub = \"ann\", rights = { wach = [] } }", "{}"] {
+        for entry in [
+            "5",
+            "{ sub = \"\" }",
+            "{ sub = \"ann\", rights = { wach = [] } }",
+            "{}",
+            "{ sub = 'ann', rights = [['*']] }",
+            "['ann', [['*']]]",
+        ] {
             assert!(table(entry).is_err(), "{entry}");
         }
         for text in [
