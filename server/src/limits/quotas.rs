@@ -152,14 +152,14 @@ impl Quotas {
         held: usize,
         bytes: usize,
     ) -> bool {
-        if held + bytes < STEP {
+        if held + bytes < SMALL_BYTES {
             return true;
         }
         let max = self.buffer_bytes / 8 * 7;
         let of_address =
             charged_address(from).map(|ip| self.used().get(&ip).map_or(0, |used| used.bytes));
         let of_subject = subject.map(|it| self.bytes_of_subjects().get(it).copied().unwrap_or(0));
-        (held + bytes < SMALL_BYTES || self.bytes.load(Ordering::Relaxed) + bytes <= max)
+        self.bytes.load(Ordering::Relaxed) + bytes <= max
             && of_address.max(of_subject).is_none_or(|used| used + bytes <= max / 4)
     }
 
@@ -336,6 +336,12 @@ impl Drop for ConnectionPermit {
     }
 }
 
+/// How much of a connection's subscription memory counts against the budgets. Every ordinary user holds some for as
+/// long as they are connected, so it is rounded down: the connection limits bound the remainder.
+pub(crate) const fn counted_subscription_bytes(bytes: usize) -> usize {
+    bytes / SMALL_BYTES * SMALL_BYTES
+}
+
 /// The usage entry of an address. Adding one may evict idle entries, because a proxy can name any number of
 /// addresses.
 fn used_by(all: &mut HashMap<IpAddr, Used>, from: IpAddr, now: Instant) -> &mut Used {
@@ -464,11 +470,9 @@ mod tests {
         let [loopback, one] = ["::1", "192.0.2.1"].map(|ip| ip.parse().unwrap());
         let mut shares = [loopback, one, one, one].map(|ip| quotas.share(ip));
         assert!(shares[0].set(16 * STEP));
-        assert!(quotas.has_capacity(one, None, 0, 2 * STEP));
         assert!(shares[1].set(STEP + 1) && shares[2].set(STEP + 1));
-        assert!(
-            !quotas.has_capacity(one, None, 0, STEP) && quotas.has_capacity(one, None, 0, STEP - 1)
-        );
+        assert!(quotas.has_capacity(one, None, 0, SMALL_BYTES - 1));
+        assert!(!quotas.has_capacity(one, None, 1, SMALL_BYTES - 1));
         assert!(!shares[3].set(STEP));
     }
 }

@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use crate::auth::Grant;
 use crate::config::Tuning;
 use crate::limits::account::{Account, Rate};
-use crate::limits::quotas::REQUEST_BURST;
+use crate::limits::quotas::{REQUEST_BURST, counted_subscription_bytes};
 use crate::runtime::clock;
 use crate::service::heartbeat::Heartbeat;
 use crate::service::topic::Topic;
@@ -351,9 +351,11 @@ impl State {
         matches!(self.closing, Some(Closing::Now(_)))
     }
 
-    /// The approximate memory held for the client: queued output and subscriptions, in bytes.
+    /// The memory of queued output and subscriptions that counts against `buffer_bytes`.
     pub(crate) fn holds(&self) -> usize {
-        self.out_bytes + self.subscribed_bytes + self.missed.capacity() * size_of::<Revision>()
+        self.out_bytes
+            + counted_subscription_bytes(self.subscribed_bytes)
+            + self.missed.capacity() * size_of::<Revision>()
     }
 
     /// Whether every request has been answered.

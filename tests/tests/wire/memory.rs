@@ -116,6 +116,27 @@ async fn an_incomplete_http_body_counts_with_its_read_buffer() {
     buffered_reaches(&server, |bytes| bytes >= 60_000.0).await;
 }
 
+#[tokio::test]
+async fn ordinary_subscriptions_exhaust_no_budget() {
+    let server =
+        Server::with(&[LIMITED[0], LIMITED[1], FLAGS[0], FLAGS[1], "--buffer-bytes=1048576"]);
+    let watch =
+        |count| json!({ "usernames": (0..count).map(|n| format!("user-{n}")).collect::<Vec<_>>() });
+    // Together these take more than the whole budget, and over four times the share of their address.
+    let mut sockets = Vec::new();
+    for _ in 0..50 {
+        let mut socket = open_remote(&server, dial(&server).await).await;
+        call(&mut socket, 2, "Subscribe", watch(50)).await;
+        sockets.push(socket);
+    }
+    // The budgets still have room for a large subscription, which counts.
+    call(&mut sockets[0], 3, "Subscribe", watch(100)).await;
+    buffered_reaches(&server, |bytes| bytes == 65_536.0).await;
+    for socket in &mut sockets {
+        call(socket, 4, "Ping", json!({})).await;
+    }
+}
+
 async fn dial(server: &Server) -> TcpStream {
     let stream = TcpStream::connect(server.address()).await.unwrap();
     stream.set_nodelay(true).unwrap();
