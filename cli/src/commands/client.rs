@@ -12,6 +12,7 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use rollcall_client::{Builder, Client, Code, Error, Roots};
 use rollcall_server::operator_key::Question;
+use serde_json::Value;
 use tokio::time::timeout;
 use tokio_tungstenite::MaybeTlsStream;
 
@@ -210,14 +211,15 @@ async fn http_request(
 /// The timeout for the `/healthz` request that locates the operator key.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Converts an HTTP error response into a failure that quotes its status and body.
+/// Converts an HTTP error response into a failure that quotes its status and its message or plain text.
 pub(super) async fn refusal(server: &str, response: Response<Incoming>) -> Failure {
     let status = response.status();
     let text = response.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    Failure::Refused(format!(
-        "{server} returned {status}: {}",
-        String::from_utf8_lossy(&text).trim()
-    ))
+    let error: Value = serde_json::from_slice(&text).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let message = error["message"].as_str().unwrap_or(&text).trim();
+    let code = error["code"].as_str().map(|code| format!(" ({code})")).unwrap_or_default();
+    Failure::Refused(format!("{server} returned {status}: {message}{code}"))
 }
 
 /// Awaits `call`, or returns `None` if a termination signal arrives first.

@@ -38,15 +38,29 @@ pub(crate) struct Status {
     client: ClientArgs,
 }
 
-/// The body of `GET /v1/status`.
-type Report = With<Checkup, StatusExtras>;
+/// The response to `GET /v1/status`.
+struct Report {
+    body: With<Checkup, StatusExtras>,
+    /// Why the token did not unlock the operator fields.
+    token_error: Option<String>,
+}
+
+impl Report {
+    fn print_token_error(&self) {
+        if let Some(error) = &self.token_error {
+            let error = Escaped::new(error);
+            output::stderr_line(format_args!("note: operator fields are omitted: {error}"));
+        }
+    }
+}
 
 impl Status {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let report = report(&self.client).await?;
-        let With(checkup, extras) = &report;
+        report.print_token_error();
+        let With(checkup, extras) = &report.body;
         if self.client.json {
-            output::line(json::text(&report))?;
+            output::line(json::text(&report.body))?;
         } else {
             output::columns(&summary_rows(checkup)).into_iter().try_for_each(output::line)?;
             output::columns(&members(checkup)).into_iter().try_for_each(output::line)?;
@@ -63,7 +77,9 @@ impl Status {
 
 /// Prints only the cluster's members, for `rollcall member list`.
 pub(super) async fn list(args: &ClientArgs) -> Result<(), Failure> {
-    let checkup = fetch_cluster_status(args).await?;
+    let report = report(args).await?;
+    report.print_token_error();
+    let checkup = report.body.0;
     if args.json {
         return checkup.status.members.iter().map(json::text).try_for_each(output::line);
     }
@@ -72,7 +88,7 @@ pub(super) async fn list(args: &ClientArgs) -> Result<(), Failure> {
 
 /// Fetches the cluster's status. All servers are queried concurrently, so that one that hangs adds little delay.
 pub(super) async fn fetch_cluster_status(args: &ClientArgs) -> Result<Checkup, Failure> {
-    Ok(report(args).await?.0)
+    Ok(report(args).await?.body.0)
 }
 
 /// Fetches the cluster's status, including webhooks. If a webhook has a backlog, prefers the details from the
@@ -90,14 +106,16 @@ async fn report(args: &ClientArgs) -> Result<Report, Failure> {
     let (mut found, mut why) = (None, None);
     while let Some(response) = responses.next().await {
         match response {
-            Ok(With(checkup, mut extras)) if checkup.health != Health::Unavailable => {
+            Ok(Report { body: With(checkup, mut extras), token_error })
+                if checkup.health != Health::Unavailable =>
+            {
                 while webhooks::needs_sender(&extras)
                     && let Some(other) = responses.next().await
                 {
-                    let other = other.ok().map(|With(_, extras)| extras);
+                    let other = other.ok().map(|report| report.body.1);
                     extras = other.filter(webhooks::is_from_sender).unwrap_or(extras);
                 }
-                return Ok(With(checkup, extras));
+                return Ok(Report { body: With(checkup, extras), token_error });
             }
             Ok(checkup) => found = found.or(Some(checkup)),
             Err((server, error)) => why = why.or_else(|| Some(format!("{server}: {error}"))),
@@ -112,7 +130,7 @@ pub(super) async fn check(
     server: &str,
     token: Option<&str>,
 ) -> Result<Checkup, client::RequestError> {
-    Ok(fetch(roots, server, token).await?.0)
+    Ok(fetch(roots, server, token).await?.body.0)
 }
 
 async fn fetch(
@@ -126,7 +144,9 @@ async fn fetch(
         // Without the operator key, fetch the public part of the status.
         Err(OperatorError::Key(_)) => client::get(roots, server, "/v1/status").await?,
     };
-    read(response).await
+    let token_error = response.headers().get("rollcall-token-error");
+    let token_error = token_error.map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
+    Ok(Report { body: read(response).await?, token_error })
 }
 
 /// Parses the JSON body of a successful HTTP response.

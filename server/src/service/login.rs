@@ -111,5 +111,10 @@ pub(crate) fn refusal(cause: Cause) -> Error {
     Error::new(ErrorCode::Unauthenticated, message).field(field.to_owned())
 }
 
+/// Whether `error` is the [`refusal`] of an expired or revoked token.
+pub(crate) fn is_expired_or_revoked(error: &Error) -> bool {
+    matches!(error.field.as_deref(), Some("exp" | "iat"))
+}
+
 /// How long a login waits for keys.
 const KEYS_DEADLINE: Duration = Duration::from_secs(3);

@@ -59,12 +59,13 @@ pub(super) async fn api(
 pub(super) async fn operator(exchange: Exchange, mut request: Request, next: Next) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
     let from = operators::address(request.headers(), remote, service);
-    let grant = match operators::bearer_token(request.headers()) {
-        None => None,
-        token => service.log_in_when_keys_arrive(from, token, false).await.ok().flatten(),
+    let login = match operators::bearer_token(request.headers()) {
+        None => Ok(None),
+        token => service.log_in_when_keys_arrive(from, token, false).await,
     };
-    let Some(grant) = grant.filter(|grant| grant.rights.admin) else {
-        return operators::unauthorized(&request, remote, service);
+    let grant = match login {
+        Ok(Some(grant)) if grant.rights.admin => grant,
+        other => return operators::unauthorized(&request, remote, service, other.err()),
     };
     if let Err(error) = exchange.check_token(&grant).await {
         return ApiError::from(error).into_response();
@@ -76,7 +77,9 @@ pub(super) async fn operator(exchange: Exchange, mut request: Request, next: Nex
 pub(super) async fn internal(exchange: Exchange, request: Request, next: Next) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
     match operators::privilege(request.headers(), remote, service) {
-        Privilege::Public => return operators::unauthorized(&request, remote, service),
+        Privilege::Public(refusal) => {
+            return operators::unauthorized(&request, remote, service, refusal);
+        }
         Privilege::Reader => {}
         Privilege::Operator(grant) => {
             if let Err(error) = exchange.check_token(&grant).await {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue};
+use rollcall_shared::wire::ErrorCode;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -37,20 +38,40 @@ pub(super) async fn ready(exchange: Exchange) -> Reply {
     }
 }
 
-/// This server's view of the cluster, with more fields for operators.
+/// This server's view of the cluster, with more fields for operators. If a token does not unlock them, a header
+/// says why.
 pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
     let available = is_available(&exchange).await;
     // After the read point, this server knows every revocation.
-    let is_full = match operators::privilege(&headers, remote, service) {
-        Privilege::Operator(grant) => available || !grant.is_signed(),
-        Privilege::Reader => true,
-        Privilege::Public => false,
-    };
+    let denial = denial(operators::privilege(&headers, remote, service), available);
+    let is_full = denial.is_none();
     let url_choice = UrlChoice::new(remote.local, &service.context, &headers);
     let webhooks = is_full.then(|| service.context.webhooks.monitor.status(&*service.backend));
     let checkup = health::check(service.status(url_choice, is_full), available);
-    in_json(StatusCode::OK, &checkup.webhooks(webhooks.filter(|all| !all.is_empty())))
+    let mut reply =
+        in_json(StatusCode::OK, &checkup.webhooks(webhooks.filter(|all| !all.is_empty())));
+    if let Some(denial) = denial.filter(|_| operators::bearer_token(&headers).is_some()) {
+        reply.headers_mut().insert("rollcall-token-error", HeaderValue::from_static(denial));
+    }
+    reply
+}
+
+/// Why a caller does not get the operator fields of the status.
+fn denial(privilege: Privilege, is_available: bool) -> Option<&'static str> {
+    Some(match privilege {
+        Privilege::Operator(grant) if grant.is_signed() && !is_available => {
+            "a JWT cannot be checked without a quorum"
+        }
+        Privilege::Operator(_) | Privilege::Reader => return None,
+        Privilege::Public(None) => "token lacks the `admin` permission",
+        Privilege::Public(Some(error)) => match (error.code, error.field.as_deref()) {
+            (ErrorCode::Unauthenticated, Some("exp")) => "token expired",
+            (ErrorCode::Unauthenticated, Some("iat")) => "token revoked",
+            (ErrorCode::Unauthenticated, _) => "token invalid",
+            _ => "token cannot be checked now; retry later",
+        },
+    })
 }
 
 /// Serves the metrics as OpenMetrics if the `Accept` header asks for it, and otherwise in the Prometheus text

@@ -3,16 +3,19 @@
 use std::net::IpAddr;
 
 use axum::body::Body;
+use axum::response::IntoResponse as _;
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::uri::{Authority, Uri};
 use hyper::{Request, StatusCode, Version};
+use rollcall_shared::wire::Error;
 
 use super::client_address;
+use super::error::ApiError;
 use crate::auth::Grant;
 use crate::net::remote::{Channel, Remote};
 use crate::net::reply::{Reply, text};
 use crate::net::upgrade::values;
-use crate::service::Service;
+use crate::service::{Service, login};
 
 /// The privilege level of an HTTP request.
 pub(super) enum Privilege {
@@ -20,19 +23,22 @@ pub(super) enum Privilege {
     Operator(Grant),
     /// A caller on the internal listener, who may read status and metrics but no secrets.
     Reader,
-    /// Any other caller.
-    Public,
+    /// Any other caller, with the error if their token was refused.
+    Public(Option<Error>),
 }
 
 /// Determines a request's privilege level from its token and its listener.
 pub(super) fn privilege(headers: &HeaderMap, remote: &Remote, service: &Service) -> Privilege {
     let from = address(headers, remote, service);
-    let grant = bearer_token(headers).and_then(|it| service.log_in(from, Some(it), false).ok()?);
+    let login = bearer_token(headers).map_or(Ok(None), |it| service.log_in(from, Some(it), false));
     if remote.is_inside && is_known_host(headers, service) {
         // The internal listener needs no token. The `Host` check excludes web pages that use DNS rebinding.
         return Privilege::Reader;
     }
-    grant.filter(|grant| grant.rights.admin).map_or(Privilege::Public, Privilege::Operator)
+    match login {
+        Ok(Some(grant)) if grant.rights.admin => Privilege::Operator(grant),
+        other => Privilege::Public(other.err()),
+    }
 }
 
 /// The client's IP address, taking trusted proxies into account.
@@ -47,8 +53,14 @@ pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("Bearer").then_some(token)
 }
 
-/// The 401 response that asks for an admin token or the operator key.
-pub(super) fn unauthorized(request: &Request<Body>, remote: &Remote, service: &Service) -> Reply {
+/// The 401 response. It reports an expired or revoked token, and otherwise asks for an admin token or the operator
+/// key.
+pub(super) fn unauthorized(
+    request: &Request<Body>,
+    remote: &Remote,
+    service: &Service,
+    refusal: Option<Error>,
+) -> Reply {
     let (path, headers) = (request.uri().path(), request.headers());
     let advice = if is_known_host(headers, service) {
         "operator access required: send `Authorization: Bearer …` with a token that has the `admin` \
@@ -56,7 +68,10 @@ pub(super) fn unauthorized(request: &Request<Body>, remote: &Remote, service: &S
     } else {
         "unknown host name: use the server's address, or add the name with --advertise\n"
     };
-    let mut reply = text(StatusCode::UNAUTHORIZED, advice);
+    let mut reply = match refusal.filter(login::is_expired_or_revoked) {
+        Some(error) => ApiError::from(error).into_response(),
+        None => text(StatusCode::UNAUTHORIZED, advice),
+    };
     reply.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     if !add_key_headers(&mut reply, request, remote, service) {
         let from = address(headers, remote, service);

@@ -13,6 +13,8 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpListener;
 
 use super::{
     SECRET, STRICT, backend, bearer, http, log_in, member, revoke, send, sign, strict_server, token,
@@ -228,10 +230,74 @@ async fn without_a_quorum_operators_need_a_credential_that_cannot_be_revoked() {
     let responses = join_all(requests.map(|request| send(server, &jwt, request))).await;
     assert_eq!(responses.iter().map(|it| it.status).collect::<Vec<_>>(), [503, 503, 503, 200]);
     assert_eq!(responses[3].expect(200)["version"], Value::Null);
+    assert!(responses[3].header("rollcall-token-error").unwrap().contains("quorum"));
     assert_eq!(get(server, "/healthz").await.status, 200);
     assert_eq!(send(server, &key, "GET /metrics").await.status, 200);
     let (status, body) = http(server, &key, "POST /drain?over_ms=60000").await;
     assert!(status == 202 && body["version"].is_string(), "{status} {body}");
+}
+
+#[tokio::test]
+async fn member_command_repeats_a_change_that_got_503() {
+    // A real leader returns 503 only in the moment between losing its quorum and noticing it.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("ws://{}/ws", listener.local_addr().unwrap());
+    let status = json!({
+        "health": "healthy", "why": "", "node": 1, "cluster": "", "role": "leader", "leader": 1, "epoch": 1,
+        "readable": true, "commit": 1, "revision": 1, "members": [{ "node": 1, "url": url, "state": "up" }],
+    });
+    let leader = async {
+        for code in [200, 503, 200, 200] {
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            let mut head = String::new();
+            while stream.read_line(&mut head).await.unwrap() > 2 {}
+            let body =
+                if head.starts_with("GET /v1/status") { status.to_string() } else { String::new() };
+            let reply = format!("HTTP/1.1 {code} \r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(reply.as_bytes()).await.unwrap();
+        }
+        std::future::pending().await
+    };
+    let command = ["member", "remove", "3", "--server", &url, "--token", "jwt"];
+    let done = tokio::select! { done = run(&command) => done, never = leader => never };
+    assert!(done.code == Some(0) && done.stdout.contains("server 3 was removed"), "{done:?}");
+    assert!(done.stderr.contains("waiting for a leader"), "{done:?}");
+}
+
+#[tokio::test]
+async fn operators_are_told_why_their_token_is_refused() {
+    let (server, revoked) = (strict_server(), root("ann"));
+    let expired = sign(&json!({ "sub": "bob", "exp": now() - 600, "rollcall": { "admin": true } }));
+    revoke(&server, &json!({ "sub": "ann" })).await;
+    let url = server.url();
+    let cli = async |command: &[&str], token: &str| {
+        run(&[command, &["--server", &url, "--token", token]].concat()).await
+    };
+    for (token, field, cause) in
+        [(&revoked, "iat", "token revoked"), (&expired, "exp", "token expired")]
+    {
+        for request in
+            ["POST /drain?over_ms=0", "POST /members?remove=3", "GET /backup", "GET /metrics"]
+        {
+            let (status, error) = http(&server, token, request).await;
+            assert_eq!((status, &error["field"]), (401, &json!(field)), "{request}");
+        }
+        let refused = cli(&["drain", "--over", "1s"], token).await;
+        let message = format!("401 Unauthorized: {cause}");
+        assert!(refused.code == Some(1) && refused.stderr.contains(&message), "{refused:?}");
+    }
+    for (token, cause) in [
+        (revoked, "token revoked"),
+        (expired, "token expired"),
+        ("wrong".to_owned(), "token invalid"),
+        (member("bob", &[]), "token lacks the `admin` permission"),
+    ] {
+        let done = cli(&["status", "--json"], &token).await;
+        assert!(done.code == Some(0) && done.stdout.starts_with('{'), "{done:?}");
+        assert_eq!(done.stderr.trim(), format!("note: operator fields are omitted: {cause}"));
+    }
+    assert_eq!(cli(&["status"], &root("bob")).await.stderr, "");
+    assert!(get(&server, "/v1/status").await.header("rollcall-token-error").is_none());
 }
 
 #[tokio::test]
