@@ -69,12 +69,12 @@ pub(crate) async fn gateways_against_cluster() -> Vec<f64> {
         let (mut per_second, mut costs) = (Vec::new(), Vec::new());
         for cluster in &clusters {
             let total_cpu = || (1..=3).map(|id| cluster.server(id).cpu_time()).sum::<Duration>();
-            let before = cpu_time();
+            let before = total_cpu();
             let servers: Vec<_> = (1..=3).map(|id| cluster.url(id)).collect();
             let flags = format!("--workload {workload} --seconds 3 --users 100");
             let BenchResult { per_second: rate, .. } = bench(&servers, &flags).await;
             per_second.push(rate);
-            costs.push((cpu_time() - before).as_secs_f64() / rate);
+            costs.push((total_cpu() - before).as_secs_f64() / rate);
         }
         let [gateways, memory, disk] = per_second[..] else { unreachable!("there are three") };
         values.extend([gateways, gateways / memory, gateways / disk, costs[0] / costs[1]]);

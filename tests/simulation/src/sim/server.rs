@@ -178,18 +178,10 @@ impl Sim {
             seed: self.random.any(),
             piece_bytes: self.plan.piece_bytes,
         };
-        let snapshot_every = self.plan.snapshot_every;
-        let (patience, apply_at_once) = (Config::TIMEOUT, self.plan.apply_at_once);
-        let messages = self.plan.messages;
-        let compaction = self.plan.compaction();
-        let config = Config {
-            consensus,
-            timeout: patience,
-            snapshot_every,
-            compaction,
-            apply_at_once,
-            messages,
-        };
+        let Plan { snapshot_every, apply_at_once, messages, .. } = self.plan;
+        let (timeout, compaction) = (Config::TIMEOUT, self.plan.compaction());
+        let config =
+            Config { consensus, timeout, snapshot_every, compaction, apply_at_once, messages };
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         let now = server.clock.local(self.now);
         let replica = Replica::new(now, config, stored.clone());
