@@ -93,16 +93,6 @@ impl Cluster {
     /// Starts `size` servers that connect directly, without proxies, and waits until all are ready. Their
     /// connections run at full speed but cannot be partitioned.
     pub async fn direct(size: u64, storage: StorageMode) -> Self {
-        let mut cluster = Self::begin_direct(size, &storage);
-        for member in cluster.members.values_mut() {
-            member.server.listens().await;
-        }
-        cluster.wait_ready().await;
-        cluster
-    }
-
-    /// Starts directly connected servers without waiting for them.
-    pub fn begin_direct(size: u64, storage: &StorageMode) -> Self {
         let ports: BTreeMap<u64, u16> = (1..=size).map(|id| (id, free_port())).collect();
         // All servers get the same member list.
         let listed = ports.iter().filter(|_| size > 1).flat_map(|(id, port)| {
@@ -114,7 +104,12 @@ impl Cluster {
             (id, Member { server, state: State::Running })
         };
         let members = ports.iter().map(begin).collect();
-        Self { members, routes: BTreeMap::new(), _network: Network::new() }
+        let mut cluster = Self { members, routes: BTreeMap::new(), _network: Network::new() };
+        for member in cluster.members.values_mut() {
+            member.server.listens().await;
+        }
+        cluster.wait_ready().await;
+        cluster
     }
 
     /// Starts a new server and adds it to a directly connected cluster.

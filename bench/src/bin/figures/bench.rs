@@ -6,11 +6,10 @@ use rollcall_tests::server::{binary, new_directory, wrapped_command};
 use serde_json::Value;
 use tokio::process::Command;
 
-/// The throughput and latency of one `rollcall bench` run. Latencies are in milliseconds.
-#[derive(Clone, Copy, Debug, Default)]
+/// The throughput and latency of one `rollcall bench` run. Latency is in milliseconds.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct BenchResult {
     pub(crate) per_second: f64,
-    pub(crate) p50: f64,
     pub(crate) p99: f64,
 }
 
@@ -28,11 +27,9 @@ pub(crate) async fn bench(servers: &[String], flags: &str) -> BenchResult {
     let number = |value| {
         number(value).unwrap_or_else(|| panic!("{}", String::from_utf8_lossy(&output.stderr)))
     };
-    let latency = |name| number(&report["latency_us"][name]) / 1e3;
     BenchResult {
         per_second: number(&report["per_second"]),
-        p50: latency("p50"),
-        p99: latency("p99"),
+        p99: number(&report["latency_us"]["p99"]) / 1e3,
     }
 }
 

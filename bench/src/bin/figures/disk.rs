@@ -1,14 +1,8 @@
-//! Measures the cost of storing the state on disk.
+//! Measures the snapshots, disk usage and restart time of a server with a large state.
 
-use std::{
-    fs,
-    os::unix::fs::{FileExt as _, MetadataExt as _},
-    path::PathBuf,
-    time::Duration,
-};
+use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf, time::Duration};
 
 use rollcall_tests::{
-    cluster::Cluster,
     http::Metrics,
     roaming::ServerEndpoint,
     server::{Server, StorageMode},
@@ -17,59 +11,10 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    bench::{BenchResult, ONE_CLIENT, PRESENCE_LOAD, SEQUENCE_LOAD, bench},
+    bench::{ONE_CLIENT, SEQUENCE_LOAD, bench},
     client::request_until_served,
     outage::ms,
 };
-
-/// Compares a server on disk with one in memory: sequence numbers, joins and leaves, and the latency of one client.
-pub(crate) async fn against_memory(run: usize) -> Vec<f64> {
-    let clusters = [
-        Cluster::direct(1, StorageMode::Memory).await,
-        Cluster::direct(1, StorageMode::OnDisk).await,
-    ];
-    let servers = clusters.each_ref().map(|cluster| vec![cluster.url(1)]);
-    let mut values = Vec::new();
-    for load in [SEQUENCE_LOAD, PRESENCE_LOAD] {
-        let [memory, disk] = in_turn(run, &servers, load).await.map(|result| result.per_second);
-        values.extend([memory, disk, disk / memory]);
-    }
-    let [memory, disk] = in_turn(run, &servers, ONE_CLIENT).await.map(|result| result.p50);
-    let appended = sync_latency_ms();
-    values.extend([memory, disk, appended, disk / (memory + appended)]);
-    values
-}
-
-/// Runs a load against each of two clusters, reversing their order in every other run.
-async fn in_turn(run: usize, servers: &[Vec<String>], load: &str) -> [BenchResult; 2] {
-    for servers in servers {
-        // Warm up.
-        bench(servers, &format!("{load} --seconds 1")).await;
-    }
-    let mut result = [BenchResult::default(); 2];
-    for which in [run % 2, 1 - run % 2] {
-        // Let the servers finish background work from the previous load.
-        sleep(Duration::from_millis(500)).await;
-        result[which] = bench(&servers[which], &format!("{load} --seconds 3")).await;
-    }
-    result
-}
-
-/// The median time to append 4 KiB to a file and `fdatasync` it, in milliseconds.
-fn sync_latency_ms() -> f64 {
-    let file = tempfile::tempfile().expect("the folder is writable");
-    file.write_all_at(&[0; BLOCKS * BLOCK], 0).expect("the disk has room");
-    file.sync_all().expect("the disk takes it");
-    let mut latencies = Vec::new();
-    for block in 0..BLOCKS {
-        let started = Instant::now();
-        file.write_all_at(&[1; BLOCK], (block * BLOCK) as u64).expect("the disk has room");
-        file.sync_data().expect("the disk takes it");
-        latencies.push(started.elapsed());
-    }
-    latencies.sort_unstable();
-    ms(latencies[BLOCKS / 2])
-}
 
 /// With a million users, measures the effect of a snapshot on request latency, the peak disk usage and the restart
 /// time.
@@ -166,6 +111,3 @@ impl DataDirMonitor {
 }
 
 const POLL: Duration = Duration::from_millis(5);
-const BLOCK: usize = 4096;
-/// The number of appended blocks, 4 MiB in total.
-const BLOCKS: usize = 1024;

@@ -7,7 +7,7 @@ use futures::{FutureExt as _, future::LocalBoxFuture};
 use rustix::process::Signal;
 
 use crate::{
-    attacks, burst, disk, drain, herd, http_api, messages,
+    attacks, burst, disk, herd, messages,
     outage::{self, Outage, Role},
     revocations, scale, store, webhooks, writes,
 };
@@ -127,48 +127,6 @@ pub(crate) const FIGURES: &[Figure] = &[
     webhooks::HEALTHY,
     webhooks::DEAD,
     Figure {
-        name: "drain",
-        description: "20,000 clients in rooms of ten are linked to three servers on disk, and the one that leads is drained over \
-               60 s. Meanwhile 12 others, linked to the two that stay, look each other up and change their \
-               registration, each a hundred times a second. Then it is started again, and all come back. ROLLCALL_DRAINED \
-               may say fewer, for a machine that is busy: they leave and return at the same pace.",
-        rows: &[
-            row("clients, as far as there is room", ""),
-            row("p99 of the others before", "ms"),
-            row("while it is drained: p99 / before", "").at_most(2.0),
-            row("while its clients come back: p99 / before", "").at_most(2.0),
-        ],
-        measure: |_| drain::measure().boxed_local(),
-    },
-    Figure {
-        name: "from-nothing",
-        description: "Three servers are started at once, in memory; clients dial all of them until they listen.",
-        rows: &[
-            row("from before the first start to the first acknowledged write", "ms").at_most(500.0)
-        ],
-        measure: |_| outage::cold_start().boxed_local(),
-    },
-    Figure {
-        name: "disk-one-server",
-        description: "One server in memory and one on disk. `rollcall bench` asks each in turn, with 64 links and \
-               16 requests under way on each, then as one client that waits for each answer: for 3 s, after \
-               1 s that does not count. And what the disk takes by itself: 4 KiB are appended and synced \
-               again and again, in a file of zeros that is there before, as the server prepares its own.",
-        rows: &[
-            row("numbers in memory", "/s"),
-            row("numbers on disk", "/s"),
-            row("numbers: on disk / in memory", "").at_least(0.5),
-            row("users come and go in memory", "/s"),
-            row("users come and go on disk", "/s"),
-            row("users come and go: on disk / in memory", "").at_least(0.5),
-            row("a number for one client in memory, p50", "ms"),
-            row("a number for one client on disk, p50", "ms"),
-            row("4 KiB appended and synced, p50", "ms"),
-            row("one client: on disk / (in memory + appended)", "").at_most(2.0),
-        ],
-        measure: |run| disk::against_memory(run).boxed_local(),
-    },
-    Figure {
         name: "disk-million-users",
         description: "A server on disk has a million users. `rollcall bench` asks it for 1 s from when a snapshot \
                is begun, and for 1 s while none is written: with 64 links and 16 requests under way on \
@@ -201,20 +159,6 @@ pub(crate) const FIGURES: &[Figure] = &[
         measure: |_| messages::retention().boxed_local(),
     },
     Figure {
-        name: "messages-loud-room",
-        description: "In a room of three servers in memory, 50 people say 16 KB again and again, each as fast as he may, \
-               while 12 others each look somebody up or change their registration, a hundred times a second.",
-        rows: &[
-            row("p99 of the others before", "ms"),
-            row("while they say what they may at once: p99 / before", ""),
-            row("later: messages said", "/s"),
-            row("later: p99 of the others", "ms"),
-            row("later: p99 / before", "").at_most(2.0),
-            row("changes of the leader", "").at_most(0.0),
-        ],
-        measure: |_| messages::busy_room().boxed_local(),
-    },
-    Figure {
         name: "messages-fan-out",
         description: "One says something to a room of one server in memory, as often as one may: 200 times at once, then 50 \
                times a second, and never before all have heard the last. Beside it one changes its \
@@ -233,38 +177,6 @@ pub(crate) const FIGURES: &[Figure] = &[
         measure: |_| messages::fan_out().boxed_local(),
     },
     Figure {
-        name: "http-publish",
-        description: "12 connections publish 200-byte messages to three servers on disk, 64 at a time: as \
-               WebSocket requests, then as HTTP batches.",
-        rows: &[
-            row("WebSocket messages", "/s"),
-            row("HTTP messages", "/s"),
-            row("HTTP / WebSocket", "").at_least(0.8),
-        ],
-        measure: |_| http_api::publish().boxed_local(),
-    },
-    Figure {
-        name: "http-events",
-        description: "Three servers on disk deliver 200-byte messages, one at a time, to 300 WebSockets and \
-               to 300 event streams in turns. CPU time is that of all servers.",
-        rows: &[
-            row("CPU per WebSocket delivery", "us"),
-            row("CPU per SSE delivery", "us"),
-            row("SSE / WebSocket", "").at_most(1.2),
-        ],
-        measure: |_| http_api::events().boxed_local(),
-    },
-    Figure {
-        name: "http-pages",
-        description: "Server CPU time for a page of 50 from the middle of 2,000 messages or rooms, relative \
-               to the same among 200. Three servers on disk.",
-        rows: &[
-            row("history: large / small", "").at_most(1.2),
-            row("rooms: large / small", "").at_most(1.2),
-        ],
-        measure: |_| http_api::pages().boxed_local(),
-    },
-    Figure {
         name: "writes-among-many",
         description: "Users come and go at a server in memory, on 64 links with 16 requests under way on each, among five \
                thousand others and among a million. Processor time is that of the servers, here and in the next two.",
@@ -274,27 +186,6 @@ pub(crate) const FIGURES: &[Figure] = &[
             row("1,000,000 / 5,000", "").at_most(1.15),
         ],
         measure: |_| writes::by_directory_size().boxed_local(),
-    },
-    Figure {
-        name: "writes-unheard",
-        description: "The same while nobody listens, and while 100 links have 10,000 subscriptions to the names of others.",
-        rows: &[
-            row("nobody listens: a write", "us"),
-            row("10,000 listen to others: a write", "us"),
-            row("they listen / nobody does", "").at_most(1.05),
-        ],
-        measure: |_| writes::with_unrelated_subscriptions().boxed_local(),
-    },
-    Figure {
-        name: "writes-servers",
-        description: "The same at clusters of one, three and five servers.",
-        rows: &[
-            row("one server: a write", "us"),
-            row("three servers: a write", "us"),
-            row("five servers: a write", "us"),
-            row("the last two servers / the two before", "").at_most(1.15),
-        ],
-        measure: |_| writes::by_servers().boxed_local(),
     },
     Figure {
         name: "scale-users",

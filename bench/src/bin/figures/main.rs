@@ -8,10 +8,8 @@ mod bench;
 mod burst;
 mod client;
 mod disk;
-mod drain;
 mod figure;
 mod herd;
-mod http_api;
 mod messages;
 mod outage;
 mod probe;
@@ -45,9 +43,6 @@ struct Options {
     /// Store the servers' data in this directory, which needs 1 GB of space [default: the build directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Run as a child process that holds clients for the drain benchmark
-    #[arg(long, hide = true)]
-    crowd: Option<String>,
     /// Describe what each figure measures, without measuring
     #[arg(long)]
     list: bool,
@@ -69,10 +64,6 @@ before others (as root), as far as processors go.";
 #[tokio::main]
 async fn main() -> ExitCode {
     let options = Options::parse();
-    if let Some(crowd) = options.crowd {
-        drain::run_crowd(&crowd).await;
-        return ExitCode::SUCCESS;
-    }
     // On an interrupt, dropping the `run` future stops the processes that it started.
     tokio::select! {
         code = run(options) => code,
@@ -81,7 +72,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(options: Options) -> ExitCode {
-    let Options { names, runs, dir, list, .. } = options;
+    let Options { names, runs, dir, list } = options;
     let wanted = |figure: &&Figure| {
         names.is_empty() || names.iter().any(|name| figure.name.contains(name.as_str()))
     };

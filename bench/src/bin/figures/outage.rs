@@ -2,7 +2,7 @@
 
 use std::{cell::OnceCell, time::Duration};
 
-use futures::future::{join_all, select_all};
+use futures::future::join_all;
 use rollcall_tests::{
     cluster::Cluster,
     etcd::Etcd,
@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{Client, request_until_served};
+use crate::client::Client;
 
 /// A failure scenario and the writers that run during it. Each surviving server also has one reading client.
 #[derive(Clone, Copy, Debug)]
@@ -126,20 +126,6 @@ pub(crate) async fn etcd_failover(signal: Signal) -> Vec<f64> {
         }
     );
     vec![ms(written.time_to_recover()), ms(read.longest_wait())]
-}
-
-/// The time from launching a new three-server cluster to its first acknowledged write, in milliseconds.
-pub(crate) async fn cold_start() -> Vec<f64> {
-    let started = Instant::now();
-    let cluster = Cluster::begin_direct(3, &StorageMode::Memory);
-    let number = json!({});
-    let writes = cluster.endpoints().into_iter();
-    select_all(
-        writes
-            .map(|endpoint| Box::pin(request_until_served(endpoint, "GetSequenceNumber", &number))),
-    )
-    .await;
-    vec![ms(started.elapsed())]
 }
 
 /// Sends the signal after a warm-up, at a different phase of the heartbeat interval in each run.

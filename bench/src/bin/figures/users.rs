@@ -27,16 +27,15 @@ pub(crate) enum Workload {
     LookUp(u64),
 }
 
-/// Runs a workload for half a second on 64 new connections to these servers.
-pub(crate) async fn run_workload(servers: &[&Server], workload: Workload, round: u64) -> Outcome {
-    let pids: Vec<_> = servers.iter().map(|server| server.pid()).collect();
-    let links = open(servers, 0..LINKS, workload, round).await;
-    let outcome = request_for(links, IN_FLIGHT, TIME, &pids).await.expect("links stay");
+/// Runs a workload for half a second on 64 new connections.
+pub(crate) async fn run_workload(server: &Server, workload: Workload, round: u64) -> Outcome {
+    let links = open(server, 0..LINKS, workload, round).await;
+    let outcome = request_for(links, IN_FLIGHT, TIME, &[server.pid()]).await.expect("links stay");
     assert!(outcome.errors.is_empty(), "requests failed: {:?}", outcome.errors);
     outcome
 }
 
-/// The servers' CPU time per request over these runs, in microseconds.
+/// The server's CPU time per request over these runs, in microseconds.
 pub(crate) fn cost(outcomes: &[Outcome]) -> f64 {
     let cpu_times = outcomes.iter().map(|it| it.cpu_servers.expect("Linux tells it"));
     let done: u64 = outcomes.iter().map(Outcome::done).sum();
@@ -49,23 +48,21 @@ pub(crate) async fn register(server: &Server, users: Range<u64>, each: u64) {
     let links: Vec<_> = (users.start / each..users.end / each).collect();
     for links in links.chunks(CONCURRENT_LINKS) {
         let (first, last) = (links[0], links[links.len() - 1]);
-        let links =
-            open(&[server], first..last + 1, Workload::Register(each), PERMANENT_ROUND).await;
+        let links = open(server, first..last + 1, Workload::Register(each), PERMANENT_ROUND).await;
         let expected = links.len() as u64 * each;
         let (_, outcome) = request_all(links, IN_FLIGHT).await.expect("links stay");
         assert_eq!(outcome.done(), expected, "some were refused: {:?}", outcome.errors);
     }
 }
 
-/// Opens connections round robin over these servers, and completes the `Hello` on each.
+/// Opens connections and completes the `Hello` on each.
 async fn open(
-    servers: &[&Server],
+    server: &Server,
     links: Range<u64>,
     workload: Workload,
     round: u64,
 ) -> Vec<(Link<TcpStream>, WebSocket<UserRequests>)> {
     let open = async |link: u64| {
-        let server = servers[link as usize % servers.len()];
         let request = server.url().into_client_request().expect("it is a URL");
         let stream = TcpStream::connect(server.address()).await.expect("the server listens");
         stream.set_nodelay(true).expect("TCP knows it");
