@@ -42,12 +42,6 @@ impl Waits {
         self.callers.push(Caller { kind, calls });
     }
 
-    /// The durations of all calls in periods labeled `name`.
-    pub fn of(&self, name: &str) -> Vec<Duration> {
-        let rows = self.rows().into_iter().filter(|((found, _), _)| *found == name);
-        rows.flat_map(|(_, row)| row.calls).collect()
-    }
-
     /// Formats the latency table: p50 and p99 of all calls, and p50, p99 and maximum of each caller's longest call
     /// per period.
     pub fn table(&self) -> String {
@@ -128,7 +122,6 @@ mod tests {
         assert_eq!((ms(&calm.calls), ms(&calm.longest)), (vec![1, 3, 7], vec![3, 7]));
         let storm = &rows[&("storm", "a")];
         assert_eq!((ms(&storm.calls), ms(&storm.longest)), (vec![40, 2], vec![40, 2]));
-        assert_eq!(ms(&waits.of("storm")), [40, 2]);
         let table = waits.table();
         let last = table.lines().last().expect("a row");
         let words: Vec<_> = last.split_whitespace().collect();

@@ -322,14 +322,17 @@ impl Lookup {
 }
 
 /// Encodes a value as an IP address and port.
-fn address_of(value: u64) -> (Ipv4Addr, u16) {
+pub fn address_of(value: u64) -> (Ipv4Addr, u16) {
     let (high, low) = (value / PORTS, value % PORTS);
     let high = u32::try_from(high).expect("no test writes that often");
     (Ipv4Addr::from(u32::from(BASE) + high), low as u16 + 1)
 }
 
 /// Decodes the value from an object's `ip` and `port`.
-fn value_at(object: &Value) -> Result<u64, String> {
+///
+/// # Errors
+/// If [`address_of`] cannot have produced the address.
+pub fn value_at(object: &Value) -> Result<u64, String> {
     let ip: Option<Ipv4Addr> = object["ip"].as_str().and_then(|ip| ip.parse().ok());
     let high = ip.and_then(|ip| u32::from(ip).checked_sub(u32::from(BASE)));
     let low = object["port"].as_u64().and_then(|port| port.checked_sub(1));

@@ -15,6 +15,7 @@ use std::{
 use rollcall_tests::{
     TEST_TIMEOUT,
     roaming::{FailoverReason, Link, PAUSE, Received, ServerEndpoint, Session, refusal},
+    witness::ledger::{address_of, value_at},
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -160,7 +161,8 @@ impl Load {
         for (number, person) in written() {
             let name = self.name(number);
             let user = users.iter().find(|user| user["username"] == name);
-            let value = user.map_or(0, |user| value_of(&user["addresses"][0]));
+            let value = user.map_or(Ok(0), |user| value_at(&user["addresses"][0]));
+            let value = value.expect("the address encodes a value");
             assert!(
                 (person.acknowledged..=person.sent).contains(&value),
                 "server {}: {name} = {value}, acknowledged was {} and sent {}",
@@ -221,11 +223,11 @@ impl Load {
     }
 
     fn payload(&self, (number, value): (usize, u64)) -> Value {
-        let (high, low) = (value / 60_000, value % 60_000 + 1);
+        let (ip, port) = address_of(value);
         json!({
             "username": self.name(number),
-            "ip": format!("10.0.0.{high}"),
-            "port": low,
+            "ip": ip,
+            "port": port,
             "meta": { "about": self.about },
         })
     }
@@ -257,15 +259,6 @@ impl RunningLoad {
     pub(crate) async fn end(self) -> Load {
         self.stop_flag.store(true, Ordering::Relaxed);
         self.task.await.expect("it finds no fault")
-    }
-}
-
-fn value_of(address: &Value) -> u64 {
-    let ip = address["ip"].as_str().and_then(|ip| ip.rsplit('.').next()?.parse::<u64>().ok());
-    let port = address["port"].as_u64();
-    match (ip, port) {
-        (Some(high), Some(low)) => high * 60_000 + low - 1,
-        _ => panic!("an address that nobody wrote: {address}"),
     }
 }
 

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use futures::future::select_all;
 use rollcall_tests::{
+    crowd::waits::millis,
     random_client_id,
     roaming::{Link, Received, ServerEndpoint, request_once},
+    server::Server,
 };
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -82,9 +84,18 @@ impl Client {
     }
 }
 
-/// Repeats a request until a starting server responds without an error.
-pub(crate) async fn request_until_served(endpoint: ServerEndpoint, kind: &str, payload: &Value) {
-    while request_once(endpoint, kind, payload).await.is_none_or(|reply| reply["type"] == "Error") {
+/// Kills and restarts a server, and returns the milliseconds from its start to its first successful lookup.
+pub(crate) async fn restart_ms(server: &mut Server) -> f64 {
+    server.kill9();
+    let started = Instant::now();
+    server.begin_restart();
+    let endpoint = ServerEndpoint { id: server.id(), address: server.address() };
+    let lookup = json!({ "usernames": ["nobody"] });
+    loop {
+        let reply = request_once(endpoint, "GetUserAddress", &lookup).await;
+        if reply.is_some_and(|reply| reply["type"] != "Error") {
+            return millis(started.elapsed());
+        }
         sleep(Duration::from_millis(1)).await;
     }
 }

@@ -4,16 +4,13 @@ use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf, time::Duration};
 
 use rollcall_tests::{
     http::Metrics,
-    roaming::ServerEndpoint,
     server::{Server, StorageMode},
 };
-use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::{
     bench::{ONE_CLIENT, SEQUENCE_LOAD, bench},
-    client::request_until_served,
-    outage::ms,
+    client::restart_ms,
 };
 
 /// With a million users, measures the effect of a snapshot on request latency, the peak disk usage and the restart
@@ -44,12 +41,7 @@ pub(crate) async fn million_users() -> Vec<f64> {
         monitor.peak_bytes as f64
             / (4 * monitor.largest_snapshot.max(64 << 20) + (32 << 20)) as f64,
     );
-    server.kill9();
-    let started = Instant::now();
-    server.begin_restart();
-    let endpoint = ServerEndpoint { id: server.id(), address: server.address() };
-    request_until_served(endpoint, "GetUserAddress", &json!({ "usernames": ["nobody"] })).await;
-    values.push(ms(started.elapsed()));
+    values.push(restart_ms(&mut server).await);
     let users = Metrics::of(&server).await.value("rollcall_directory_users");
     assert!(users >= 1e6, "only {users} users are there");
     values

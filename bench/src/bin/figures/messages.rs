@@ -4,14 +4,12 @@ use std::{fs, path::Path};
 
 use futures::future::join_all;
 use rollcall_tests::{
-    roaming::ServerEndpoint,
     server::{Server, StorageMode},
     wire::Client,
 };
 use serde_json::json;
-use tokio::time::Instant;
 
-use crate::{bench::bench, client::request_until_served, outage::ms};
+use crate::{bench::rate_and_cost, client::restart_ms};
 
 /// Roughly the maximum message size.
 const TEXT_BYTES: usize = 16_000;
@@ -52,12 +50,7 @@ pub(crate) async fn retention() -> Vec<f64> {
 async fn footprint_and_restart(server: &mut Server) -> Vec<f64> {
     let memory = server.resident_kib() as f64 / 1024.0;
     let dir = bytes_of(&server.data_dir()) as f64 / f64::from(1 << 20);
-    server.kill9();
-    let started = Instant::now();
-    server.begin_restart();
-    let endpoint = ServerEndpoint { id: server.id(), address: server.address() };
-    request_until_served(endpoint, "GetUserAddress", &json!({ "usernames": ["nobody"] })).await;
-    vec![memory, dir, ms(started.elapsed())]
+    vec![memory, dir, restart_ms(server).await]
 }
 
 fn bytes_of(dir: &Path) -> u64 {
@@ -70,16 +63,10 @@ pub(crate) async fn fan_out() -> Vec<f64> {
     let mut values = Vec::new();
     for members in ROOM_SIZES {
         let server = Server::with_storage(StorageMode::Memory, &[]);
-        let servers = [server.url()];
-        let flags = format!("--connections {members} --in-flight 1 --seconds {SECONDS}");
-        let mut costs = Vec::new();
-        for workload in ["fanout", "chat"] {
-            let before = server.cpu_time();
-            let run = bench(&servers, &format!("--workload {workload} {flags}")).await;
-            let cpu_us = (server.cpu_time() - before).as_secs_f64() * 1e6;
-            costs.push((run.per_second, cpu_us / (run.per_second * SECONDS)));
-        }
-        let [(_, change), (deliveries, message)] = costs[..] else { unreachable!("there are two") };
+        let flags =
+            |workload| format!("--workload {workload} --connections {members} --in-flight 1");
+        let (_, change) = rate_and_cost(&server, &flags("fanout"), SECONDS).await;
+        let (deliveries, message) = rate_and_cost(&server, &flags("chat"), SECONDS).await;
         values.extend([deliveries, message, message / change]);
     }
     values

@@ -5,6 +5,7 @@ use std::{cell::OnceCell, time::Duration};
 use futures::future::join_all;
 use rollcall_tests::{
     cluster::Cluster,
+    crowd::waits::millis,
     etcd::Etcd,
     process::is_alive,
     server::{StorageMode, send_signal},
@@ -87,7 +88,7 @@ pub(crate) async fn measure(run: usize, outage: Outage) -> Vec<f64> {
         inject_fault(outage.signal, victim, &mut cluster, run, &fault_times)
     );
     let slowest = |timelines: &[Timeline], time: fn(&Timeline) -> Duration| {
-        timelines.iter().map(time).max().map(ms)
+        timelines.iter().map(time).max().map(millis)
     };
     let numbers = [
         slowest(&written, Timeline::time_to_recover),
@@ -125,7 +126,7 @@ pub(crate) async fn etcd_failover(signal: Signal) -> Vec<f64> {
             fault_times.set(FaultTimes { began, done: Instant::now() }).expect("it happens once");
         }
     );
-    vec![ms(written.time_to_recover()), ms(read.longest_wait())]
+    vec![millis(written.time_to_recover()), millis(read.longest_wait())]
 }
 
 /// Sends the signal after a warm-up, at a different phase of the heartbeat interval in each run.
@@ -195,10 +196,6 @@ impl Timeline {
         let during = ends.filter(|(one, next)| *next > self.fault.began && *one < over);
         during.map(|(one, next)| next - one).max().unwrap_or_default()
     }
-}
-
-pub(crate) fn ms(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
 }
 
 /// The warm-up before the failure, long enough for leases to be granted.

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use rollcall_tests::{cluster::Cluster, wire::Client};
+use rollcall_tests::{
+    cluster::Cluster,
+    crowd::waits::{millis, percentile},
+    wire::Client,
+};
 use tokio::time::{Instant, MissedTickBehavior, interval};
-
-use crate::outage::ms;
 
 /// Runs clients that alternate between a registration and a lookup every few milliseconds for `time`. Returns their
 /// p99 latency in milliseconds.
@@ -24,13 +26,11 @@ pub(crate) async fn probe_p99(cluster: &Cluster, servers: &[u64], time: Duration
             } else {
                 client.lookup(&[&name]).await;
             }
-            latencies.push(ms(sent.elapsed()));
+            latencies.push(sent.elapsed());
         }
         latencies
     };
-    let mut latencies = join_all((0..PROBE_CLIENTS).map(probe)).await.concat();
-    latencies.sort_by(f64::total_cmp);
-    latencies[latencies.len() * 99 / 100]
+    millis(percentile(&join_all((0..PROBE_CLIENTS).map(probe)).await.concat(), 99))
 }
 
 const PROBE_CLIENTS: usize = 12;

@@ -14,7 +14,7 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-use crate::bench::bench;
+use crate::bench::rate_and_cost;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const SUBJECTS: u64 = 100_000;
@@ -85,10 +85,6 @@ fn token(subject: &str) -> String {
 
 /// The server's CPU time per delivered message.
 async fn delivery_us(server: &Server, token: &str) -> f64 {
-    let flags = format!(
-        "--workload chat --connections 200 --in-flight 1 --seconds {SECONDS} --token {token}"
-    );
-    let before = server.cpu_time();
-    let run = bench(&[server.url()], &flags).await;
-    (server.cpu_time() - before).as_secs_f64() * 1e6 / (run.per_second * SECONDS)
+    let flags = format!("--workload chat --connections 200 --in-flight 1 --token {token}");
+    rate_and_cost(server, &flags, SECONDS).await.1
 }
