@@ -59,7 +59,7 @@ async fn measure() -> Vec<f64> {
     let cluster = Cluster::direct(3, StorageMode::Memory).await;
     let (mut lost, mut slowest) = (Vec::new(), [0.0; 2]);
     for round in 1..=setting("ROLLCALL_BURSTS", 1) {
-        let label = format!("{size} clients at once, {round}");
+        let label = format!("{size} clients at once, burst {round}");
         let (seconds, failure) = run_burst(&cluster, size, &label, sleep(SETTLE_TIME)).await;
         if seconds[1] > slowest[1] {
             slowest = seconds;
@@ -71,8 +71,8 @@ async fn measure() -> Vec<f64> {
         sleep(Duration::from_secs(setting("ROLLCALL_BUSY_SECONDS", 10))).await;
         drop(hogs);
     };
-    lost.extend(run_burst(&cluster, STEADY_CLIENTS, "busy processors", busy).await.1);
-    assert!(lost.is_empty(), "links or leaders were lost: {lost:?}");
+    lost.extend(run_burst(&cluster, STEADY_CLIENTS, "CPU contention", busy).await.1);
+    assert!(lost.is_empty(), "a connection was lost or the leader changed: {lost:?}");
     vec![size as f64, slowest[0], slowest[1]]
 }
 
@@ -155,7 +155,7 @@ impl Counts {
 
 impl std::fmt::Display for Changes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "epochs {}, ends of links between servers {}", self.epochs, self.links)
+        write!(f, "{} new epochs, {} new peer connections", self.epochs, self.links)
     }
 }
 
@@ -181,10 +181,7 @@ impl ClientStats {
 impl std::fmt::Display for ClientStats {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { ended, refused, retried, .. } = self;
-        write!(
-            f,
-            "links that ended {ended:?}, that did not begin {refused:?}; {retried} requests put off"
-        )
+        write!(f, "connections closed {ended:?}, failed {refused:?}; {retried} requests retried")
     }
 }
 
@@ -251,7 +248,7 @@ async fn run_client(number: u64, server: SocketAddr, stats: &Mutex<ClientStats>)
             Ok(Err(error)) => *stats.lock().expect(NO_PANIC).refused.entry(error).or_default() += 1,
             Err(_) => {
                 let mut stats = stats.lock().expect(NO_PANIC);
-                *stats.refused.entry("no answer".to_owned()).or_default() += 1;
+                *stats.refused.entry("timed out".to_owned()).or_default() += 1;
             }
         }
         sleep(Duration::from_millis(rng.below(200 << tries.min(5)))).await;
@@ -315,4 +312,4 @@ async fn register_and_hold(link: &mut Link, client: &str, stats: &Mutex<ClientSt
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The timeout for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-const NO_PANIC: &str = "nobody panics with it";
+const NO_PANIC: &str = "the lock is not poisoned";

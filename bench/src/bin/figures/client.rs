@@ -27,7 +27,8 @@ impl Client {
         let id = random_client_id();
         let mut links = Vec::new();
         for endpoint in endpoints {
-            let mut link = Link::open(*endpoint, Some(&id)).await.expect("a server takes a link");
+            let mut link =
+                Link::open(*endpoint, Some(&id)).await.expect("the server accepts the connection");
             let welcome =
                 link.request(HELLO_ID, "Hello", &json!({})).await.expect("a server answers");
             assert_eq!(welcome["type"], "Welcome", "Hello was answered {welcome}");
@@ -74,7 +75,7 @@ impl Client {
                 }
                 Received::Closed(_) => {
                     self.links.remove(at);
-                    assert!(!self.links.is_empty(), "no server is linked any more");
+                    assert!(!self.links.is_empty(), "all connections have closed");
                     if at == 0 {
                         return None;
                     }

@@ -43,7 +43,7 @@ pub(crate) async fn million_users() -> Vec<f64> {
     );
     values.push(restart_ms(&mut server).await);
     let users = Metrics::of(&server).await.value("rollcall_directory_users");
-    assert!(users >= 1e6, "only {users} users are there");
+    assert!(users >= 1e6, "only {users} users were recovered");
     values
 }
 
@@ -66,7 +66,7 @@ impl DataDirMonitor {
             }
         };
         tokio::select! {
-            _ = bench(servers, "--workload sequence --seconds 300") => panic!("no snapshot came"),
+            _ = bench(servers, "--workload sequence --seconds 300") => panic!("no snapshot was started"),
             () = begins => {}
         }
     }
@@ -86,7 +86,7 @@ impl DataDirMonitor {
     /// snapshot is being written.
     fn snapshots(&mut self) -> Vec<String> {
         let (mut snapshots, mut used_bytes) = (Vec::new(), 0);
-        for entry in fs::read_dir(&self.path).expect("the server has a folder").flatten() {
+        for entry in fs::read_dir(&self.path).expect("the server has a data directory").flatten() {
             // The server may delete a file at any time.
             let Ok(metadata) = entry.metadata() else { continue };
             used_bytes += metadata.blocks() * 512;

@@ -59,13 +59,13 @@ impl Row {
 pub(crate) const FIGURES: &[Figure] = &[
     Figure {
         name: "leader-killed-relayed",
-        description: "The leader is killed (SIGKILL) while a client writes at a follower.",
+        description: "The leader is killed (SIGKILL) while a client writes to a follower.",
         rows: &[NEXT_WRITE.at_most(160.0), NO_WRITE, NEXT_READ, LONGEST_READ],
         measure: |run| outage::measure(run, LEADER_KILLED).boxed_local(),
     },
     Figure {
         name: "leader-killed-direct",
-        description: "The leader is killed while a client writes at it.",
+        description: "The leader is killed while a client writes to it.",
         rows: &[NEXT_WRITE.at_most(160.0), NO_WRITE, NEXT_READ, LONGEST_READ],
         measure: |run| {
             outage::measure(run, Outage { at: Role::Leader, ..LEADER_KILLED }).boxed_local()
@@ -73,20 +73,20 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "leader-killed-reads",
-        description: "The leader is killed while nobody writes.",
+        description: "The leader is killed while clients only read.",
         rows: &[NEXT_READ.at_most(60.0), LONGEST_READ.at_most(60.0)],
         measure: |run| outage::measure(run, Outage { writers: 0, ..LEADER_KILLED }).boxed_local(),
     },
     Figure {
         name: "leader-killed-crowd",
-        description: "The leader is killed while eight clients write at a follower: the new leader inherits writes \
-               that it may not commit before all old leases are over.",
+        description: "The leader is killed while eight clients write to a follower. The new leader inherits writes \
+               that it cannot commit until all old leases have expired.",
         rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ.at_most(60.0), LONGEST_READ.at_most(60.0)],
         measure: |run| outage::measure(run, Outage { writers: 8, ..LEADER_KILLED }).boxed_local(),
     },
     Figure {
         name: "leader-stopped",
-        description: "The leader is stopped (SIGSTOP) while a client writes at a follower.",
+        description: "The leader is paused (SIGSTOP) while a client writes to a follower.",
         rows: &[NEXT_WRITE.at_most(500.0), NO_WRITE, NEXT_READ, LONGEST_READ.at_most(500.0)],
         measure: |run| {
             outage::measure(run, Outage { signal: Signal::STOP, ..LEADER_KILLED }).boxed_local()
@@ -94,20 +94,20 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "shutdown-relayed",
-        description: "The leader is asked to end (SIGTERM), and serves on for half a second, while a client writes at a \
+        description: "The leader gets SIGTERM, and keeps serving for half a second, while a client writes to a \
                follower.",
         rows: &[NEXT_WRITE, NO_WRITE.at_most(30.0), NEXT_READ, LONGEST_READ],
         measure: |run| outage::measure(run, SHUTDOWN).boxed_local(),
     },
     Figure {
         name: "shutdown-direct",
-        description: "The leader is asked to end while a client writes at it.",
+        description: "The leader gets SIGTERM while a client writes to it.",
         rows: &[NEXT_WRITE, NO_WRITE.at_most(30.0), NEXT_READ, LONGEST_READ],
         measure: |run| outage::measure(run, Outage { at: Role::Leader, ..SHUTDOWN }).boxed_local(),
     },
     Figure {
         name: "follower-killed-relayed",
-        description: "A follower is killed while a client writes at it.",
+        description: "A follower is killed while a client writes to it.",
         rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ, LONGEST_READ],
         measure: |run| {
             outage::measure(run, Outage { to: Role::Follower, ..LEADER_KILLED }).boxed_local()
@@ -115,7 +115,7 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "follower-killed-direct",
-        description: "A follower is killed while a client writes at the leader.",
+        description: "A follower is killed while a client writes to the leader.",
         rows: &[NEXT_WRITE, NO_WRITE, NEXT_READ, LONGEST_READ],
         measure: |run| {
             let (to, at) = (Role::Follower, Role::Leader);
@@ -128,124 +128,122 @@ pub(crate) const FIGURES: &[Figure] = &[
     webhooks::DEAD,
     Figure {
         name: "disk-million-users",
-        description: "A server on disk has a million users. `rollcall bench` asks it for 1 s from when a snapshot \
-               is begun, and for 1 s while none is written: with 64 links and 16 requests under way on \
-               each, then as one client that waits for each answer. At last the server is killed as soon as \
-               one more snapshot is due, when its journal is as long as it gets, and started again.",
+        description: "An on-disk server has a million users. `rollcall bench` requests sequence numbers for 1 s from \
+               the start of a snapshot and for 1 s without one: on 64 connections with 16 requests in flight \
+               each, then one at a time. Finally the server is killed when its journal is longest, as the next \
+               snapshot starts, and is restarted.",
         rows: &[
-            row("numbers, no snapshot, p99", "ms"),
-            row("numbers, from the begin of a snapshot, p99", "ms"),
-            row("numbers: with a snapshot / without", "").at_most(2.0),
-            row("one client, no snapshot, p99", "ms"),
-            row("one client, from the begin of a snapshot, p99", "ms"),
-            row("one client: with a snapshot / without", "").at_most(2.0),
-            row("most room taken / (4 x max(snapshot, 64 MiB) + 32 MiB)", "").at_most(1.0),
-            row("from before the start to the first answered lookup", "ms").at_most(2000.0),
+            row("full load: p99 without a snapshot", "ms"),
+            row("full load: p99 during a snapshot", "ms"),
+            row("full load: during / without", "").at_most(2.0),
+            row("one client: p99 without a snapshot", "ms"),
+            row("one client: p99 during a snapshot", "ms"),
+            row("one client: during / without", "").at_most(2.0),
+            row("peak disk usage / (4 x max(snapshot, 64 MiB) + 32 MiB)", "").at_most(1.0),
+            row("startup until the first lookup", "ms").at_most(2000.0),
         ],
         measure: |_| disk::million_users().boxed_local(),
     },
     Figure {
         name: "messages-kept",
-        description: "A server on disk is killed and started again: when nothing was ever said, and when it keeps 64 MiB \
-               of messages of 16 KB, in 66 rooms.",
+        description: "An on-disk server is killed and restarted: first without messages, then with 64 MiB of 16 KB \
+               messages in 66 rooms.",
         rows: &[
-            row("nothing kept: memory", "MB"),
-            row("nothing kept: folder", "MB"),
-            row("nothing kept: from before the start to the first answer", "ms"),
-            row("64 MiB kept: memory", "MB"),
-            row("64 MiB kept: folder", "MB"),
-            row("64 MiB kept: from before the start to the first answer", "ms"),
+            row("no messages: memory", "MB"),
+            row("no messages: data directory", "MB"),
+            row("no messages: startup until the first lookup", "ms"),
+            row("full history: memory", "MB"),
+            row("full history: data directory", "MB"),
+            row("full history: startup until the first lookup", "ms"),
         ],
         measure: |_| messages::retention().boxed_local(),
     },
     Figure {
         name: "messages-fan-out",
-        description: "One says something to a room of one server in memory, as often as one may: 200 times at once, then 50 \
-               times a second, and never before all have heard the last. Beside it one changes its \
-               registration as often as that lets it. Processor time is that of the server.",
+        description: "One client sends messages to a room on an in-memory server at the rate limit (a burst of 200, \
+               then 50 per second), each after all members have received the previous one. For comparison, one \
+               client updates its registration in the same way. CPU time is that of the server.",
         rows: &[
             row("room of 10: deliveries", "/s"),
-            row("room of 10: processor time of a delivery", "us"),
-            row("room of 10: message / change of presence", ""),
+            row("room of 10: CPU per delivery", "µs"),
+            row("room of 10: CPU per message / per presence event", ""),
             row("room of 1,000: deliveries", "/s"),
-            row("room of 1,000: processor time of a delivery", "us"),
-            row("room of 1,000: message / change of presence", "").at_most(1.5),
+            row("room of 1,000: CPU per delivery", "µs"),
+            row("room of 1,000: CPU per message / per presence event", "").at_most(1.5),
             row("room of 9,000: deliveries", "/s"),
-            row("room of 9,000: processor time of a delivery", "us"),
-            row("room of 9,000: message / change of presence", "").at_most(1.5),
+            row("room of 9,000: CPU per delivery", "µs"),
+            row("room of 9,000: CPU per message / per presence event", "").at_most(1.5),
         ],
         measure: |_| messages::fan_out().boxed_local(),
     },
     Figure {
         name: "writes-among-many",
-        description: "Users come and go at a server in memory, on 64 links with 16 requests under way on each, among five \
-               thousand others and among a million. Processor time is that of the servers, here and in the next two.",
+        description: "Users join and leave an in-memory server that has 5,000 or 1,000,000 other users, on 64 \
+               connections with 16 requests in flight each. CPU time is that of the server.",
         rows: &[
-            row("5,000 are there: a write", "us"),
-            row("1,000,000 are there: a write", "us"),
+            row("5,000 users: CPU per write", "µs"),
+            row("1,000,000 users: CPU per write", "µs"),
             row("1,000,000 / 5,000", "").at_most(1.15),
         ],
         measure: |_| writes::by_directory_size().boxed_local(),
     },
     Figure {
         name: "scale-users",
-        description: "Users come to a server on disk until there are so many, on 16 requests under way on each link. Then 64 \
-               links look them up, a name at a time. Memory is that of the server, without what it has when it is empty.",
+        description: "Users register on an on-disk server, with 16 requests in flight per connection. At each size, 64 \
+               connections then look them up, one name per request. Memory excludes that of the empty server.",
         rows: &[
-            row("100,000 users: memory of each", "B"),
-            row("100,000 users: a user comes", "us"),
-            row("100,000 users: a lookup", "us"),
-            row("300,000 users: memory of each", "B"),
-            row("300,000 users: a user comes", "us"),
-            row("300,000 users: a lookup", "us"),
-            row("1,000,000 users: memory of each", "B"),
-            row("1,000,000 users: a user comes", "us"),
-            row("1,000,000 users: a lookup", "us"),
+            row("100,000 users: memory per user", "B"),
+            row("100,000 users: CPU per join", "µs"),
+            row("100,000 users: CPU per lookup", "µs"),
+            row("300,000 users: memory per user", "B"),
+            row("300,000 users: CPU per join", "µs"),
+            row("300,000 users: CPU per lookup", "µs"),
+            row("1,000,000 users: memory per user", "B"),
+            row("1,000,000 users: CPU per join", "µs"),
+            row("1,000,000 users: CPU per lookup", "µs"),
         ],
         measure: |_| scale::by_users().boxed_local(),
     },
     Figure {
         name: "scale-one",
-        description: "10,000 users come to a server on disk where many are, each on a link of its own that then ends.",
-        rows: &[
-            row("memory of a user with its session", "B"),
-            row("a user comes: bytes in the log", "B"),
-        ],
+        description: "10,000 users register on an on-disk server that already has many, each on its own connection, \
+               which then closes.",
+        rows: &[row("memory per user with its session", "B"), row("log size per join", "B")],
         measure: |_| scale::per_session().boxed_local(),
     },
     Figure {
         name: "scale-gateways",
-        description: "`rollcall bench` asks three gateways to an etcd of three members, then three servers in memory, then three \
-               on disk: 64 links with 16 requests under way on each, for 3 s. Work is processor time for a request, that of \
-               etcd not included.",
+        description: "`rollcall bench` loads three gateways on a three-member etcd, then three in-memory servers, then \
+               three on-disk servers: for 3 s, on 64 connections with 16 requests in flight each. CPU time is \
+               per request and excludes etcd.",
         rows: &[
-            row("gateways: users come and go", "/s"),
-            row("gateways / servers in memory", ""),
-            row("gateways / servers on disk", ""),
-            row("work: gateways / servers in memory", ""),
+            row("gateways: joins and leaves", "/s"),
+            row("gateways / in-memory servers", ""),
+            row("gateways / on-disk servers", ""),
+            row("CPU: gateways / in-memory servers", ""),
             row("gateways: lookups", "/s"),
-            row("gateways / servers in memory", ""),
-            row("gateways / servers on disk", ""),
-            row("work: gateways / servers in memory", ""),
-            row("gateways: changes that all hear", "/s"),
-            row("gateways / servers in memory", ""),
-            row("gateways / servers on disk", ""),
-            row("work: gateways / servers in memory", ""),
+            row("gateways / in-memory servers", ""),
+            row("gateways / on-disk servers", ""),
+            row("CPU: gateways / in-memory servers", ""),
+            row("gateways: presence deliveries", "/s"),
+            row("gateways / in-memory servers", ""),
+            row("gateways / on-disk servers", ""),
+            row("CPU: gateways / in-memory servers", ""),
         ],
         measure: |_| scale::gateways_against_cluster().boxed_local(),
     },
     Figure {
         name: "scale-one-gateway",
-        description: "One of three gateways has a processor of its own, and so has one of three servers in memory; all else shares \
-               the others. `rollcall bench` asks only that one for 3 s: for lookups, by 64 links with 64 under way on each; then \
-               for changes that 2,000 links hear, 64 under way.",
+        description: "One of three gateways and one of three in-memory servers each have a CPU to themselves. \
+               `rollcall bench` loads only that process for 3 s: with lookups on 64 connections with 64 in \
+               flight each, then with changes for 2,000 subscribers, 64 in flight.",
         rows: &[
-            row("lookups of a gateway", "/s"),
+            row("gateway: lookups", "/s"),
             row("gateway / server", ""),
-            row("work: gateway / server", ""),
-            row("pushes of a gateway", "/s"),
+            row("CPU: gateway / server", ""),
+            row("gateway: presence deliveries", "/s"),
             row("gateway / server", ""),
-            row("work: gateway / server", ""),
+            row("CPU: gateway / server", ""),
         ],
         measure: |_| scale::single_gateway().boxed_local(),
     },
@@ -278,41 +276,42 @@ pub(crate) const FIGURES: &[Figure] = &[
     },
     Figure {
         name: "etcd-leader-killed",
-        description: "The leader of an etcd of three members is killed while clients of three gateways write and read.",
+        description: "The leader of a three-member etcd is killed while clients of three gateways write and read.",
         rows: &[NEXT_WRITE.at_most(4000.0), LONGEST_READ.at_most(4000.0)],
         measure: |_| outage::etcd_failover(Signal::KILL).boxed_local(),
     },
     Figure {
         name: "etcd-leader-stopped",
-        description: "The same where it is stopped (SIGSTOP).",
+        description: "The leader of a three-member etcd is paused (SIGSTOP) while clients of three gateways write and \
+               read.",
         rows: &[NEXT_WRITE.at_most(4000.0), LONGEST_READ.at_most(4000.0)],
         measure: |_| outage::etcd_failover(Signal::STOP).boxed_local(),
     },
     Figure {
         name: "attacks",
-        description: "Strangers do harm to one server in memory that asks for tokens, in one way after the other, while \
-               `rollcall bench` asks it for a mix of lookups, numbers and users that come and go, on 32 links that \
-               wait for each answer: for 3 s, from 1 s after the attack began. One stranger takes numbers, 16 \
-               guess tokens or send empty frames, 1,000 do everything else.",
+        description: "Hostile clients run each attack in turn against an in-memory server that requires tokens. From 1 \
+               s into the attack, `rollcall bench` sends a mixed workload for 3 s, on 32 connections with one \
+               request in flight each. The sequence number flood has one attacker, forged tokens and empty \
+               frames have 16, and the other attacks have 1,000.",
         rows: &[
-            row("nobody: p99 of the others", "ms"),
-            row("nobody: memory of the server", "MB"),
+            row("no attack: p99 of legitimate clients", "ms"),
+            row("no attack: server memory", "MB"),
             row("half-open connections: p99 with / without", ""),
             row("half-open connections: memory", "MB"),
-            row("headers that drip: p99 with / without", ""),
-            row("headers that drip: memory", "MB"),
-            row("unfinished messages: p99 with / without", ""),
-            row("unfinished messages: memory", "MB"),
+            row("slow headers: p99 with / without", ""),
+            row("slow headers: memory", "MB"),
+            row("incomplete messages: p99 with / without", ""),
+            row("incomplete messages: memory", "MB"),
             row("empty fragments and pings: p99 with / without", ""),
             row("empty fragments and pings: memory", "MB"),
             row("requests in empty fragments: p99 with / without", ""),
             row("requests in empty fragments: memory", "MB"),
-            row("links that read nothing: p99 with / without", ""),
-            row("links that read nothing: memory", "MB"),
+            row("unread responses: p99 with / without", ""),
+            row("unread responses: memory", "MB"),
             row("forged tokens: p99 with / without", ""),
             row("forged tokens: memory", "MB"),
-            row("a greedy client: p99 with / without", "").at_most(2.0),
-            row("a greedy client: memory", "MB"),
+            row("sequence number flood: p99 with / without", "").at_most(2.0),
+            row("sequence number flood: memory", "MB"),
         ],
         measure: |_| attacks::measure().boxed_local(),
     },
@@ -323,7 +322,7 @@ const LEADER_KILLED: Outage =
 const SHUTDOWN: Outage = Outage { signal: Signal::TERM, ..LEADER_KILLED };
 
 /// The rows of [`outage::measure`]: two for writers, if there are any, and two for readers.
-const NEXT_WRITE: Row = row("from the signal to the answer of the next write", "ms");
-const NO_WRITE: Row = row("longest time without an answered write", "ms");
-const NEXT_READ: Row = row("from the signal to the answer of the next read", "ms");
-const LONGEST_READ: Row = row("longest wait for the answer of a read", "ms");
+const NEXT_WRITE: Row = row("time to the next write", "ms");
+const NO_WRITE: Row = row("longest gap between writes", "ms");
+const NEXT_READ: Row = row("time to the next read", "ms");
+const LONGEST_READ: Row = row("longest read latency", "ms");

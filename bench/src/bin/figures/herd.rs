@@ -54,7 +54,8 @@ async fn measure() -> Vec<f64> {
     let connect_one = async |_| {
         let client = connect(seeds.clone()).await;
         let prefix = Prefix::new(NEWS).expect("a prefix");
-        let watch = client.subscribe(Filter::Prefix(prefix)).await.expect("it is granted");
+        let watch =
+            client.subscribe(Filter::Prefix(prefix)).await.expect("the subscription succeeds");
         (client, watch)
     };
     let herd = stream::iter(0..size).map(connect_one).buffer_unordered(32);
@@ -66,15 +67,18 @@ async fn measure() -> Vec<f64> {
     cluster.kill9(1);
     let (down, ()) = tokio::join!(probe_p99(&cluster, &SURVIVORS, DOWN), async {
         // An event during the outage must reach every client.
-        actor.connect_user(NEWS, here(1)).await.expect("it is served");
+        actor.connect_user(NEWS, here(1)).await.expect("the registration succeeds");
         expect_event(&mut herd).await;
     });
     cluster.restart(1).await;
     let (returning, arrivals) =
         tokio::join!(probe_p99(&cluster, &SURVIVORS, SPREAD), back(&cluster, size));
-    actor.connect_user(NEWS, here(2)).await.expect("it is served");
+    actor.connect_user(NEWS, here(2)).await.expect("the registration succeeds");
     expect_event(&mut herd).await;
-    assert!(herd.iter().all(|(client, _)| client.state() == State::Connected), "all are served");
+    assert!(
+        herd.iter().all(|(client, _)| client.state() == State::Connected),
+        "a client is disconnected"
+    );
     let [half, all] = judge(&arrivals, size);
     join_all(herd.iter().map(|(client, _)| client.close())).await;
     vec![size as f64, half, all, before, down, returning]
@@ -83,14 +87,14 @@ async fn measure() -> Vec<f64> {
 /// Waits until every client has received one event.
 async fn expect_event(herd: &mut [(Client, Watch)]) {
     let each = herd.iter_mut().map(|(_, watch)| watch.next());
-    let events = within("news for all", join_all(each)).await;
+    let events = within("an event for every client", join_all(each)).await;
     assert!(events.iter().all(Option::is_some), "a watch has ended");
 }
 
 /// Waits until server 1 has at least `size` connections. Returns the time and connection count of each poll.
 async fn back(cluster: &Cluster, size: u64) -> Vec<(Instant, u64)> {
     let mut looks = Vec::new();
-    eventually("all have a link", async || {
+    eventually("all clients are connected", async || {
         let found = Metrics::of(cluster.server(1)).await.value("rollcall_connections") as u64;
         looks.push((Instant::now(), found));
         if found >= size {
@@ -117,10 +121,14 @@ fn judge(arrivals: &[(Instant, u64)], size: u64) -> [f64; 2] {
             let took = (*to - *from).as_secs_f64() / SPREAD.as_secs_f64();
             // The count can fall, because connections may also close.
             let came = share(count.saturating_sub(*before));
-            assert!(came <= 0.34 + 2.0 * took, "too many at once; when and how many: {each:?}");
+            assert!(
+                came <= 0.34 + 2.0 * took,
+                "too many reconnects at once; (ms, connections): {each:?}"
+            );
         }
     }
-    let half = arrivals.iter().find(|(_, count)| *count >= size / 2).expect("all came");
-    let all = arrivals.last().expect("there is one look");
+    let half =
+        arrivals.iter().find(|(_, count)| *count >= size / 2).expect("all clients reconnected");
+    let all = arrivals.last().expect("there was a poll");
     [half, all].map(|(at, _)| (*at - begin).as_secs_f64())
 }

@@ -49,17 +49,17 @@ struct Options {
 }
 
 const NOTES: &str = "\
-Figures of servers that fail: of three servers in memory one gets a signal, while clients write without pause \
-as each figure says, and a client of each other server reads. Times are those of the slowest client. The next \
-request is the first one that was sent when the process was gone, or had stopped; the longest time without an \
-answered write ends 200 ms after that at the latest. Clients that write are linked to all servers: when a server \
-closes its link, goes away, refuses, or has not answered after 50 ms, they send the very same request to the \
-next one, and take whichever answer comes first. `cargo xtask soak` measures the client library.
+FAILOVER
+  One of three in-memory servers gets a signal while clients write continuously and one client per surviving server
+  reads. Times start at the signal and are those of the slowest client. The next request is the first one sent after
+  the process has exited or stopped; gaps between writes count until 200 ms after that. Writers are connected to all
+  servers. If one disconnects, shuts down, refuses or is silent for 50 ms, they repeat the request on the next and
+  use the first response. `cargo xtask soak` measures the client library instead.
 
-Servers are those of the release build, on free ports of 127.0.0.1, and new ones in each run. The aims are \
-those for an idle machine: a median that misses its aim is marked (!) and is no failure. Whatever else uses \
-the machine or its disk is measured as well; `chrt --rr 1 cargo xtask figures`, once all is built, goes \
-before others (as root), as far as processors go.";
+RESULTS
+  Each run starts new release-build servers on free loopback ports. Aims assume an idle machine: a median that misses
+  its aim is marked with ! and does not affect the exit status. Other processes distort the results. After building,
+  `chrt --rr 1 cargo xtask figures` (as root) gives the benchmark CPU priority over them.";
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -81,12 +81,12 @@ async fn run(options: Options) -> ExitCode {
         figures.for_each(|figure| print_line(report::description(figure)));
         return ExitCode::SUCCESS;
     }
-    let program = std::env::current_exe().expect("a program knows its own path");
-    let built = program.parent().expect("a program lies in a folder");
+    let program = std::env::current_exe().expect("the executable has a path");
+    let built = program.parent().expect("the executable is in a directory");
     let dir = std::path::absolute(dir.as_deref().unwrap_or(built));
     let dir = dir.expect("there is a working directory");
     // Servers create their data directories under the temporary directory.
-    tempfile::env::override_temp_dir(&dir).expect("nobody has done so before");
+    tempfile::env::override_temp_dir(&dir).expect("this is the first override");
     print_line(format_args!("{}; data in {}\n", report::machine(), dir.display()));
     let mut failed = false;
     for figure in figures {
@@ -96,7 +96,7 @@ async fn run(options: Options) -> ExitCode {
             let run =
                 AssertUnwindSafe(timeout(RUN_TIMEOUT, (figure.measure)(run))).catch_unwind().await;
             if matches!(run, Ok(Err(_))) {
-                eprintln!("{} has not ended after {RUN_TIMEOUT:?}", figure.name);
+                eprintln!("{} timed out after {RUN_TIMEOUT:?}", figure.name);
             }
             measured.push(run.ok().and_then(Result::ok));
         }

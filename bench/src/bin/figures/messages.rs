@@ -54,7 +54,7 @@ async fn footprint_and_restart(server: &mut Server) -> Vec<f64> {
 }
 
 fn bytes_of(dir: &Path) -> u64 {
-    let files = fs::read_dir(dir).expect("the server has a folder").flatten();
+    let files = fs::read_dir(dir).expect("the server has a data directory").flatten();
     files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
 }
 

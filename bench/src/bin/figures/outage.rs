@@ -123,7 +123,9 @@ pub(crate) async fn etcd_failover(signal: Signal) -> Vec<f64> {
                 Signal::STOP => etcd.pause(leader),
                 _ => etcd.kill(leader),
             }
-            fault_times.set(FaultTimes { began, done: Instant::now() }).expect("it happens once");
+            fault_times
+                .set(FaultTimes { began, done: Instant::now() })
+                .expect("there is one fault");
         }
     );
     vec![millis(written.time_to_recover()), millis(read.longest_wait())]
@@ -148,7 +150,7 @@ async fn inject_fault(
             sleep(Duration::from_millis(1)).await;
         }
     }
-    fault_times.set(FaultTimes { began, done: Instant::now() }).expect("it happens once");
+    fault_times.set(FaultTimes { began, done: Instant::now() }).expect("there is one fault");
 }
 
 /// Sends requests one at a time until the client has been served for a while after the failure.
@@ -179,7 +181,7 @@ impl Timeline {
     /// The time from the signal to the response to the first request sent after the signal took effect.
     fn time_to_recover(&self) -> Duration {
         let next = self.requests.iter().find(|(sent, _)| *sent >= self.fault.done);
-        next.expect("clients go on until there is one").1 - self.fault.began
+        next.expect("clients continue past the fault").1 - self.fault.began
     }
 
     /// The longest latency among requests that were in flight at the signal or sent after it.

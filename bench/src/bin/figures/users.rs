@@ -30,14 +30,16 @@ pub(crate) enum Workload {
 /// Runs a workload for half a second on 64 new connections.
 pub(crate) async fn run_workload(server: &Server, workload: Workload, round: u64) -> Outcome {
     let links = open(server, 0..LINKS, workload, round).await;
-    let outcome = request_for(links, IN_FLIGHT, TIME, &[server.pid()]).await.expect("links stay");
+    let outcome = request_for(links, IN_FLIGHT, TIME, &[server.pid()])
+        .await
+        .expect("the connections stay open");
     assert!(outcome.errors.is_empty(), "requests failed: {:?}", outcome.errors);
     outcome
 }
 
 /// The server's CPU time per request over these runs, in microseconds.
 pub(crate) fn cost(outcomes: &[Outcome]) -> f64 {
-    let cpu_times = outcomes.iter().map(|it| it.cpu_servers.expect("Linux tells it"));
+    let cpu_times = outcomes.iter().map(|it| it.cpu_servers.expect("Linux reports CPU time"));
     let done: u64 = outcomes.iter().map(Outcome::done).sum();
     cpu_times.sum::<Duration>().as_secs_f64() * 1e6 / done as f64
 }
@@ -50,7 +52,7 @@ pub(crate) async fn register(server: &Server, users: Range<u64>, each: u64) {
         let (first, last) = (links[0], links[links.len() - 1]);
         let links = open(server, first..last + 1, Workload::Register(each), PERMANENT_ROUND).await;
         let expected = links.len() as u64 * each;
-        let (_, outcome) = request_all(links, IN_FLIGHT).await.expect("links stay");
+        let (_, outcome) = request_all(links, IN_FLIGHT).await.expect("the connections stay open");
         assert_eq!(outcome.done(), expected, "some were refused: {:?}", outcome.errors);
     }
 }
@@ -65,11 +67,11 @@ async fn open(
     let open = async |link: u64| {
         let request = server.url().into_client_request().expect("it is a URL");
         let stream = TcpStream::connect(server.address()).await.expect("the server listens");
-        stream.set_nodelay(true).expect("TCP knows it");
-        let mut socket = upgrade(stream, request).await.expect("it speaks WebSocket");
+        stream.set_nodelay(true).expect("the socket is open");
+        let mut socket = upgrade(stream, request).await.expect("the upgrade succeeds");
         let number = socket.next_number();
         let hello = format!(r#"{{"type":"Hello","id":{number}}}"#);
-        round_trip(&mut socket, &hello).await.expect("it welcomes us");
+        round_trip(&mut socket, &hello).await.expect("Hello succeeds");
         (socket, WebSocket::new(UserRequests { round, link, workload }))
     };
     join_all(links.map(open)).await
@@ -113,7 +115,7 @@ impl Protocol for UserRequests {
             format!(r#""{name:016x}""#)
         };
         write!(to_send, r#"{{"type":"{kind}","id":{number},"payload":{{{field}{name}}}}}"#)
-            .expect("a Vec takes all that is written");
+            .expect("writing to a Vec cannot fail");
         true
     }
 
