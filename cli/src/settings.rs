@@ -40,7 +40,7 @@ use crate::output::failure::{Failure, redact};
 #[derive(Debug)]
 pub(crate) struct Invocation {
     pub(crate) cli: Cli,
-    /// The subcommand's matches, for [`flags`].
+    /// The subcommand's arguments as parsed by clap, for [`flags`].
     pub(crate) matches: ArgMatches,
     /// All errors in the environment and the configuration file. If there are any, `cli` lacks those values and
     /// must not be run.
@@ -317,7 +317,8 @@ impl Setting {
             errors.push(format!("environment variable {} must be UTF-8", self.variable));
             return None;
         };
-        // An address with a port was exported for `serve`. Using its IP could expose an unauthenticated dev cluster.
+        // A variable with IP and port is meant for `serve`. Using its IP could expose an unauthenticated dev
+        // cluster.
         if self.command == "dev" && self.key == "listen" && text.parse::<SocketAddr>().is_ok() {
             return None;
         }
@@ -391,7 +392,7 @@ fn settings(command: &Command) -> Vec<Setting> {
 
 /// The TOML table that holds a command's key.
 fn table(command: &str, key: &str) -> String {
-    // Listing a group's keys builds its flags, which is too slow to repeat for every flag.
+    // Cached, because listing an argument struct's keys builds its clap flags, too slow to repeat for every flag.
     static GROUPS: LazyLock<[Vec<String>; 4]> = LazyLock::new(|| {
         [
             keys_of::<LogArgs>(),
@@ -479,7 +480,7 @@ impl Resolved {
         Self { groups, given, defaults: Vec::new() }
     }
 
-    /// Adds the values of the next lower source for keys that no higher source has set.
+    /// Adds the settings of the next source in order of precedence, except those that an earlier source has set.
     fn add_layer(&mut self, layer: Vec<Assignment>, source: &str, errors: &mut Vec<String>) {
         let layer: Vec<_> =
             layer.into_iter().filter(|assignment| self.is_unset(&assignment.key)).collect();
@@ -505,7 +506,7 @@ impl Resolved {
         self.defaults.extend(layer);
     }
 
-    /// Whether neither the key nor a mutually exclusive one has a value yet.
+    /// Whether neither this setting nor a mutually exclusive one has a value yet.
     fn is_unset(&self, key: &str) -> bool {
         let decided = |key: &str| self.defaults.iter().find(|assignment| assignment.key == key);
         let conflicting = |conflicting: &String| {

@@ -68,12 +68,12 @@ pub(crate) enum ResolveWith {
     Payload,
     /// The first of the reserved sequence numbers.
     First,
-    /// The value that the function builds for the accepted subscription.
+    /// The JavaScript object that the given function builds for an accepted subscription.
     Watch(WatchId, Granted),
     Nothing,
 }
 
-/// Creates the inbox of a subscription and the value that the application gets.
+/// Creates the event buffer of a subscription and the JavaScript object that the application gets.
 pub(crate) type Granted = fn(Driver, WatchId, Baseline) -> (Rc<Inbox>, JsValue);
 
 /// Starts a client and returns the promise for `Rollcall.connect`.
@@ -229,7 +229,7 @@ impl Driver {
         promise
     }
 
-    /// Ends a subscription, and then settles `settle` if it is given.
+    /// Ends a subscription, and then settles the JavaScript promise `settle` if it is given.
     pub(crate) fn unsubscribe(&self, watch: WatchId, settle: Option<Settle>) {
         self.post(move |core, now| {
             let inbox = core.watches.remove(&watch);
@@ -316,7 +316,7 @@ impl Core {
         }
     }
 
-    /// Processes all pending outputs of the session.
+    /// Performs all actions that the client session has queued, such as socket writes and event delivery.
     #[warn(clippy::wildcard_enum_match_arm)]
     fn process_outputs(&mut self, driver: &Driver) {
         while let Some(output) = self.session.poll() {

@@ -119,7 +119,7 @@ impl Storage {
 
 /// A queued call into application code.
 pub(crate) enum Callback {
-    /// Settles a promise.
+    /// Resolves or rejects a JavaScript promise.
     Settle(Function, JsValue),
     Listener(Function, JsValue),
     Token(LinkId, Function),

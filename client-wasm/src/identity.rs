@@ -26,7 +26,7 @@ pub(crate) struct Identity {
 /// The mechanism that keeps other tabs from using a client id.
 #[derive(Debug)]
 enum Guard {
-    /// No other tab can inherit the id.
+    /// No protection is needed, because no other tab can inherit the client id.
     None,
     /// A Web Lock, with the function that releases it.
     Lock(Function),
@@ -93,8 +93,8 @@ impl Identity {
     /// The page is back from the cache. Returns whether the id is still its own.
     pub(crate) fn resume(&self) -> bool {
         match &self.guard {
-            // An existing mark belongs to the page being left: Chromium restores this page before it hides that
-            // one.
+            // If the client id is marked as in use, the mark is from the page being left: Chromium restores this
+            // page before it hides that one.
             Guard::Ticket(mark) if stored().as_ref() == Some(&self.client) => {
                 mark.set() != Previous::Redeemed
             }

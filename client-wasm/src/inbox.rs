@@ -22,7 +22,7 @@ struct InboxState {
     changes: WatchQueue,
     readers: VecDeque<Settle>,
     end: End,
-    /// A second inbox that receives the same changes.
+    /// The event buffer of a second reader, which receives the same changes.
     twin: Option<Rc<Inbox>>,
 }
 
@@ -31,7 +31,7 @@ enum End {
     NotYet,
     /// The application unsubscribed. Unread changes are not delivered, and the cursor stays before them.
     Unsubscribed,
-    /// The subscription ends after the unread changes.
+    /// The subscription ends once the application has read the buffered changes.
     Closed,
     /// The server ended the subscription. One reader receives the error.
     Refused(Error),
@@ -52,7 +52,7 @@ impl Inbox {
         Ref::map(self.0.borrow(), |state| &state.changes)
     }
 
-    /// Records a gap. The changes that lead to the new snapshot follow.
+    /// Records that the subscription missed events. The changes that lead to its new snapshot follow.
     pub(crate) fn resync(&self, baseline: Baseline) {
         let mut state = self.0.borrow_mut();
         if let Some(twin) = &state.twin {
@@ -66,7 +66,7 @@ impl Inbox {
         if let Some(twin) = &state.twin {
             twin.push(change.clone(), calls);
         }
-        // Use the queue even if a reader is waiting, so that the cursor advances.
+        // Use the queue even if a reader is waiting, so that the subscription's resume cursor advances.
         state.changes.push(change);
         if !state.readers.is_empty()
             && let Some(change) = state.changes.pop()

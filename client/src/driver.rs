@@ -228,7 +228,7 @@ impl Driver {
         }
     }
 
-    /// Processes all pending outputs of the session.
+    /// Performs all actions that the client session has queued, such as socket writes and event delivery.
     #[warn(clippy::wildcard_enum_match_arm)]
     fn process_outputs(&mut self) {
         while let Some(output) = self.session.poll() {
@@ -276,7 +276,7 @@ impl Driver {
         };
         inbox.push(event);
         if Arc::strong_count(inbox) == 1 {
-            // The reader was dropped while the command queue was full.
+            // The subscription's reader was dropped while the command queue was full, so unsubscribe here.
             self.watches.remove(&watch);
             self.session.unsubscribe(self.now(), watch);
         }
@@ -317,7 +317,8 @@ impl Driver {
                 Event::Resync
             }
             SessionEvent::Failover { from, to, reason } => {
-                // Publish first: a listener may read the new `Welcome` as soon as it receives the event.
+                // Update the shared status first: a listener may read the new `Welcome` as soon as it gets the
+                // event.
                 self.publish(self.session.state());
                 Event::Failover { from: from.to_string(), to: to.to_string(), reason }
             }
@@ -363,7 +364,7 @@ impl Driver {
                 let _ = done.send(result.map(drop));
             }
             Some(PendingCall::Refresh(done)) => {
-                // The caller may read its new permissions immediately.
+                // Update the shared status first, because the caller may read its new permissions immediately.
                 self.publish(self.session.state());
                 let _ = done.send(result.map(drop));
             }

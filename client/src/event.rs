@@ -11,9 +11,9 @@ use crate::{Error, State};
 pub enum Event {
     /// The connection state changed.
     State {
-        /// The new state.
+        /// The new connection state.
         state: State,
-        /// The previous state.
+        /// The previous connection state.
         previous: State,
         /// The time until the next connection attempt, if the client is disconnected.
         retry_in: Option<Duration>,

@@ -400,7 +400,7 @@ impl Client {
         self.commands.send(refused.into_inner()).await.map_err(|_| self.closed())
     }
 
-    /// Queues a command from a destructor.
+    /// Queues a command for the driver task without awaiting, so that a destructor can call it.
     pub(crate) fn try_send(&self, command: Command) {
         if let Err(mpsc::error::TrySendError::Full(command)) = self.commands.try_send(command) {
             let client = self.clone();

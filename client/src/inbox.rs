@@ -33,7 +33,7 @@ pub(crate) struct Inbox {
 #[derive(Debug)]
 struct InboxState {
     changes: WatchQueue,
-    /// Inboxes of further readers, which get the same events.
+    /// The event buffers of the subscription's other readers, which get the same events.
     forks: Vec<Weak<Inbox>>,
     ended: Option<Error>,
 }
@@ -50,7 +50,7 @@ impl Inbox {
         }
     }
 
-    /// An independent inbox with the unread events and all later ones.
+    /// Creates an independent event buffer for another reader, with the unread events and all later ones.
     pub(crate) fn fork(&self) -> Arc<Self> {
         let mut state = self.lock();
         let fork = Arc::new(Self::with(state.changes.clone(), state.ended.clone()));

@@ -11,7 +11,7 @@ use rollcall_shared::wire::{ConnectUser, DisconnectUser, Request};
 use crate::inbox::Inbox;
 use crate::{Code, Error, ErrorCode};
 
-/// One room handle's share of a registration.
+/// One room handle's reference to a user registration, which several handles may share.
 #[derive(Debug)]
 pub(crate) struct Membership {
     pub(crate) username: Username,
@@ -30,7 +30,7 @@ impl Membership {
         self.ended.get()
     }
 
-    /// Ends the handle's streams.
+    /// Ends the room handle's event streams with this error.
     pub(crate) fn end(&self, error: Error) {
         let error = self.ended.get_or_init(|| error);
         if let Some(inbox) = self.inbox.get().and_then(Weak::upgrade) {
@@ -60,8 +60,8 @@ struct Shared {
 }
 
 impl Memberships {
-    /// Adds a handle and returns the `ConnectUser` request to send. Unless `replaces` is set, a further join keeps
-    /// the current address and `meta`.
+    /// Adds a room handle and returns the `ConnectUser` request to send. Unless `replaces` is set, a further join
+    /// keeps the current address and `meta`.
     pub(crate) fn join(
         &mut self,
         handle: Arc<Membership>,
@@ -77,7 +77,7 @@ impl Memberships {
         Request::ConnectUser(shared.latest.clone())
     }
 
-    /// Refuses the requests of a handle that has left, and records updates.
+    /// Refuses the requests of a room handle that has left, and records changes to its registration.
     pub(crate) fn admit(
         &mut self,
         handle: &Arc<Membership>,
@@ -92,7 +92,7 @@ impl Memberships {
         Ok(())
     }
 
-    /// Removes a handle. Returns the request to send if it was the last one.
+    /// Removes a room handle. Returns the request to unregister if no other handle shares the registration.
     pub(crate) fn leave(&mut self, handle: &Arc<Membership>) -> Option<Request> {
         let key = handle.key();
         let handles = &mut self.0.get_mut(&key)?.handles;
@@ -103,13 +103,13 @@ impl Memberships {
         })
     }
 
-    /// The handle that reads this inbox.
+    /// The room handle that reads this event buffer.
     pub(crate) fn reader_of(&self, inbox: &Arc<Inbox>) -> Option<Arc<Membership>> {
         let mut handles = self.0.values().flat_map(|shared| &shared.handles);
         handles.find(|it| it.inbox.get().map(Weak::as_ptr) == Some(Arc::as_ptr(inbox))).cloned()
     }
 
-    /// Ends every handle of a registration that the session has lost.
+    /// Ends every room handle that uses a registration that the session has lost.
     pub(crate) fn end(&mut self, username: &Username, device: &Device, error: &Error) {
         let shared = self.0.remove(&(username.clone(), device.clone()));
         for handle in shared.into_iter().flat_map(|shared| shared.handles) {

@@ -56,7 +56,7 @@ pub struct InOrder<T> {
     reader: Option<Waker>,
 }
 
-/// Messages are never pinned.
+/// The buffered messages are never pinned, so the stream is `Unpin` for any `T`.
 impl<T> Unpin for InOrder<T> {}
 
 impl<T> InOrder<T> {
@@ -85,7 +85,7 @@ impl<T> InOrder<T> {
         self.order.note(self.now(), tag)
     }
 
-    /// Adds a sender; see [`Order::join`].
+    /// Adds a sender whose messages this buffer must wait for; see [`Order::join`].
     pub fn join(&mut self, from: &str) {
         self.order.join(from);
     }
@@ -139,7 +139,7 @@ impl<T> Stream for InOrder<T> {
             let Some(due) = self.order.poll_timeout() else {
                 return Poll::Pending;
             };
-            // Not `start + due`: a very long `patience` would overflow `Instant`.
+            // Not `start + due`: a very long timeout for missing messages (`patience`) would overflow `Instant`.
             let wait = due.since(now).min(MAX_SLEEP);
             let at = tokio::time::Instant::now() + wait;
             let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use crate::driver::Command;
 use crate::{Client, Code, Error, ErrorCode};
 
-/// The latest refresh that a forbidden call started.
+/// The latest token refresh that was started by a `forbidden` error.
 pub(crate) type LastRefresh = Arc<Mutex<Option<Refresh>>>;
 type Refresh = Shared<oneshot::Receiver<Result<(), client_session::Error>>>;
 
@@ -24,7 +24,7 @@ impl Client {
         self.execute(|done| Command::RefreshToken { done }).await
     }
 
-    /// Repeats a forbidden attempt once, with a token that was fetched after the attempt began.
+    /// Retries a request once after a `forbidden` error, with a token fetched after the first attempt began.
     pub(crate) async fn retry_forbidden<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -41,7 +41,7 @@ impl Client {
         }
     }
 
-    /// Concurrent attempts share one refresh.
+    /// Returns a token refresh that started after `earlier`. Concurrent retries share one refresh.
     fn refresh_after(&self, earlier: Option<&Refresh>) -> Refresh {
         let mut last = self.lock_last_refresh();
         last.take_if(|last| earlier.is_some_and(|earlier| earlier.ptr_eq(last)));

@@ -127,7 +127,7 @@ pub(crate) fn check_history(history: u32) -> Result<(), Error> {
     Ok(())
 }
 
-/// Replaces the wire field in a server's error with the argument of [`Client::join`].
+/// Renames the invalid field in a server's error to the corresponding argument of [`Client::join`].
 fn with_argument(mut error: Error, name: &str) -> Error {
     // The server refuses only invisible characters, which an ASCII name cannot contain.
     let is_room = error.code == Code::Refused(ErrorCode::InvalidArgument) && name.is_ascii();
@@ -140,7 +140,7 @@ fn with_argument(mut error: Error, name: &str) -> Error {
     error
 }
 
-/// Releases the membership of a room, or of a join that fails or is cancelled.
+/// Leaves the room on drop. Owned by a joined room, or by a join that may fail or be cancelled.
 #[derive(Debug)]
 struct LeaveOnDrop(Speaker);
 
@@ -181,7 +181,7 @@ pub struct Speaker {
     client: Client,
     prefix: String,
     device: Device,
-    /// This handle's share of the client's registration in the room.
+    /// This handle's reference to the client's registration in the room, which other handles may share.
     membership: Arc<Membership>,
 }
 

@@ -95,7 +95,7 @@ impl Listener {
 pub struct RoomEvents {
     inbox: Arc<Inbox>,
     membership: Option<Arc<Membership>>,
-    /// Without a room handle, the stream owns the subscription.
+    /// Keeps the subscription alive if there is no room handle to own it.
     _watch: Option<Watch>,
     prefix: String,
     members: BTreeMap<String, User>,

@@ -37,7 +37,7 @@ pub(crate) struct Auth {
     defaults: Defaults,
     /// Patterns for the rooms that clients may read without a token.
     public_rooms: Vec<String>,
-    /// The key files, each with its state before it was read.
+    /// The paths of the key files, each with its modification time and size from just before it was read.
     pub(crate) files: Vec<(PathBuf, Option<FileStamp>)>,
     /// Static tokens by their SHA-256.
     tokens: HashMap<Digest, (Subject, Arc<Permissions>)>,
@@ -51,7 +51,7 @@ pub(crate) struct Auth {
 #[derive(Debug)]
 pub(crate) struct Rejection {
     pub(crate) cause: Cause,
-    /// For operators only, because it quotes the configuration.
+    /// The detailed reason for the rejection. For operators only, because it quotes the configuration.
     pub(crate) detail: String,
 }
 

@@ -66,7 +66,7 @@ impl State {
         Self::new(Directory::new(Revision(0), Bounds::default()).users().clone(), config)
     }
 
-    /// Appends `steps` to the history and replaces the users with the result of those steps.
+    /// Appends the state changes in `steps` to the history, and replaces the users with the resulting ones.
     pub(crate) fn advance(&mut self, steps: &[Step], users: Users) {
         for step in steps {
             match step {
@@ -83,8 +83,8 @@ impl State {
 pub(crate) struct ChangeInterest(Arc<AtomicBool>);
 
 impl ChangeInterest {
-    /// Requests delivery of every change that is not in the state published after this call. Returns true if
-    /// delivery was off.
+    /// Asks the backend to send this shard (client thread) every change that is not in the state published after
+    /// this call. Returns true if changes were not being sent before.
     pub(crate) fn enable(&self) -> bool {
         let is_new = !self.0.swap(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
@@ -102,19 +102,20 @@ impl ChangeInterest {
     }
 }
 
-/// The backend's channel to one shard.
+/// The channel on which the backend sends state changes and responses to one shard (client thread).
 pub(crate) struct ToShard {
     pub(crate) deliveries: mpsc::Sender<Delivery>,
     pub(crate) interest: ChangeInterest,
 }
 
-/// What a shard receives after one or more rounds of the node: the new state, its changes and the responses.
+/// An update from the backend to a shard (client thread): the new state, the changes that led to it, and the
+/// responses for its clients.
 #[derive(Debug)]
 pub(crate) struct Delivery {
-    /// The replicated state after these rounds.
+    /// The replicated state after the changes in this update.
     pub(crate) state: Arc<State>,
-    /// The changes that led to `state`, one slice per round, shared by all shards. Empty if the shard has no
-    /// subscribers.
+    /// The changes that led to `state`, one slice per event loop iteration, shared by all shards (client threads).
+    /// Empty if the receiving shard has no subscribers.
     pub(crate) steps: Vec<Arc<[Step]>>,
     /// Responses for the shard's connections and reads, in order.
     pub(crate) outputs: Vec<ClientOutput>,
@@ -122,7 +123,7 @@ pub(crate) struct Delivery {
     pub(crate) stopped: bool,
 }
 
-/// A transition from one state to the next.
+/// One transition of the replicated state: a single change, or the installation of a snapshot.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     /// A single presence event or message.
@@ -132,7 +133,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// The revision of the state after this step.
+    /// The revision of the replicated state after this change or snapshot installation.
     pub(crate) fn revision(&self) -> Revision {
         match self {
             Self::Changed(announcement) => announcement.change().revision,
@@ -140,7 +141,7 @@ impl Step {
         }
     }
 
-    /// The approximate cost of this step in work and memory, where a presence event counts as 1.
+    /// The approximate cost of this state change in work and memory, where a presence event counts as 1.
     pub(crate) fn weight(&self) -> usize {
         match self {
             Self::Changed(announcement) => 1 + announcement.memory_bytes() / BYTES_PER_WEIGHT,
@@ -149,7 +150,7 @@ impl Step {
     }
 }
 
-/// Bytes per unit of step weight. A presence event is smaller than this.
+/// How many bytes of a change count as one unit of its queueing cost. A presence event is smaller than this.
 const BYTES_PER_WEIGHT: usize = 4096;
 
 /// A backend that has been opened but not started.
@@ -191,7 +192,8 @@ pub(crate) trait Backend: Send + Sync {
     /// The channel for writes outside a session.
     fn calls(&self) -> &Calls;
 
-    /// Whether a lookup that arrives now can be answered from the published state without a read point.
+    /// Whether a lookup that arrives now can be answered from the published state without first obtaining a read
+    /// point (read index).
     fn is_readable(&self) -> bool;
 
     /// The cluster's status as seen by this server.
@@ -260,18 +262,18 @@ pub(crate) struct Member {
 pub(crate) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Capacity of the channel from the shards to the backend, in batches. A shard waits when it is full.
 pub(crate) const BATCHES: usize = 64;
-/// Capacity of the channel to a shard. Further deliveries are merged into one.
+/// Capacity of the channel to a shard (client thread). Updates that do not fit are merged into one.
 pub(crate) const DELIVERIES: usize = 256;
 
 /// Connection ids and read ids hold their shard's number above this many low bits.
 pub(crate) const SHARD_SHIFT: u32 = 40;
 
-/// The shard that `link` belongs to.
+/// The number of the shard (client thread) that serves this connection.
 pub(crate) const fn shard_of(link: LinkId) -> usize {
     (link.0 >> SHARD_SHIFT) as usize
 }
 
-/// The shard that `read` belongs to.
+/// The number of the shard (client thread) that issued this read request.
 pub(crate) const fn shard_of_read(read: ReadId) -> usize {
     (read.0 >> SHARD_SHIFT) as usize
 }

@@ -7,7 +7,8 @@ use rollcall_shared::wire::{self, Health, MemberState, MemberStatus, Role, Statu
 
 pub use crate::compat::Checkup;
 
-/// `answered` says whether the server has just answered a lookup successfully.
+/// Assesses the cluster's health from `status`. `answered` says whether the server has just answered a lookup
+/// successfully.
 pub(crate) fn check(status: Status, answered: bool) -> wire::Checkup {
     let (health, why) = assess(&status, answered);
     wire::Checkup::new(health, why, status)
@@ -42,7 +43,7 @@ fn assess(status: &Status, answered: bool) -> (Health, String) {
     } else {
         let lost = are(&blank, "missing data and cannot vote");
         let advice = if total - blank.len() < majority {
-            // No quorum can readmit the blank servers, even if all servers were up.
+            // Too few servers still have their data to form a quorum and readmit the others, even if all were up.
             let those = named(&present);
             format!(
                 "Keep the data directory of {those}: it may be the only complete copy. If the \
@@ -116,7 +117,8 @@ mod tests {
 
     use super::*;
 
-    /// Builds a status from one letter per member: Leader, Follower, Candidate, Blank, or `-` for down.
+    /// Builds a status from one letter per member: Leader, Follower, Candidate, Blank (has no data), or `-` for
+    /// down.
     fn status(members: &str) -> Status {
         let member = |(node, letter): (u32, char)| {
             MemberStatus::new(

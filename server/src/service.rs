@@ -63,7 +63,7 @@ impl Service {
 
     /// Completes a request: counts its outcome and passes it to the connection's protocol.
     pub(crate) fn respond(&self, link: &Link, ticket: Ticket, result: Result<Response, Error>) {
-        // A call may be attempted several times, so its transport counts it.
+        // An HTTP request may be attempted several times, so the HTTP layer counts it in the metrics instead.
         if link.sink.is_connection() {
             let error = result.as_ref().err().map(|error| error.code);
             self.context.metrics.answered(Some(ticket.kind), error, ticket.started.elapsed());

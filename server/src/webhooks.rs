@@ -51,19 +51,19 @@ impl Webhooks {
         self.configured.send_replace(configured);
     }
 
-    /// Holds the first successful readiness check until the endpoints are registered.
+    /// Delays the first successful readiness check until the webhook endpoints are registered.
     pub(crate) async fn before_ready(&self, backend: &dyn Backend) {
         self.ready.get_or_init(|| self.registered(backend)).await;
     }
 
-    /// Delays the first clients until the endpoints are registered, because their writes would otherwise cause no
-    /// webhook events.
+    /// Delays the first clients until the webhook endpoints are registered, because their writes would otherwise
+    /// cause no webhook events.
     pub(crate) async fn before_write(&self, backend: &dyn Backend) {
         self.writable.get_or_init(|| self.registered(backend)).await;
     }
 
-    /// Waits until the configured endpoints are in the replicated state, but only briefly: during a rolling change
-    /// the leader has other endpoints.
+    /// Waits until the configured webhook endpoints are in the replicated state, but only briefly: during a rolling
+    /// configuration change the leader has other endpoints.
     async fn registered(&self, backend: &dyn Backend) {
         let has_all = |view: &WebhookView| {
             self.configured.borrow().iter().all(|it| view.webhooks.get(&it.endpoint.name).is_some())
@@ -93,10 +93,11 @@ pub(crate) async fn run(webhooks: Arc<Webhooks>, backend: Arc<dyn Backend>) -> I
         }
         let must_register = current.is_sender && !current.webhooks.is_configured(&endpoints);
         let is_busy = current.webhooks.iter().any(|backlog| !backlog.is_empty());
-        // Holding the view would keep delivered events in memory.
+        // Holding this snapshot of the webhook backlogs would keep delivered events in memory.
         drop(current);
         if must_register && let Err(error) = register(&*backend, endpoints).await {
-            // A new cluster refuses briefly, until its log has reached the current format.
+            // A new cluster briefly refuses to register webhooks, until its log has reached the current format
+            // version.
             if retry == REGISTER_RETRY_MAX && logged.replace(error) != Some(error) {
                 tracing::warn!(error, "cannot register webhook endpoints; retrying");
             }
@@ -118,7 +119,7 @@ pub(crate) async fn run(webhooks: Arc<Webhooks>, backend: Arc<dyn Backend>) -> I
     }
 }
 
-/// Writes the names, filters and limits of the endpoints to the log.
+/// Writes the names, filters and limits of the webhook endpoints to the replicated log.
 async fn register(backend: &dyn Backend, endpoints: Vec<Endpoint>) -> Result<(), &'static str> {
     let count = endpoints.len();
     match backend.calls().call(Call::SetWebhooks(endpoints)).await {
@@ -140,8 +141,8 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Minimum time between observations of a busy backlog. Backlogs can change with every commit, which is too often
-/// to wake this thread on every server.
+/// Minimum time between observations of a busy webhook backlog. Backlogs can change with every commit, which is too
+/// often to wake this thread on every server.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(100);
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 const REGISTER_RETRY_MIN: Duration = Duration::from_millis(1);

@@ -166,7 +166,7 @@ struct ClusterSession {
 #[derive(Clone, Copy, Debug, Default)]
 struct Wakes {
     last: Option<Instant>,
-    /// Deadlines up to this time have already been extended.
+    /// Call deadlines up to this time have already had their one extension after a sleep.
     spent: Instant,
 }
 

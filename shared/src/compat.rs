@@ -3,7 +3,7 @@
 //! They are public at their released paths: `message`, `session`, `codec::request` and `codec::encode_request`.
 //! Nothing is added here when the protocol grows, and neither the server nor the client session uses this module.
 
-/// Discards the item, because released types have no schemas.
+/// Discards its input, because types frozen by a release have no JSON schemas.
 macro_rules! with_schema {
     ($item:item) => {};
 }

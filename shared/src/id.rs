@@ -23,7 +23,7 @@ pub enum InvalidName {
     Character {
         /// The first forbidden character.
         found: char,
-        /// The position of that character in the name, counted in characters from 1.
+        /// The position of the first forbidden character in the name, counted in characters from 1.
         at: usize,
     },
 }
@@ -157,7 +157,7 @@ macro_rules! name {
         impl crate::schema::Schema for $name {
             fn schema(known: &mut crate::schema::Known) -> serde_json::Value {
                 known.refer(stringify!($name), |_| {
-                    // The pattern is a necessary condition; the description gives the other rules.
+                    // The schema's regex covers only some of the rules for names; its description gives the others.
                     let text = match Self::new("a b") {
                         Ok(_) => serde_json::json!({ "type": "string", "minLength": 1 }),
                         Err(_) => serde_json::json!({ "type": "string", "pattern": r"^\S+$" }),
@@ -262,7 +262,7 @@ impl RoomName {
         username.as_str().rsplit_once('/').is_some_and(|(room, _)| room == self.as_str())
     }
 
-    /// The name followed by a slash.
+    /// The room's name followed by a slash: the prefix of its members' usernames.
     #[must_use]
     pub fn prefix(&self) -> Prefix {
         Prefix(Text::from([self.as_str(), "/"].concat()))

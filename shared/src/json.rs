@@ -93,7 +93,7 @@ impl Fault {
         self
     }
 
-    /// Whether the error concerns a member rather than the top-level value.
+    /// Whether the error concerns a member of the JSON object rather than the top-level value.
     #[must_use]
     pub fn is_of_a_member(&self) -> bool {
         !self.0.0.is_empty()
@@ -128,7 +128,7 @@ impl<'a> Object<'a> {
         Ok(Self(members))
     }
 
-    /// The names of the members.
+    /// The names of the JSON object's members.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(name, _)| &**name)
     }
@@ -215,7 +215,7 @@ impl Json for u64 {
             }
         }
         for digit in digits.iter().take(count).rev() {
-            // The mask lets the compiler omit the encoding of non-ASCII characters.
+            // Masking to 7 bits lets the compiler omit the UTF-8 encoding of non-ASCII characters.
             out.push(char::from(digit & 0x7f));
         }
     }

@@ -30,7 +30,7 @@ pub const PAGE_ITEMS: u32 = 1000;
 pub const DEFAULT_PAGE_ITEMS: u32 = 50;
 /// Maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES: usize = 128;
-/// Maximum length of a name that a protocol adapter creates below a reserved prefix, in bytes.
+/// Maximum length in bytes of a name that a protocol adapter creates under a reserved prefix (`$pusher/`).
 pub const RESERVED_NAME_BYTES: usize = 512;
 /// The prefix that a cluster reserves when its first Pusher app is configured.
 pub const RESERVED_PREFIX: &str = "$pusher/";

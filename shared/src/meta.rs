@@ -73,9 +73,9 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
             return Err(InvalidMeta::TooDeep);
         }
         let invalid = if OBJECT { InvalidMeta::NotAnObject } else { InvalidMeta::NotJson };
-        // A full parse rejects what the scan above accepts and other parsers do not: out-of-range numbers and lone
-        // surrogates. It reads the original text, because removing whitespace could merge two tokens into a valid
-        // one.
+        // A full parse rejects what the whitespace scan accepts and other JSON parsers do not: out-of-range numbers
+        // and lone surrogates. It reads the original text, because removing whitespace could merge two tokens into
+        // a valid one.
         if serde_json::from_str::<Readable>(&self.0).is_err() || OBJECT && !text.starts_with('{') {
             return Err(invalid);
         }
@@ -205,8 +205,8 @@ impl<const BYTES: usize, const OBJECT: bool> Serialize for Compact<BYTES, OBJECT
     }
 }
 
-/// The server that received the value from a client has validated it. Reading the binary format validates `meta`
-/// again, since it is short, but trusts `data`, which can be long.
+/// The server that received this JSON from a client has validated it. Decoding it from storage or a peer validates
+/// a registration's `meta` again, since it is short, but trusts a message's `data`, which can be long.
 impl<'de, const BYTES: usize, const OBJECT: bool> Deserialize<'de> for Compact<BYTES, OBJECT> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {

@@ -80,7 +80,7 @@ pub struct Tag<'a> {
 }
 
 impl Tag<'_> {
-    /// The tag of a message in a dense stream, which has one sender and uses every number.
+    /// The tag of a message in a dense stream, which has one sender and uses every sequence number.
     #[must_use]
     pub const fn dense(number: u64) -> Self {
         Self { from: "", previous: number.saturating_sub(1), number }
@@ -92,9 +92,9 @@ impl Tag<'_> {
 pub struct Gap {
     /// The sender of the missing messages.
     pub from: Arc<str>,
-    /// The lower bound of the range. No missing message has a smaller number.
+    /// The lower bound of the gap. No missing message has a smaller sequence number.
     pub first: u64,
-    /// The number of the last missing message. Earlier numbers in the range may be missing too.
+    /// The sequence number of the last missing message. Earlier numbers in the gap may be missing too.
     pub last: u64,
 }
 
@@ -107,7 +107,7 @@ pub enum Event<T> {
         number: u64,
         /// The sender's name.
         from: Arc<str>,
-        /// The value that was pushed.
+        /// The message, as passed to `Order::push`.
         message: T,
     },
     /// The messages in this gap did not arrive in time and are no longer awaited.
@@ -119,12 +119,12 @@ pub enum Event<T> {
         number: u64,
         /// The sender's name.
         from: Arc<str>,
-        /// The value that was pushed.
+        /// The message, as passed to `Order::push`.
         message: T,
     },
 }
 
-/// Why a message or note was rejected.
+/// Why the reordering buffer rejected a message or a note (an idle sender's progress report).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
     /// The number is outside the range of sequence numbers, 1 to 2^53−1.
@@ -164,18 +164,18 @@ pub enum Refused {
 pub struct Order<T> {
     patience: Duration,
     capacity: usize,
-    /// Numbers up to this one are ignored. Without `Config::begin`, it is unknown until the first delivery.
+    /// Sequence numbers up to this one are ignored. Without `Config::begin`, `None` until the first delivery.
     base: Option<u64>,
-    /// The largest number delivered or reported missing. A message at or below it is late.
+    /// The largest sequence number delivered or reported missing. A message at or below it is late.
     delivered: u64,
     chains: Vec<Chain>,
-    /// The largest `through` of any evicted sender. A new sender's chain starts here.
+    /// The highest sequence number accounted for by any evicted sender. Tracking of a new sender starts here.
     evicted_through: u64,
-    /// Buffered messages, sorted by number.
+    /// Buffered messages, sorted by sequence number.
     held: VecDeque<Held<T>>,
-    /// Late messages that have not been polled yet.
+    /// Messages that arrived too late for in-order delivery and have not been polled yet.
     late: VecDeque<Event<T>>,
-    /// Gaps that were reported missing, kept to tell their late messages from duplicates.
+    /// Sequence-number ranges that were reported missing, kept to tell late messages from duplicates.
     lost: VecDeque<Gap>,
     ended: bool,
 }
@@ -184,7 +184,8 @@ pub struct Order<T> {
 struct Held<T> {
     number: u64,
     from: Arc<str>,
-    /// When this message or one with a larger number first arrived. That message's timeout also releases this one.
+    /// When this message or one with a larger sequence number first arrived. The wait for earlier messages times
+    /// out from then, so the other message's timeout also releases this one.
     since: Instant,
     message: T,
 }
@@ -247,13 +248,14 @@ impl<T> Order<T> {
         Ok(())
     }
 
-    /// Records a note: the sender's last message is `previous` (0 for none), and it has no other message up to
+    /// Records a note, which is an idle sender's progress report: its last message has the sequence number
+    /// `previous` (0 for none), and it has no other message up to `number`.
+    ///
+    /// A sender may issue a note once anyone has reserved `number` from the cluster, provided that it has no
+    /// reservation in flight and no message to send. Any number that it reserves later is larger.
+    ///
+    /// In a dense stream (one sender that uses every number), a note skips the numbers after `previous` up to
     /// `number`.
-    ///
-    /// A sender may issue a note once anyone has reserved `number`, provided that it has no reservation in flight
-    /// and no message to send. Any number that it reserves later is larger.
-    ///
-    /// In a dense stream, a note skips the numbers after `previous` up to `number`.
     ///
     /// # Errors
     /// [`Refused`] if the tag is invalid or the buffer is full.
@@ -273,8 +275,8 @@ impl<T> Order<T> {
         Ok(())
     }
 
-    /// Adds a sender. Messages then also wait until this sender has passed their number. An unknown sender is added
-    /// by its first message.
+    /// Adds a sender to the reordering buffer. A message then also waits until this sender has reached its sequence
+    /// number. An unknown sender is added by its first message.
     pub fn join(&mut self, from: &str) {
         if let Some(chain) = self.chain(from) {
             chain.awaited = true;
@@ -349,23 +351,23 @@ impl<T> Order<T> {
         self.len() == 0
     }
 
-    /// Whether the buffer is at capacity, so that the oldest message or gap must be released.
+    /// Whether the reordering buffer is full, so that it must deliver its oldest message or report its oldest gap.
     fn is_full(&self) -> bool {
-        // Besides one gap per buffered message, each sender's notes can add two gaps, and each late message adds
-        // one until the timeout.
+        // The bound on gaps (ranges of missing sequence numbers): one per buffered message, two per sender from its
+        // progress notes, and one per late message until the timeout.
         let gaps: usize = self.chains.iter().map(Chain::gaps).sum();
         self.len() >= self.capacity || gaps > self.capacity.saturating_add(2 * MAX_SENDERS)
     }
 
-    /// Whether no message with a smaller number can still arrive.
+    /// Whether no message with a smaller sequence number can still arrive.
     fn is_next(&self, number: u64) -> bool {
-        // `number` belongs to this message, so a sender that has passed `number - 1` has passed it too.
+        // This message has sequence number `number`, so other senders need only have reached `number - 1`.
         let passed = |chain: &Chain| !chain.awaited || chain.through + 1 >= number;
         let follows = number == self.delivered + 1;
         self.base.is_some() && (follows || self.chains.iter().all(passed))
     }
 
-    /// Delivers the buffered message with the smallest number.
+    /// Delivers the buffered message with the smallest sequence number.
     fn deliver(&mut self) -> Option<Event<T>> {
         let Held { number, from, message, .. } = self.held.pop_front()?;
         if self.base.is_none() {
@@ -378,7 +380,7 @@ impl<T> Order<T> {
         Some(Event::Message { number, from, message })
     }
 
-    /// Stops waiting for the gap that ends at `last`, and reports it as missing.
+    /// Stops waiting for the range of sequence numbers that ends at `last`, and reports it as missing.
     fn give_up(&mut self, last: u64) -> Option<Event<T>> {
         let ends = |chain: &Chain| chain.first_gap().is_some_and(|(end, _)| end == last);
         let chain = self.chains.iter_mut().find(|chain| ends(chain))?;
@@ -396,13 +398,13 @@ impl<T> Order<T> {
         self.lost.push_back(gap);
     }
 
-    /// The index of the reported gap that contains this message, if any.
+    /// The index of the range, among those reported missing, that contains this message's sequence number.
     fn find_lost(&self, tag: Tag<'_>) -> Option<usize> {
         let holds = |gap: &Gap| *gap.from == *tag.from && gap.first <= tag.number;
         self.lost.iter().position(|gap| holds(gap) && tag.number <= gap.last)
     }
 
-    /// Splits a reported gap around a message of it that arrived late.
+    /// Splits a range of sequence numbers that was reported missing around a message that arrived late.
     fn split_lost_gap(&mut self, at: usize, tag: Tag<'_>) {
         let Some(gap) = self.lost.remove(at) else {
             return;
@@ -415,7 +417,7 @@ impl<T> Order<T> {
         }
     }
 
-    /// Finds or creates a sender's chain. Returns `None` if the sender limit is reached and none can be evicted.
+    /// Finds or creates a sender's tracking state. `None` if the sender limit is reached and none can be evicted.
     fn chain(&mut self, from: &str) -> Option<&mut Chain> {
         let at = self.chains.iter().position(|chain| *chain.from == *from);
         let at = match at {
@@ -432,7 +434,7 @@ impl<T> Order<T> {
         self.chains.get_mut(at)
     }
 
-    /// Evicts the sender without gaps that has been silent longest, preferring one that has left.
+    /// Evicts the longest-silent sender that has no missing messages, preferring one that has left.
     fn evict_sender(&mut self) -> Option<()> {
         let gapless = self.chains.iter().enumerate().filter(|(_, chain)| chain.gaps() == 0);
         let oldest = gapless.min_by_key(|(_, chain)| (chain.awaited, chain.through));
@@ -458,5 +460,6 @@ fn check(tag: Tag<'_>) -> Result<(), Refused> {
 /// Maximum number of senders tracked.
 const MAX_SENDERS: usize = 1024;
 
-/// Maximum number of reported gaps remembered. A late message of an older gap is ignored like a duplicate.
+/// Maximum number of ranges remembered as reported missing. A late message from an older range is ignored like a
+/// duplicate.
 const MAX_LOST_GAPS: usize = 1024;

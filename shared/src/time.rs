@@ -1,4 +1,4 @@
-//! An instant of the driver's monotonic clock, which pure code takes as an argument.
+//! A monotonic instant, which the I/O code (the driver) passes to pure state machines as an argument.
 //!
 //! `std::time::Instant` cannot be constructed freely in tests, and panics in browsers.
 
@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A point in time, in microseconds since a start time that the driver chooses.
+/// A point in time, in microseconds since a start time chosen by the code that owns the clock.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Instant(u64);
 
 impl Instant {
-    /// The instant `micros` microseconds after the driver's start.
+    /// The instant `micros` microseconds after the monotonic clock's start.
     #[must_use]
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)
     }
 
-    /// The instant `millis` milliseconds after the driver's start.
+    /// The instant `millis` milliseconds after the monotonic clock's start.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1000))
     }
 
-    /// Microseconds since the driver's start.
+    /// Microseconds since the monotonic clock's start.
     #[must_use]
     pub const fn as_micros(self) -> u64 {
         self.0

@@ -54,7 +54,7 @@ async fn main() {
     }
     let (name, device, client) = &clients[8];
     client.connect_user(name, registration(70).device(device)).await.expect("it is held");
-    clients.remove(21); // Dropped without closing, so its session expires.
+    clients.remove(21); // The client is dropped without closing, so its session expires.
     sleep(Duration::from_millis(3500)).await;
     for index in [3, 28] {
         let (name, device, client) = &clients[index];

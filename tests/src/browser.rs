@@ -183,7 +183,7 @@ impl Browser {
 
     /// Kills the browser without running any of the page's handlers.
     pub async fn kill(mut self) {
-        // Otherwise dropping the WebDriver client would close the page normally.
+        // Persist the session, because dropping the WebDriver client would otherwise close the page normally.
         self.run("let go of the session", self.client.persist()).await;
         self.driver.kill();
     }
@@ -230,7 +230,7 @@ impl Browser {
             };
             match done {
                 Ok(()) => return,
-                // The element may be missing, moving or just replaced.
+                // Retry, because the DOM element may be missing, moving or just replaced.
                 Err(_) if Instant::now() < deadline => sleep(POLL).await,
                 Err(error) => self.fail(&format!("could not {what} {css}: {error}")).await,
             }

@@ -72,9 +72,9 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     ending: bool,
-    /// Incremented by each progress check.
+    /// A counter that each wait for progress increments, to recognize the client rounds that start after it.
     phase: u64,
-    /// For each caller, the phase in which it started its last completed round.
+    /// For each workload client, the value of `phase` when it started its last completed round of requests.
     served: Vec<u64>,
     numbers: BTreeSet<u64>,
     writes: u64,
@@ -100,7 +100,8 @@ pub fn here(port: u16) -> Registration {
 
 impl Crowd {
     /// Starts `callers` clients, each configured with one server. The first `followers` of them subscribe to all
-    /// users, and the others to the users whose number starts with the last digit of their own.
+    /// users. Each other client subscribes to a prefix: the users `user-N` whose N starts with the last digit of
+    /// its index.
     pub async fn start(cluster: &Cluster, callers: usize, followers: usize) -> Self {
         let urls = urls(cluster);
         let clients = (0..callers).map(|at| connect(vec![urls[at % urls.len()].clone()]));
@@ -134,17 +135,17 @@ impl Crowd {
         &self.clients
     }
 
-    /// Adds a subscriber whose view is compared with the directory at the end.
+    /// Adds a subscriber whose view of the online users is compared with a final lookup.
     pub fn add_follower(&mut self, follower: Follower) {
         self.followers.push(follower);
     }
 
-    /// Labels the period that starts now, usually with a fault's name, for the latency table.
+    /// Labels the test period that starts now, usually with a fault's name, for the latency report.
     pub fn label_period(&self, what: &'static str) {
         self.shared.state().waits.begin(what, self.shared.start.elapsed());
     }
 
-    /// Waits until every caller has started and completed a new round.
+    /// Waits until every workload client has started and completed a new round of requests.
     pub async fn wait_for_progress(&self) {
         let phase = {
             let mut state = self.shared.state();
@@ -163,7 +164,7 @@ impl Crowd {
         .await;
     }
 
-    /// Lets the callers finish their rounds, and compares each subscriber's view with the directory.
+    /// Stops the workload's clients after their current round, and compares each subscriber's view with a lookup.
     pub async fn finish(self) -> Outcome {
         self.finish_with(&[]).await
     }
@@ -190,7 +191,7 @@ impl Crowd {
         let gone = stay.chain(others.iter().cloned()).filter(|name| !there.contains_key(name));
         failures.extend(gone.map(|name| format!("{name} is gone")));
         assert!(failures.is_empty(), "{} failures:\n{}", failures.len(), failures.join("\n"));
-        // A resynced subscriber is checked less strictly, so at most half may have resynced.
+        // A subscriber that restarted from a snapshot is checked less strictly, so at most half may have done so.
         let resynced = followed.iter().filter(|one| one.resyncs > 0).count();
         assert!(2 * resynced <= followed.len(), "{resynced} of {} resynced", followed.len());
         let mut waits = state.waits;
@@ -224,8 +225,8 @@ impl Crowd {
 }
 
 impl Outcome {
-    /// Asserts that each write changed the directory once and that the sequence numbers have no gaps. Valid only if
-    /// no other client wrote, and `numbers` includes those issued to other clients.
+    /// Asserts that each write caused exactly one presence change and that the sequence numbers have no gaps. Valid
+    /// only if no other client wrote, and `numbers` includes those issued to other clients.
     #[track_caller]
     pub fn assert_applied_once(&self) {
         assert_eq!(self.applied, self.writes, "changes of the directory, and writes");
@@ -297,7 +298,7 @@ impl Shared {
 }
 
 async fn work(shared: Arc<Shared>, client: Client, at: usize) {
-    // Stagger the callers.
+    // Stagger the start times of the workload's clients.
     sleep(shared.pace * (at as u32 % 16) / 16).await;
     for round in 0.. {
         let (phase, ending) = {
@@ -313,7 +314,7 @@ async fn work(shared: Arc<Shared>, client: Client, at: usize) {
     }
 }
 
-/// Registers a caller's permanent users and returns the newest revision.
+/// Registers a workload client's always-online users and returns the newest revision.
 async fn register(client: &Client, at: usize) -> u64 {
     let names = [user(at), held(at)];
     let writes = names.iter().map(|name| client.connect_user(name, here(1)));
@@ -327,8 +328,9 @@ async fn newer(one: u64, other: u64) -> u64 {
     one.max(other)
 }
 
-/// The pause between a caller's rounds, for about seventy rounds per second in total. Without it, latencies would
-/// measure CPU saturation, and an outage would produce more changes than a client buffers for its reader (1,024).
+/// The pause between a workload client's rounds of requests, for about seventy rounds per second in total. Without
+/// it, latencies would measure CPU saturation, and an outage would produce more changes than a client buffers per
+/// subscription (1,024).
 fn pace(callers: usize) -> Duration {
     Duration::from_millis(15 * callers as u64).min(Duration::from_secs(4))
 }
@@ -345,7 +347,7 @@ fn temp(at: usize) -> String {
     format!("{TEMPORARY_PREFIX}{at}")
 }
 
-/// Number of callers that register concurrently during setup.
+/// Number of workload clients that register concurrently during setup.
 const AT_ONCE: usize = 16;
 /// Maximum number of names in one lookup.
 const NAMES_AT_ONCE: usize = 1000;

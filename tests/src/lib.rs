@@ -1,7 +1,8 @@
 //! The harness for black-box tests of Rollcall: server processes, clients and a reference model. The tests
 //! themselves are in `tests/`.
 //!
-//! Except for [`crowd`], the harness implements the protocol itself instead of using the code under test.
+//! Except for [`crowd`], a workload of real Rust clients, the harness implements the protocol itself instead of
+//! using the code under test.
 
 pub mod api;
 pub mod attack;

@@ -10,7 +10,7 @@ pub trait LogStore {
     /// The `--log` address of the log `name`.
     fn address(&self, name: &str) -> String;
 
-    /// The store's listen addresses, as they appear in a log address.
+    /// The log store's listen addresses, as they appear in the `--log` flag.
     fn members(&self) -> String;
 
     /// Trims all existing log entries.

@@ -23,7 +23,8 @@ pub struct Address {
 }
 
 impl Directory {
-    /// Builds a directory from the `users` field of a `UserAddress`, `Subscribed` or `Users` message.
+    /// Builds a model of the online users from the `users` field of a `UserAddress`, `Subscribed` or `Users`
+    /// message.
     pub fn from_users(users: &Value) -> Self {
         let mut directory = Self::default();
         directory.add_users(users);
@@ -117,7 +118,7 @@ impl Directory {
         self.users.contains_key(username)
     }
 
-    /// The highest revision of any registration, or 0 if the directory is empty.
+    /// The highest revision of any registration, or 0 if there is none.
     pub fn newest_revision(&self) -> u64 {
         let addresses = self.users.values().flat_map(BTreeMap::values);
         addresses.map(|address| address.revision).max().unwrap_or(0)

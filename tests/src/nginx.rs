@@ -17,12 +17,12 @@ impl Nginx {
         Self::under("/", port, servers).await
     }
 
-    /// Serves them under a path such as `/rt/`, which is stripped from requests.
+    /// Starts nginx with the servers under a path such as `/rt/`, which is stripped from requests.
     pub async fn under(path: &str, port: u16, servers: &[SocketAddr]) -> Self {
         let process = Process::start(port, |directory| {
             let file = directory.join("nginx.conf");
             fs::write(&file, config(path, port, servers)).expect("the directory is writable");
-            // Debian installs it outside the PATH of ordinary users.
+            // Debian installs nginx outside the `PATH` of ordinary users.
             let mut command =
                 Command::new(if Path::new(DEBIAN).exists() { DEBIAN } else { "nginx" });
             command.args(["-e", "stderr", "-p"]).arg(directory).arg("-c").arg(file);

@@ -15,7 +15,7 @@ pub fn missing(path: &Path, error: &std::io::Error) -> ! {
     panic!("{}: {error}; `cargo xtask test packaged` makes it", path.display())
 }
 
-/// The result that `work.js` is expected to report.
+/// The result that the npm package's test script, `work.js`, is expected to report.
 pub fn expected_result() -> Value {
     json!({
         "nobody": 0,

@@ -116,7 +116,7 @@ impl Postgres {
         self.0.address().to_string()
     }
 
-    /// Changes a setting, and waits for the reload, which is asynchronous.
+    /// Changes a PostgreSQL setting, and waits for the reload, which is asynchronous.
     pub async fn configure(&self, setting: &str, value: &str) {
         self.execute(&format!("ALTER SYSTEM SET {setting} = '{value}'"));
         self.execute("SELECT pg_reload_conf()");

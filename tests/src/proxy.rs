@@ -69,7 +69,7 @@ pub struct Proxy {
 #[derive(Debug)]
 struct Traffic {
     bytes: AtomicU64,
-    /// The byte count at which the existing connections stall.
+    /// The number of forwarded bytes at which the proxy stalls its existing connections.
     stall_at: AtomicU64,
     /// The proxy's state, unless the proxy was dropped.
     state: Weak<watch::Sender<State>>,
@@ -248,7 +248,8 @@ async fn pump(
     }
 }
 
-/// Runs `step` once the direction is unblocked and the stream is ready. Returns `None` if the proxy was dropped.
+/// Runs the I/O operation `step` once the proxy's direction is unblocked and the stream is ready. Returns `None` if
+/// the proxy was dropped.
 async fn when_open<T>(
     state: &mut watch::Receiver<State>,
     is_open: &impl Fn(&State) -> bool,

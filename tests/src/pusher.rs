@@ -20,7 +20,7 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Connects to app 1.
+    /// Opens a Pusher connection to the app with id 1.
     pub async fn open(server: &Server) -> Self {
         Self::open_with(server, 1, "").await
     }
@@ -42,7 +42,7 @@ impl Socket {
         self.link.send_text(&json!({ "event": event, "data": data }).to_string()).await;
     }
 
-    /// Sends the client event `client-note`.
+    /// Sends the Pusher client event `client-note`.
     pub async fn whisper(&mut self, channel: &str, data: Value) {
         let frame = json!({ "event": "client-note", "channel": channel, "data": data });
         self.link.send_text(&frame.to_string()).await;
@@ -71,7 +71,7 @@ impl Socket {
         format!("key-{}:{}", self.app, signature(self.app, &format!("{}:{rest}", self.id)))
     }
 
-    /// The signed `data` of `pusher:subscribe`.
+    /// The signed `data` field of a `pusher:subscribe` message.
     pub fn subscription(&self, channel: &str, member: Option<Value>) -> Value {
         let member = member.map(|member| format!("{member:#}"));
         let signed =

@@ -72,12 +72,12 @@ impl Recording {
         Self { expected, issuer, receivers, files }
     }
 
-    /// The `--config` flag that gives a server the recording's configuration.
+    /// The `--config` flag that gives a server the configuration with which the test data was recorded.
     pub fn flag(&self) -> String {
         format!("--config={}", self.files.path().join("rollcall.toml").display())
     }
 
-    /// Checks that each endpoint receives its whole backlog, under the id of the recorded cluster.
+    /// Checks that each webhook endpoint receives all its pending events, under the id of the recorded cluster.
     pub async fn assert_webhooks(&self, server: &Server) {
         let [app, small, channels] = &self.receivers;
         for (name, receiver) in [("app", app), ("small", small)] {

@@ -46,7 +46,7 @@ pub enum Received {
     Message(Value),
     /// The connection closed, with the server's close code if it sent one.
     Closed(Option<u16>),
-    /// The deadline passed.
+    /// No message arrived before the deadline.
     TimedOut,
 }
 

@@ -48,9 +48,9 @@ struct Plan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StorageMode {
     Memory,
-    /// In a temporary data directory that lives as long as the [`Server`].
+    /// The state is stored in a temporary data directory that lives as long as the [`Server`].
     OnDisk,
-    /// In the given data directory.
+    /// The state is stored in the given data directory.
     In(PathBuf),
 }
 
@@ -59,7 +59,7 @@ pub enum StorageMode {
 struct Endpoint {
     id: u64,
     ip: Ipv4Addr,
-    /// 0 until the server has picked a free port.
+    /// The listen port; 0 until the server has picked a free one.
     port: u16,
 }
 

@@ -29,7 +29,7 @@ pub struct SlowLine {
 }
 
 impl SlowLine {
-    /// Creates a link with this bandwidth in each direction.
+    /// Creates a simulated network link with this bandwidth in each direction.
     pub fn new(round_trip: Duration, bytes_per_s: u32) -> Self {
         let direction = || Direction {
             latency: round_trip / 2,
@@ -40,7 +40,7 @@ impl SlowLine {
         Self { up: Arc::new(direction()), down: Arc::new(direction()) }
     }
 
-    /// Returns an address that leads to `target` over this link.
+    /// Returns an address that leads to `target` over this simulated slow network link.
     pub fn open(&self, target: SocketAddr) -> SocketAddr {
         let listener =
             std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");

@@ -79,7 +79,7 @@ fn lines_of(pipe: impl Read + Send + 'static) -> mpsc::Receiver<String> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         for line in BufReader::new(pipe).lines().map_while(Result::ok) {
-            // The receiver reads only the first line.
+            // The channel's receiver reads only the first line, so ignore send errors.
             let _ = sender.send(line);
         }
     });

@@ -24,7 +24,7 @@ use crate::{
     wire::{eventually, revision, within},
 };
 
-/// A receiver on a free port. Dropping it stops it.
+/// A webhook receiver on a free port. Dropping it stops it.
 #[derive(Debug)]
 pub struct Receiver {
     address: SocketAddr,
@@ -33,46 +33,46 @@ pub struct Receiver {
     _task: JoinSet<()>,
 }
 
-/// How the receiver treats requests.
+/// How the test's webhook receiver treats requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Refuses connections. If the receiver has already been up, closes them without a response instead.
+    /// Refuses connections. If the webhook receiver has already been up, closes them without a response instead.
     Down,
-    /// Withholds the response until the mode changes.
+    /// Withholds the response to a webhook request until the test selects another behavior.
     Slow,
-    /// Responds with this status.
+    /// Responds to webhook requests with this HTTP status.
     Status(u16),
-    /// Accepts requests without recording them, for benchmarks.
+    /// Accepts webhook requests without recording them, for benchmarks.
     Discard,
 }
 
-/// A recorded request.
+/// A webhook request that the test receiver recorded.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The path and the query.
+    /// The path and query of the request's URL.
     pub target: String,
     /// The request headers.
     pub headers: HeaderMap,
-    /// The raw body.
+    /// The raw body of the webhook request.
     pub body: Bytes,
-    /// The receiver's mode when the request arrived.
+    /// How the webhook receiver was set to respond when the request arrived.
     pub mode: Mode,
 }
 
 impl Request {
-    /// Whether the library accepts the request with this secret.
+    /// Whether the `standardwebhooks` library accepts the request's signature with this secret.
     pub fn is_signed_by(&self, secret: &str) -> bool {
         Webhook::new(secret).expect("a valid secret").verify(&self.body, &self.headers).is_ok()
     }
 
-    /// The parsed body.
+    /// The request body, parsed as JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).expect("the body is JSON")
     }
 }
 
 impl Receiver {
-    /// Starts a receiver in this mode.
+    /// Starts a webhook receiver that initially responds as `initial` specifies.
     pub fn start(initial: Mode) -> Self {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
@@ -83,12 +83,12 @@ impl Receiver {
         Self { address, mode, requests, _task: task }
     }
 
-    /// The receiver's listen address.
+    /// The webhook receiver's listen address.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// A `[[webhooks]]` table for this receiver.
+    /// A `[[webhooks]]` configuration table that points at this webhook receiver.
     pub fn table(&self, name: &str, events: &[&str]) -> String {
         let url = format!("http://{}{TARGET}", self.address);
         format!(
@@ -96,12 +96,13 @@ impl Receiver {
         )
     }
 
-    /// Changes the mode, also for requests that are being withheld.
+    /// Changes how the webhook receiver responds, also to requests whose response it is withholding.
     pub fn set(&self, mode: Mode) {
         self.mode.send_replace(mode);
     }
 
-    /// Waits for `count` requests that arrived in this mode, and returns all of those.
+    /// Waits until `count` webhook requests have arrived while the receiver was in `mode`, and returns all of
+    /// those.
     pub async fn requests(&self, mode: Mode, count: usize) -> Vec<Request> {
         let mut requests = self.requests.subscribe();
         let enough =
@@ -110,7 +111,8 @@ impl Receiver {
         all.iter().filter(|it| it.mode == mode).cloned().collect()
     }
 
-    /// Waits until an event with this revision was accepted. Returns the first deliveries in order of arrival.
+    /// Waits until the webhook receiver has accepted an event with this revision. Returns the events without
+    /// duplicates, in order of arrival.
     pub async fn events_through(&self, last: u64) -> Vec<Value> {
         let mut requests = self.requests.subscribe();
         loop {
@@ -125,7 +127,7 @@ impl Receiver {
     }
 }
 
-/// Checks what must hold for every request, and deduplicates the events of the accepted ones.
+/// Validates every webhook request, and returns the events of the accepted ones without duplicates.
 fn first_deliveries(requests: &[Request]) -> Vec<Value> {
     let (mut bodies, mut seen, mut events) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
     for request in requests {
@@ -194,14 +196,14 @@ pub async fn status_when(server: &Server, name: &str, condition: impl Fn(&Value)
     .await
 }
 
-/// Waits until the endpoint is registered and has no backlog.
+/// Waits until the webhook endpoint is registered and has no undelivered events.
 pub async fn caught_up(server: &Server, name: &str) -> Value {
     status_when(server, name, |it| it["backlog_events"] == 0 && it["lag_ms"] == 0).await
 }
 
-/// Accepts every request.
+/// The webhook receiver mode that accepts every request.
 pub const HEALTHY: Mode = Mode::Status(204);
-/// The signing secret in [`Receiver::table`].
+/// The webhook signing secret in the configuration from [`Receiver::table`].
 pub const SECRET: &str = "whsec_c2VjcmV0IG9mIHRoZSB3ZWJob29rIHRlc3Rz";
-/// The path and the query in [`Receiver::table`]. Real URLs carry credentials in both.
+/// The path and query of the webhook URL in [`Receiver::table`]. Real URLs carry credentials in both.
 const TARGET: &str = "/private-path?key=private-query";

@@ -69,11 +69,12 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// Incremented by each progress check.
+    /// The number of checks for workload progress started so far.
     phase: u64,
-    /// The newest known revision when the current phase started.
+    /// The newest known revision when the latest progress check started.
     revision: u64,
-    /// For each client, the latest phase in which it started an operation that succeeded.
+    /// For each client, the number of the latest progress check during which it started an operation that
+    /// succeeded.
     served: BTreeMap<Worker, u64>,
     reads: u64,
     refused: u64,
@@ -246,7 +247,7 @@ impl Shared {
         self.progress.lock().expect("no holder of the progress panics")
     }
 
-    /// The current phase, or `None` once the workload is stopping.
+    /// The number of progress checks started so far, or `None` once the workload is stopping.
     fn phase(&self) -> Option<u64> {
         let progress = self.progress();
         (progress.stage == Stage::Working).then_some(progress.phase)

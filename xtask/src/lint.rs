@@ -48,7 +48,7 @@ pub(crate) fn javascript(workspace: &Workspace) -> Result {
         "extends": workspace.root.join("xtask/lint/tsconfig.json"),
         "files": sources.iter().map(|file| workspace.root.join(file)).collect::<Vec<_>>(),
     });
-    // Vite would apply a file named tsconfig.json to the test projects in that directory.
+    // Avoid the name `tsconfig.json`, which Vite would apply to the test projects in the same directory.
     let config = tool("../lint.tsconfig.json");
     fs::write(&config, project.to_string())?;
     let tsc = node.args([&tool("typescript/bin/tsc"), "--pretty", "false", "--project", &config]);

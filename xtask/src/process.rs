@@ -62,8 +62,8 @@ impl Task {
             command.args(["-n", &nice.to_string(), program]);
         }
         command.args(&self.args).current_dir(dir);
-        // `cargo run` describes xtask in these. Build scripts that watch them would rebuild their
-        // crates whenever a developer switches between `cargo xtask` and plain cargo.
+        // `cargo run` describes xtask in these environment variables. Build scripts that watch them would rebuild
+        // their crates whenever a developer switches between `cargo xtask` and plain cargo.
         for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
             if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
                 command.env_remove(name);
@@ -141,7 +141,7 @@ impl Excerpt {
         if self.last.len() == LAST_LINES
             && let Some(line) = self.last.pop_front()
         {
-            // Look for panics only in lines that leave the tail, so that none is printed twice.
+            // Look for panics only in lines that drop out of the last-lines buffer, so that none is printed twice.
             if line.contains(" panicked at ") {
                 self.panic_lines_left = PANIC_LINES;
             }
@@ -172,7 +172,7 @@ fn run_capturing(command: &mut Command) -> io::Result<(ExitStatus, String)> {
         let (excerpt, done) = (Arc::clone(&excerpt), done.clone());
         std::thread::spawn(move || {
             forward_output(pipe, &excerpt, is_quiet);
-            // The receiver may have timed out.
+            // The thread that waits on this channel may have timed out.
             let _ = done.send(());
         });
     }
@@ -202,7 +202,7 @@ fn forward_output(pipe: impl Read, excerpt: &Mutex<Excerpt>, is_quiet: bool) {
 
 /// The number of final output lines repeated for a failed command, and the limit on panic lines before them.
 const LAST_LINES: usize = 60;
-/// The number of lines repeated for each panic.
+/// The number of output lines per panic that the report of a failed command repeats.
 const PANIC_LINES: usize = 8;
 /// How long to wait for a command's remaining output after it exits.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -35,14 +35,14 @@ pub(crate) fn test(name: &str) -> Task {
     cargo("test", &PACKAGES).args(["--no-fail-fast", "--test", name, "--", "--nocapture"])
 }
 
-/// Fault injection is always compiled in, so that all searches share one build. A fault is inactive
-/// until a test plants it.
+/// Fault injection is always compiled in, so that the simulator and the model checker share one build. A fault is
+/// inactive until a test enables it.
 fn cargo(command: &str, packages: &[&str]) -> Task {
     Task::words(&format!("cargo {command} --locked --profile search --features faults,mimalloc"))
         .args(packages.iter().flat_map(|package| ["--package", package]))
         .env("GLIBC_TUNABLES", VECTOR_COPIES)
 }
 
-/// The checker copies a server of a few KiB at each step. For that size, glibc can pick `rep movsb`, which is
-/// many times slower than vector instructions on some AMD processors.
+/// The model checker copies a server's state of a few KiB at each step. For that size, glibc can pick `rep movsb`,
+/// which is many times slower than vector instructions on some AMD processors.
 const VECTOR_COPIES: &str = "glibc.cpu.x86_rep_movsb_threshold=1048576";

@@ -69,7 +69,7 @@ impl Test {
                 format!("no step matches; the steps are: {}", names(&steps).join(", ")).into()
             );
         }
-        // A step needs only earlier steps, so one pass from the end finds them all.
+        // A test step depends only on earlier steps, so one pass from the end finds all prerequisites.
         let mut selected: Vec<Step> = Vec::new();
         for step in steps.into_iter().rev() {
             if is_requested(&step)

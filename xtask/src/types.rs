@@ -80,7 +80,7 @@ const IMPORT: &str = "import { Rollcall } from 'rollcall-client'; \
     globalThis.Promise = function () {}; \
     try { await Rollcall.connect({ servers: ['ws://127.0.0.1:1'] }) } catch {}";
 
-/// The expected output of the import script: the error, and the panic message on the console.
+/// The expected output of the script that imports the npm package: an error, and a logged panic message.
 const EXPECTED_OUTPUT: [&str; 2] = [
     "invalid_argument servers\n",
     ":\na promise calls its executor before its constructor returns\n",

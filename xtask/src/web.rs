@@ -85,7 +85,8 @@ pub(crate) fn build(workspace: &Workspace) -> Result<Files> {
 fn compile(workspace: &Workspace) -> Result<PathBuf> {
     // Build only the `cdylib`. If an `rlib` is built too, cargo links without LTO and the module is twice as large.
     cargo("rustc --lib --crate-type cdylib")
-        // The client does not recurse. Static data follows the stack, so its addresses get shorter too.
+        // A small stack suffices, because the client does not recurse. Static data follows the stack in WebAssembly
+        // memory, so its addresses also encode in fewer bytes.
         .args(["--", "-Clink-arg=-zstack-size=262144"])
         .run(&workspace.root)?;
     Ok(workspace.target.join("wasm32-unknown-unknown/wasm/rollcall_client_wasm.wasm"))
@@ -122,7 +123,7 @@ fn bindings(module: &Path) -> Result<Files> {
         .map_err(describe)?;
     let inline = output.snippets().values().any(|list| !list.is_empty());
     if inline || !output.local_modules().is_empty() {
-        // Inline snippets would also have to be served, packaged and counted toward the size limit.
+        // Inline JavaScript snippets would also have to be served, packaged and counted toward the size limit.
         return Err("client-wasm brings inline JavaScript; put it into client-wasm/js".into());
     }
     let types = output.ts().and_then(|types| types.split_once("export type InitInput ="));
@@ -144,8 +145,8 @@ fn bindings(module: &Path) -> Result<Files> {
     ]))
 }
 
-/// Shortens an import to the end of its hash, which does not compress. What remains still makes a
-/// module fail to load with a script that lacks the import.
+/// Shortens a wasm-bindgen import name to the end of its hash, because hashes do not compress. What remains still
+/// keeps the WebAssembly module from loading with JavaScript bindings that lack the import.
 fn short_import(name: &str) -> Option<String> {
     let (_, hash) = name.strip_prefix("__wbg_")?.rsplit_once('_')?;
     (hash.len() == 16).then(|| format!("_{}", &hash[11..]))

@@ -260,7 +260,7 @@ impl From<Error> for Failure {
         let code = error.code.as_str();
         let text = match (&error.field, error.message.is_empty()) {
             (_, true) => code.to_owned(),
-            // With `unauthenticated`, the field is a cause, which the message already names.
+            // In an `unauthenticated` error, `field` holds the cause, which the message already names.
             (Some(field), _) if code != "unauthenticated" => {
                 format!("{} ({code}, in {field})", error.message)
             }

@@ -201,9 +201,9 @@ const PREFIX: &str = "rollcall-dev-";
 /// Where the servers store their state.
 enum DataLocation {
     Memory,
-    /// In one subdirectory per server under this directory.
+    /// State is stored in one subdirectory per server, under this directory.
     Directory(PathBuf),
-    /// In one subdirectory per server under a temporary directory that is removed on exit.
+    /// State is stored in one subdirectory per server, under a temporary directory that is removed on exit.
     Temporary(TempDir),
 }
 
@@ -296,7 +296,7 @@ fn spawn(
     };
     command.args(addresses.flags(id));
     command.args(passed).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    // The flags are complete, and variables meant for another server must not add settings.
+    // The child gets all its settings as flags. Environment variables meant for another server must not add any.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("ROLLCALL_") {
             command.env_remove(name);

@@ -136,7 +136,7 @@ fn availability_warning(status: &message::Status) -> Option<String> {
         (1, _) => {
             Some("this is the only server: the service is unavailable until it restarts".to_owned())
         }
-        // Exactly half of the servers is enough, because that half has the leader.
+        // Exactly half of the servers is still a quorum, because that half has the leader.
         _ if 2 * others < all => Some(format!(
             "only {others} of {all} servers remain, which is not a quorum: the cluster is \
              unavailable until another server returns"

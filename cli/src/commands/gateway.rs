@@ -72,7 +72,7 @@ impl LogArgs {
         })
     }
 
-    /// The setting that `--log` stands for with this value.
+    /// Which setting the `--log` flag stands for with this value: the store URL or the log level.
     pub(crate) fn meaning_of_log(value: &str) -> &'static str {
         if value.replace("::", "").contains(':') { "store" } else { "log_level" }
     }

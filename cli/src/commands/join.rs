@@ -166,7 +166,7 @@ impl Screen {
         let Some(mut editor) = self.editor.take() else { return input::lines() };
         let next = move || {
             let line = editor.readline(&prompt).ok()?;
-            // Only a file-backed history could fail here.
+            // Adding to the line editor's history can fail only if the history is stored in a file.
             let _ = editor.add_history_entry(&line);
             Some(line)
         };

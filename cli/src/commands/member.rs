@@ -148,7 +148,7 @@ async fn request_change(args: &ClientArgs, query: &str) -> Result<(StatusCode, S
     Ok((status, String::from_utf8_lossy(&text).trim().to_owned()))
 }
 
-/// The response to an accepted change. Released versions of this command compare the text.
+/// The server's response to an accepted membership change. Released versions of this command compare the text.
 const IN_PROGRESS: &str = "it is under way";
 /// How long a membership change may go without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);

@@ -77,7 +77,7 @@ impl Revoke {
     }
 }
 
-/// The server waits for the next whole second before it commits.
+/// The server waits for the next whole second before it commits a token revocation.
 const SERVER_WAIT: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\

@@ -176,7 +176,7 @@ fn summary_rows(Checkup { why, status, .. }: &Checkup) -> Vec<Vec<String>> {
     if let Some(ms) = status.ends_in_ms {
         rows.push(row("drained", format!("exits in {}", uptime(Duration::from_millis(ms)))));
     }
-    // The server returns the following fields only to operators.
+    // The server returns the user counts, version and other details below only to operators.
     let users = status.users.zip(status.registrations);
     let links = status.connections.zip(status.subscriptions);
     let further = [

@@ -155,7 +155,7 @@ fn subscribed(watch: &Subscription, origin: Option<&str>) -> String {
     encode(tag::SUBSCRIBED, origin, None, &payload)
 }
 
-/// How many gaps have been reported on standard error, and in JSON lines.
+/// How many gaps in the event stream have been reported on standard error, and how many in JSON lines.
 #[derive(Default)]
 struct Gaps {
     warned: u32,

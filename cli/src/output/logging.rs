@@ -113,8 +113,8 @@ impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for Json<W> {
 struct JsonWriter<W>(W, Option<NodeId>);
 
 impl<W: Write> Write for JsonWriter<W> {
-    /// The subscriber writes each event in one call, so `bytes` starts with the object's brace and splits no
-    /// character.
+    /// The tracing subscriber writes each event in one call, so `bytes` starts with the JSON object's brace and
+    /// splits no character.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut event = String::from_utf8_lossy(bytes).into_owned();
         if let Some(server) = self.1 {

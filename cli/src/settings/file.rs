@@ -43,7 +43,7 @@ fn parse(
     let (table, errors) = DeTable::parse_recoverable(text);
     for (key, value) in table.get_ref() {
         match value.get_ref() {
-            // The server parses this table itself, so point the `auth` setting at this file.
+            // The server parses the `[auth]` table itself, so point the `auth` setting at this file.
             DeValue::Table(_) if key.get_ref() == AUTH => {
                 entries.push(reader.assignment("", AUTH, vec![name.to_owned()], &key.span()));
             }

@@ -11,7 +11,7 @@ use crate::Cli;
 
 #[test]
 fn configuration_reference_is_current() {
-    // Commands that share a setting share its row.
+    // A setting that several commands share gets only one row in the reference table.
     let mut tables = BTreeMap::<String, Vec<(String, Vec<String>)>>::new();
     let command = Cli::command();
     for setting in settings(&command) {
@@ -51,7 +51,7 @@ fn setting_row(setting: &Setting) -> String {
     }
     let kind = match setting.kind() {
         Kind::Boolean => "boolean".to_owned(),
-        // Only the parser knows the range, and its error states it.
+        // Only the flag's parser knows the valid range, so extract it from the error for an invalid value.
         Kind::Integer => {
             let error = setting.check("x").err().unwrap_or_default();
             let range = error.strip_prefix("must be a whole number from ");
@@ -66,7 +66,8 @@ fn setting_row(setting: &Setting) -> String {
     format!("| `{key}` | `--{flag}` | `{variable}` | {kind} | {default} | {help} |\n")
 }
 
-/// Appends a command and its subcommands. `described` maps each row to the first command that has it.
+/// Appends a command and its subcommands to the CLI reference. `described` maps each flag's table row to the first
+/// command that has it.
 fn describe_command(
     page: &mut String,
     name: &str,

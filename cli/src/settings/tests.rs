@@ -14,7 +14,7 @@ fn resolve(
 ) -> Result<Invocation, Failure> {
     let mut arguments: Vec<OsString> =
         format!("rollcall {arguments}").split_whitespace().map(OsString::from).collect();
-    // The guard deletes the file after it has been parsed.
+    // The temporary file is deleted on drop, after it has been parsed.
     let file = text.map(File::new);
     if let Some(file) = &file {
         arguments.push("--config".into());

@@ -6,18 +6,18 @@
 
 use crate::host::Storage;
 
-/// One client's in-use mark.
+/// A value in session storage by which a client tells duplicated tabs that its client id is in use.
 #[derive(Debug)]
 pub(super) struct Mark(String);
 
-/// The stored value that a new in-use mark replaced.
+/// What session storage held before this client marked its client id as in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Previous {
-    /// No stored value, or a valid ticket: the client id is free.
+    /// Session storage held nothing, or an unused one-time ticket: the client id is free.
     Free,
-    /// The mark of another page, in this tab or in the one it was duplicated from.
+    /// Another page marked the client id as in use, in this tab or in the one it was duplicated from.
     Marked,
-    /// A ticket that another tab has redeemed.
+    /// Session storage held a one-time ticket for the client id, but another tab has already used it.
     Redeemed,
 }
 
@@ -26,7 +26,7 @@ impl Mark {
         Self([IN_USE, super::random().as_str()].concat())
     }
 
-    /// Marks the stored id as in use, and redeems the ticket if there is one.
+    /// Marks the stored client id as in use, and redeems the one-time ticket that an earlier page left, if any.
     pub(super) fn set(&self) -> Previous {
         let found = Storage::SESSION.read(TICKET);
         Storage::SESSION.write(TICKET, &self.0);
@@ -37,7 +37,7 @@ impl Mark {
         }
     }
 
-    /// Allows one later client to use the stored id, unless another page has marked it already.
+    /// Allows one later client to use the stored client id, unless another page has marked it as in use already.
     pub(super) fn clear(&self) {
         if Storage::SESSION.read(TICKET).as_ref() == Some(&self.0) {
             Storage::SESSION.write(TICKET, super::random().as_str());
@@ -58,5 +58,5 @@ fn redeem(ticket: &str) -> Previous {
 const TICKET: &str = "rollcall.ticket";
 const IN_USE: &str = "in-use:";
 const REDEEMED: &str = "rollcall.redeemedTickets";
-/// Enough for the last few hundred page loads.
+/// The size limit of the list of used client id tickets: enough for the last few hundred page loads.
 const REDEEMED_BYTES: usize = 8192;

@@ -21,7 +21,7 @@ pub struct Address {
     pub(crate) kind: StoreKind,
     /// Whether the scheme demands TLS.
     pub(crate) tls: bool,
-    /// `HOST:PORT` of each server before the path.
+    /// `HOST:PORT` of each server listed before the URL's path.
     pub(crate) members: Vec<String>,
     pub(crate) name: String,
     /// Everything that the URL states, by libpq's keywords.
@@ -94,7 +94,7 @@ impl Address {
     }
 }
 
-/// Records `USER:PASSWORD@` and returns the text after it.
+/// Stores a URL's `USER:PASSWORD@` in `parameters` and returns the text after it.
 fn take_credentials<'a>(
     text: &'a str,
     parameters: &mut Parameters,

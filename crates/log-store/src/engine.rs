@@ -15,7 +15,7 @@ use crate::{history_verifier::HistoryVerifier, interface::Event};
 /// The current store error for each kind of operation that is failing.
 pub(crate) type Outages = watch::Sender<BTreeMap<&'static str, String>>;
 
-/// The store that holds the log of one directory.
+/// The store (etcd or PostgreSQL) that holds one replicated log.
 pub(crate) trait Engine: Clone + Debug {
     type Client: Client;
 

@@ -9,20 +9,20 @@ use tonic::{Code, Status};
 pub enum OpenError {
     /// A certificate was rejected by either side, or a certificate or key file is unusable.
     Certificates {
-        /// The cause and the fix.
+        /// The cause of the certificate error and how to fix it.
         why: String,
     },
     /// No etcd member responds, or etcd has no quorum.
     Unreachable {
-        /// The last error.
+        /// The error of the last attempt to reach etcd.
         why: String,
     },
     /// etcd rejects the credentials, or requires them.
     WrongPassword {
-        /// etcd's message.
+        /// The error message from etcd.
         why: String,
     },
-    /// The etcd user may not read and write the directory's keys.
+    /// The etcd user may not read and write the log's keys.
     Forbidden,
     /// etcd has exceeded its storage quota.
     NoSpace,
@@ -30,7 +30,7 @@ pub enum OpenError {
     Postgres {
         /// PostgreSQL's message, or the last error.
         why: String,
-        /// The fix.
+        /// Advice for the operator on how to fix the error.
         help: &'static str,
     },
 }

@@ -35,7 +35,7 @@ use client::{Access, Client};
 use keys::{Key, Keys};
 use messages::{Grant, KeepAlive, Put, Range, Revoke, Step, Txn, position};
 
-/// The log of one directory in etcd.
+/// One replicated log stored in etcd.
 #[derive(Clone, Debug)]
 pub(crate) struct Etcd {
     access: Arc<Access>,
@@ -65,7 +65,7 @@ impl Etcd {
         }
     }
 
-    /// The log's base (its initial value), if the directory exists.
+    /// The log's base (its initial value), or `None` if the log has not been created.
     pub(crate) async fn base(&self) -> Result<Option<Vec<u8>>, OpenError> {
         let mut client = Client::new(&self.access, "opening the log");
         Ok(client
@@ -109,9 +109,9 @@ pub(crate) struct Worker {
     client: Client,
     access: Arc<Access>,
     keys: Keys,
-    /// The writer id, while the outcome of every request made with it is known.
+    /// The random id that tags this writer's log entries. It is dropped after a request with an unknown outcome.
     writer: Option<i64>,
-    /// Entries up to this revision can no longer be verified.
+    /// Log entries up to this etcd revision can no longer be checked for loss in a rollback.
     horizon: i64,
 }
 

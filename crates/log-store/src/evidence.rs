@@ -10,15 +10,16 @@ use serde::{Deserialize, Serialize};
 /// What a store must contain to be a continuation of the log that a process has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
-    /// The highest position seen.
+    /// The highest log position that this process has seen.
     pub(crate) length: i64,
-    /// Entries not yet known to be in one history. Each request adds at most one, and its response merges the others.
+    /// Log entries that the store must contain, and that a rollback may separate. Each request adds at most one,
+    /// and its response reduces those that it verified to the newest.
     pub(crate) marks: BTreeSet<Mark>,
-    /// In etcd, an expired lease is an entry without an identity. This digest of the log's keys covers those entries.
+    /// A digest of the log's etcd keys. It detects the rollback of lease expiries, whose log entries have no id.
     pub(crate) digest: Option<Mark>,
 }
 
-/// The identity of the entry at a position.
+/// A log position and the id of the entry there, which distinguishes it from one written after a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Mark {
     pub(crate) at: i64,
@@ -26,21 +27,21 @@ pub(crate) struct Mark {
 }
 
 impl Evidence {
-    /// Evidence that the log has reached a position, for data that has no entry identities.
+    /// Creates a rollback check that only requires the log to reach `position`, for data that lacks entry ids.
     #[must_use]
     pub fn of_length(position: u64) -> Self {
         Self { length: position.try_into().unwrap_or(i64::MAX), ..Self::default() }
     }
 
-    /// Adds evidence from another source.
+    /// Adds the log entries that another source has seen to those that the store must still contain.
     pub fn merge(&mut self, other: &Self) {
         self.length = self.length.max(other.length);
         self.marks.extend(&other.marks);
         self.digest = self.digest.max(other.digest);
     }
 
-    /// Records that one history contains the `verified` entries and the `new` one, so that the last stands for all.
-    /// Marks added by concurrent requests stay: they may be from the other side of a rollback.
+    /// Records that the store holds both the `verified` entries and the `new` one, so only the last needs checking
+    /// from now on. Entries added by concurrent requests stay: they may be from the other side of a rollback.
     pub(crate) fn confirm(&mut self, verified: &BTreeSet<Mark>, new: Option<Mark>) {
         let last = verified.last().copied().max(new);
         self.marks.retain(|mark| Some(*mark) == last || !verified.contains(mark));

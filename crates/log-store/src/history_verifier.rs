@@ -1,4 +1,4 @@
-//! The evidence that all connections of one log share, and whether the store has contradicted it.
+//! Detects a rollback of the log store, by tracking the entries that any connection of one log has seen.
 
 use std::{
     fmt,
@@ -13,17 +13,17 @@ use crate::evidence::Evidence;
 #[derive(Debug, Default)]
 pub(crate) struct HistoryVerifier {
     evidence: Mutex<Evidence>,
-    /// The name of a record whose existence halts the log.
+    /// The name of a record in the store. Once that record exists, this process stops using the log.
     pub(crate) fence: OnceLock<String>,
     is_lost: watch::Sender<bool>,
 }
 
-/// The conditions that the store checks atomically with a request.
+/// The rollback checks that the log store evaluates atomically with a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Guard {
-    /// The store must contain these entries.
+    /// The log entries that the store must still contain. A missing one means that it was rolled back.
     pub(crate) evidence: Evidence,
-    /// The store must not contain this record.
+    /// The name of a record that must not exist in the store. Its existence halts the log.
     pub(crate) fence: Option<String>,
 }
 
@@ -32,17 +32,18 @@ impl HistoryVerifier {
         self.evidence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The conditions for the next request.
+    /// The rollback checks that the store must evaluate with the next request.
     pub(crate) fn guard(&self) -> Guard {
         Guard { evidence: self.evidence().clone(), fence: self.fence.get().cloned() }
     }
 
-    /// The length of the log before a request, for comparison with the response.
+    /// The highest log position seen before a request. A response with a lower one reveals a rollback.
     pub(crate) fn before(&self) -> Result<i64, Lost> {
         if *self.is_lost.borrow() { Err(Lost) } else { Ok(self.evidence().length) }
     }
 
-    /// Checks a response that reports the newest position.
+    /// Records the newest log position in a response. Halts the log if it is below `before`, which means a
+    /// rollback.
     pub(crate) fn check(&self, before: i64, newest: i64) -> Result<(), Lost> {
         if newest < before {
             return Err(self.halt());
@@ -51,13 +52,13 @@ impl HistoryVerifier {
         Ok(())
     }
 
-    /// Records that a position exists.
+    /// Records that the log has reached this position, so that a shorter log later reveals a rollback.
     pub(crate) fn record_position(&self, position: i64) {
         let mut evidence = self.evidence();
         evidence.length = evidence.length.max(position);
     }
 
-    /// Halts the log.
+    /// Stops all further requests to the log store, because it was rolled back.
     pub(crate) fn halt(&self) -> Lost {
         self.is_lost.send_replace(true);
         Lost
@@ -65,7 +66,7 @@ impl HistoryVerifier {
 
     /// Waits until the log is halted.
     pub(crate) async fn halted(&self) -> Lost {
-        // The sender outlives this call.
+        // This cannot fail, because the channel's sender outlives this call.
         let _ = self.is_lost.subscribe().wait_for(|is_lost| *is_lost).await;
         Lost
     }
@@ -89,7 +90,7 @@ mod tests {
     fn a_shortened_log_stays_halted() {
         let verifier = HistoryVerifier::default();
         assert_eq!(verifier.check(0, 7), Ok(()));
-        // This response was in flight at the same time as the first.
+        // A lower position is no rollback here: this request was in flight at the same time as the first.
         assert_eq!(verifier.check(0, 5), Ok(()));
         assert_eq!(verifier.before(), Ok(7));
         verifier.record_position(9);

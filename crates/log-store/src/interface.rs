@@ -66,16 +66,17 @@ pub enum Event {
         /// The content of the log entry.
         entry: Entry,
     },
-    /// The batch is in the log.
+    /// The store has appended the gateway's batch to the log.
     Appended {
         /// The batch number from the `Append` request.
         number: u64,
     },
-    /// A read point: every batch that was in the log when the request arrived is at or before this position.
+    /// A read point (read index): every batch that was in the log when the request arrived is at or before this
+    /// position.
     ReadPoint {
-        /// The ticket from the `ReadPoint` request.
+        /// The request id from the `ReadPoint` (read index) request that this event answers.
         ticket: u64,
-        /// The position of the newest batch, or the start of the log if there is none.
+        /// The log position of the newest batch of writes, or the start of the log if there is none.
         at: u64,
     },
     /// The entries after the followed position have been trimmed. No entries are delivered until the next

@@ -19,7 +19,8 @@ pub(crate) struct LeaseHolder<C> {
     duration: Duration,
     /// The id of the current lease, if there is one.
     lease: Option<i64>,
-    /// The most recent node id. It is requested again, so that gateways keep their ids when all have to rejoin.
+    /// This gateway's most recent node id. It is requested again, so that gateways keep their ids when all have to
+    /// rejoin.
     node: Option<NodeId>,
     /// The file in which the node id and the lease id are persisted.
     file: Option<PathBuf>,

@@ -102,7 +102,7 @@ impl fmt::Debug for Dialer {
     }
 }
 
-/// Whether the handshake failed, or the server may accept the connection with encryption switched on or off.
+/// Whether retrying with TLS toggled may help: the handshake failed, or the server's refusal may depend on TLS.
 fn depends_on_tls(error: &Error) -> bool {
     match error.as_db_error() {
         Some(error) => {

@@ -21,12 +21,12 @@ use crate::{
     settings::Settings,
 };
 
-/// A handle to a directory's log. Clones refer to the same log.
+/// A handle to one replicated log in etcd or PostgreSQL. Clones refer to the same log.
 #[derive(Clone, Debug)]
 pub struct Log {
     /// The log's initial value, written by the gateway that created the log.
     pub base: Bytes,
-    /// The position of the base. All entries come after it.
+    /// The log position of the log's initial value. All entries come after it.
     pub begins_at: u64,
     store: Store,
     settings: Settings,
@@ -39,7 +39,7 @@ enum Store {
     Postgres(Postgres),
 }
 
-/// Connects to the log store, and creates the directory's log with the initial value `base` if it does not exist.
+/// Connects to the log store, and creates the log with the initial value `base` if it does not exist.
 ///
 /// # Errors
 /// The log cannot be opened. An unreachable store is retried for three seconds first, in case it is still starting.
@@ -59,7 +59,7 @@ pub async fn open(settings: Settings, base: Vec<u8>) -> Result<Log, OpenError> {
     Ok(Log { base, begins_at, store, settings })
 }
 
-/// Opens a log only if its directory exists.
+/// Opens a log only if it already exists in the store.
 ///
 /// # Errors
 /// As for [`open`].
@@ -73,8 +73,8 @@ pub async fn open_existing(settings: Settings) -> Result<Option<Log>, OpenError>
 }
 
 impl Log {
-    /// Opens the same store again, without this log's evidence and fence. Returns `None` while PostgreSQL's tables are
-    /// missing or incomplete: creating them would break a restore that is in progress.
+    /// Opens the same store again, without the rollback checks that can halt this log. Returns `None` while
+    /// PostgreSQL's tables are missing or incomplete: creating them would break a restore that is in progress.
     ///
     /// # Errors
     /// As for [`open`].
@@ -103,7 +103,7 @@ impl Log {
         format!("{}/{database}/{}", hosts.join(","), address.name)
     }
 
-    /// A connection for records and maintenance.
+    /// A store connection for records (named values stored beside the log) and for trimming the log.
     #[must_use]
     pub fn records(&self) -> Records {
         Records::new(match &self.store {
@@ -112,23 +112,25 @@ impl Log {
         })
     }
 
-    /// Evidence for every entry that this log has delivered or appended.
+    /// Identifies every entry that this log has delivered or appended, so that a rollback can be detected later.
     #[must_use]
     pub fn evidence(&self) -> Evidence {
         self.verifier().evidence().clone()
     }
 
-    /// Makes all further requests verify this evidence too.
+    /// Makes all further requests also verify that the store still contains the entries in `evidence`.
     pub fn adopt(&self, evidence: &Evidence) {
         self.verifier().evidence().merge(evidence);
     }
 
-    /// Makes all further requests halt the log if this record exists. Only the first call has an effect.
+    /// Makes all further requests halt the log if the store has a record of this name. Only the first call has an
+    /// effect.
     pub fn set_fence(&self, record: String) {
         self.verifier().fence.get_or_init(|| record);
     }
 
-    /// Waits until the store contradicts the evidence or contains the fence. No request is sent after that.
+    /// Waits until the store has lost entries or contains the record named in `set_fence`. No request is sent after
+    /// that.
     pub async fn halted(&self) {
         self.verifier().halted().await;
     }
@@ -273,12 +275,12 @@ async fn report(outages: &Outages, events: &Sender<Event>) {
     }
 }
 
-/// Emits `Unreachable` when the log halts permanently. This is separate from `report`, because the store may
-/// already have been reported as unreachable.
+/// Emits `Unreachable` when a rollback of the store halts the log permanently. This is separate from `report`,
+/// because the store may already have been reported as unreachable.
 async fn report_loss(verifier: &HistoryVerifier, events: &Sender<Event>) {
     let why = verifier.halted().await.to_string();
     let _ = events.send(Event::Unreachable { why }).await;
 }
 
-/// The maximum number of queued read point requests.
+/// The maximum number of queued read point (read index) requests.
 const TICKETS: usize = 1024;

@@ -35,7 +35,7 @@ use crate::{
 };
 use connection::{Access, Client, RequestError};
 
-/// The log of one directory in PostgreSQL.
+/// One replicated log stored in PostgreSQL.
 #[derive(Clone, Debug)]
 pub(crate) struct Postgres {
     access: Arc<Access>,
@@ -90,7 +90,7 @@ impl Postgres {
         self.access.hosts()
     }
 
-    /// The log's base (its initial value), if the directory exists.
+    /// The log's base (its initial value), or `None` if the log has not been created.
     pub(crate) async fn base(&self) -> Result<Option<Vec<u8>>, OpenError> {
         if !self.has_tables().await? {
             return Ok(None);
@@ -262,7 +262,7 @@ fn node_id(node: i32) -> NodeId {
     NodeId(node.try_into().unwrap_or_default())
 }
 
-/// The position of the log's base. Position 0 precedes every log.
+/// The log position of the log's initial value. Position 0 precedes every log.
 const BEGIN: i64 = 1;
 
 /// The number of attempts to release a lease before the caller decides whether to continue.
@@ -270,7 +270,7 @@ const ATTEMPTS: usize = 3;
 
 const BASE: &str = "SELECT base FROM rollcall.directory WHERE name = $1";
 
-/// Appends a batch, which is an entry without a node id.
+/// SQL that appends a batch of writes to the log. Unlike a gateway's join, its entry has no node id.
 const APPEND: &str = ", \
     next AS (UPDATE rollcall.directory SET newest = newest + 1 FROM verified WHERE name = $1 RETURNING newest), \
     put AS (INSERT INTO rollcall.entry SELECT $1, newest, NULL, $6 FROM next RETURNING at, id) \

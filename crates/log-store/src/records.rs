@@ -9,10 +9,11 @@ use bytes::Bytes;
 
 use crate::{error::reason, etcd, evidence::Evidence, history_verifier::Guard, postgres};
 
-/// A connection for records. Names consist of printable ASCII without spaces or `~`, and sort bytewise.
+/// A connection for records: named values stored beside the log. Names consist of printable ASCII without spaces or
+/// `~`, and sort bytewise.
 ///
-/// A write succeeds only while the record last written or [required](Self::require) exists. A failover therefore cannot
-/// keep the end of a series of writes and lose its beginning.
+/// A write succeeds only while the record last written or [required](Self::require) exists. A failover therefore
+/// cannot keep the end of a series of writes and lose its beginning.
 #[derive(Debug)]
 pub struct Records {
     worker: Worker,
@@ -34,7 +35,7 @@ pub(crate) enum Write<'a> {
     Base { old: &'a [u8], new: &'a [u8] },
 }
 
-/// Calls a method that both workers have, with retries.
+/// Calls a method on either the etcd or the PostgreSQL client, with retries.
 macro_rules! retry {
     ($records:ident.$method:ident($($argument:expr),*)) => {{
         let mut attempts = 1;
@@ -86,7 +87,7 @@ impl Records {
         retry!(self.satisfies(&guard))
     }
 
-    /// Whether the log can still be followed from this position.
+    /// Whether the store still retains all log entries after this position.
     ///
     /// # Errors
     /// The store is unavailable.
@@ -94,25 +95,25 @@ impl Records {
         retry!(self.retains(after.try_into().unwrap_or(i64::MAX)))
     }
 
-    /// Makes the following writes conditional on the existence of this record, or starts a new series.
+    /// Makes the following writes conditional on the existence of the record `name`. `None` lifts the condition.
     pub fn require(&mut self, name: Option<&str>) {
         self.required = name.map(str::to_owned);
     }
 
-    /// Creates or replaces a record of at most [`BATCH_BYTES_MAX`](crate::BATCH_BYTES_MAX).
+    /// Creates or replaces a record (a named value) of at most [`BATCH_BYTES_MAX`](crate::BATCH_BYTES_MAX).
     ///
     /// # Errors
-    /// The store is unavailable, or the required record is missing.
+    /// The store is unavailable, or the record that this write is conditional on is missing.
     pub async fn put(&mut self, name: &str, value: &[u8]) -> io::Result<()> {
         self.write(Write::Put { name, value }).await?;
         self.require(Some(name));
         Ok(())
     }
 
-    /// Deletes the records whose names are in `from..to`.
+    /// Deletes the records (named values stored beside the log) whose names are in `from..to`.
     ///
     /// # Errors
-    /// The store is unavailable, or the required record is missing.
+    /// The store is unavailable, or the record that this write is conditional on is missing.
     pub async fn delete(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.write(Write::Delete { from, to }).await
     }
@@ -120,15 +121,15 @@ impl Records {
     /// Removes the log up to a position. In etcd this compacts the history of all keys.
     ///
     /// # Errors
-    /// The store is unavailable or denies it, or the required record is missing.
+    /// The store is unavailable or denies it, or the record that this write is conditional on is missing.
     pub async fn trim(&mut self, through: u64) -> io::Result<()> {
         self.write(Write::Trim { through: through.try_into().unwrap_or(i64::MAX) }).await
     }
 
-    /// Replaces the log's base.
+    /// Replaces the log's base (its initial value).
     ///
     /// # Errors
-    /// The store is unavailable, the base is not `old`, or the required record is missing.
+    /// The store is unavailable, the base is not `old`, or the record that this write is conditional on is missing.
     pub async fn replace_base(&mut self, old: &[u8], new: &[u8]) -> io::Result<()> {
         self.write(Write::Base { old, new }).await
     }
@@ -141,5 +142,5 @@ impl Records {
     }
 }
 
-/// Enough to outlast an election in etcd, and for timeouts to adapt to a slow store.
+/// Attempts per operation: enough to outlast an etcd election, and for timeouts to adapt to a slow store.
 const ATTEMPTS: usize = 6;

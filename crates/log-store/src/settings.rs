@@ -14,7 +14,7 @@ use crate::{address::Address, error::OpenError, secret::Secret};
 /// The location of a log and the credentials for it. The other fields take precedence over the URL.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The store and the name of the directory.
+    /// The log store's URL, which includes the name of the log in it.
     pub address: Address,
     /// The user and the password. An empty one is taken from the URL or, for PostgreSQL, from the environment.
     pub user: Option<(String, Secret)>,
@@ -29,7 +29,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Settings that add nothing to the URL.
+    /// Creates default settings for the log store at this URL.
     pub const fn new(address: Address) -> Self {
         let lease = Duration::from_secs(5);
         Self { address, user: None, ca: None, client_cert: None, lease, lease_file: None }

@@ -16,10 +16,10 @@ use rollcall_replica::directory::{Bounds, Directory};
 use rollcall_shared::id::{ClientId, Device, RequestId, Revision, Username};
 
 const SESSIONS: usize = 10_000;
-/// Enough writes to fill every session's result window before the measurement starts.
+/// Enough writes to fill every session's cache of recent write results before the measurement starts.
 const WARM_UP: usize = 100 * SESSIONS;
 const WRITES: usize = 2_000_000;
-/// Writes between two snapshots.
+/// The number of writes between two snapshots.
 const SNAPSHOT_EVERY: usize = 100_000;
 
 fn main() {

@@ -14,9 +14,9 @@ use crate::{Directory, Refused};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Caller {
-    /// Ids increase, so the first call is the oldest.
+    /// The unanswered calls (writes without a session). Ids increase, so the first is the oldest.
     pending: BTreeMap<CallId, Pending>,
-    /// The calls that need another attempt.
+    /// The calls (writes without a session) that need another attempt.
     unsent: BTreeSet<CallId>,
     bytes: usize,
     retry_at: Instant,
@@ -29,25 +29,25 @@ struct Pending {
     token: Option<Token>,
     bytes: usize,
     started: Instant,
-    /// The number of attempts that may reach the log.
+    /// The number of attempts of this write that were sent and may still reach the replicated log.
     attempts: u32,
-    /// See [`Submitted::since`].
+    /// The log index of the last command applied here before this write's first attempt; see [`Submitted::since`].
     since: Index,
 }
 
-/// The result of an attempt to send a call.
+/// The result of an attempt to submit a call (a write without a session) to the replicated log.
 pub(crate) enum Attempt {
-    /// The attempt was sent and may reach the log.
+    /// The write was sent and may reach the replicated log.
     Sent,
     /// The log is currently unreachable.
     Unavailable,
-    /// The log rejected the attempt because it is overloaded.
+    /// The write was rejected because the replicated log is overloaded.
     Overloaded,
 }
 
 impl Caller {
     pub(crate) fn push(&mut self, now: Instant, id: CallId, call: Call, token: Option<Token>) {
-        // A flood of messages leaves space for revocations and webhook cursors.
+        // Publishes get half of the memory limit, so a flood leaves space for revocations and webhook progress.
         let limit = if matches!(call, Call::Publish { .. }) { MAX_BYTES / 2 } else { MAX_BYTES };
         if self.bytes >= limit {
             return self.answers.push_back((id, Err(Refused::Overloaded)));
@@ -59,13 +59,14 @@ impl Caller {
         self.unsent.insert(id);
     }
 
-    /// Schedules another attempt of every call, because earlier attempts or their results may be lost.
+    /// Schedules a retry of every pending write, because earlier attempts or their results may be lost.
     pub(crate) fn retry_all(&mut self, now: Instant) {
         self.unsent = self.pending.keys().copied().collect();
         self.retry_at = now;
     }
 
-    /// Fails overdue calls and passes the due attempts to `send`.
+    /// Fails the calls (writes without a session) that have timed out, and passes those due for an attempt to
+    /// `send`.
     pub(crate) fn flush(
         &mut self,
         now: Instant,
@@ -101,12 +102,12 @@ impl Caller {
         }
     }
 
-    /// Handles the outcome of an applied call attempt, which may be another server's.
+    /// Handles the result of a call (a write without a session) that the log applied. It may be another server's.
     pub(crate) fn handle_applied(&mut self, id: CallId, result: Option<Called>) {
         self.finish(id, result.ok_or(Refused::OutcomeUnknown));
     }
 
-    /// Handles the leader's rejection of one sent attempt.
+    /// Handles an overloaded leader's rejection of one attempt of a call (a write without a session).
     pub(crate) fn handle_overloaded(&mut self, id: CallId) {
         if let Some(pending) = self.pending.get_mut(&id) {
             pending.attempts = pending.attempts.saturating_sub(1);
@@ -114,7 +115,7 @@ impl Caller {
         }
     }
 
-    /// When [`Caller::flush`] is due.
+    /// When [`Caller::flush`] must next run, to retry or time out a pending write.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let deadline = self.pending.values().next()?.started + TIMEOUT;
         Some(if self.unsent.is_empty() { deadline } else { deadline.min(self.retry_at) })
@@ -142,13 +143,13 @@ impl Caller {
     }
 }
 
-/// The timeout of a call, long enough for an election.
+/// The timeout of a call (a write without a session), long enough for an election.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout of a call while the log's format does not support calls. Long enough for a newly started server to
-/// learn the format.
+/// The timeout of a call (a write without a session) while the log's format version does not support calls. Long
+/// enough for a newly started server to learn that version.
 const FORMAT_TIMEOUT: Duration = Duration::from_millis(1500);
 const RETRY: Duration = Duration::from_millis(50);
-/// The memory limit for pending calls.
+/// The memory limit for pending calls (writes without a session).
 const MAX_BYTES: usize = 64 << 20;
-/// The estimated overhead per call: its map entries and its waiter in the server.
+/// The estimated memory overhead per pending write: its map entries and the request waiting in the server.
 const FIXED_BYTES: usize = 1024;

@@ -80,25 +80,25 @@ pub struct Consensus {
     config: Config,
     /// A hash of the settings that must be equal on all servers.
     settings: u64,
-    /// The time passed with the most recent call.
+    /// The current time, as supplied with the most recent input.
     now: Instant,
-    /// The persistent state, including records that are not durable yet.
+    /// The persistent state, including changes that are not on disk yet.
     stored: Stored,
     journal: Journal,
     marks: Marks,
-    /// The boot ids that the log has admitted, including those in uncommitted entries.
+    /// The boot ids (disk identities) that the log has admitted as voters, including in uncommitted entries.
     admissions: Admissions,
     commit: Index,
     role: Role,
     contact: Option<Contact>,
     silences: Silences,
     election: Election,
-    /// The candidate process that this server promised its highest epoch to, if it did so since it started (R7).
+    /// The candidate process that this server voted for in its highest epoch, if it did so since it started (R7).
     promised_to: Option<ProcessId>,
     promise_due: Option<PromiseDue>,
     transfers: Transfers,
-    /// The highest epoch whose leader this server has heard from while it had no vote. A non-voter makes no
-    /// promises, but still rejects older leaders.
+    /// The highest epoch whose leader this server has heard from as a non-voter. A non-voter casts no votes, but
+    /// still rejects older leaders.
     followed: Epoch,
     leases: Leases,
     peers: BTreeMap<NodeId, Peer>,
@@ -118,7 +118,7 @@ enum Role {
     Follower(Follower),
     /// Runs a pre-vote, asking the other servers whether they have lost the leader too.
     Proposer(Proposer),
-    /// Collects promises in order to lead a new epoch.
+    /// Collects promises (votes) in order to lead a new epoch.
     Candidate(Candidate),
     /// Leads the epoch: orders and replicates writes.
     Leader(Box<Leader>),
@@ -137,26 +137,26 @@ pub enum RoleKind {
     Blank,
 }
 
-/// The journal positions of records that must be durable before certain actions.
+/// The positions in the write-ahead log of records that must be durable before certain actions.
 #[derive(Clone, Debug, Default)]
 struct Marks {
-    /// The first record, which stores the boot id.
+    /// The journal position of the first record, which stores the boot id (this disk's random identity).
     boot: Lsn,
-    /// The record of the most recent promise.
+    /// The journal position of this server's most recent promise (its vote in an election).
     promise: Lsn,
-    /// The most recent record that adopted a new epoch's log.
+    /// The journal position of the most recent record that adopted a new epoch's log.
     adopt: Lsn,
-    /// The record that made this server a voter.
+    /// The journal position of the record that made this server a voter.
     voter: Lsn,
-    /// The record that first stored the cluster id.
+    /// The journal position of the record that first stored the cluster id.
     cluster: Lsn,
-    /// The records of appended entries that are not durable yet, each with its last index.
+    /// The journal records of appended log entries that are not durable yet, each with its last log index.
     appended: VecDeque<(Lsn, Index)>,
     /// The index of the last durable entry.
     durable: Index,
 }
 
-/// The recipient of a PROMISE message that is sent once the promise is durable.
+/// The candidate to send a PROMISE (vote) message to, once the vote is durable.
 #[derive(Clone, Copy, Debug)]
 struct PromiseDue {
     to: NodeId,
@@ -286,8 +286,8 @@ impl Consensus {
         }
         loop {
             let mut output = self.outputs.pop_front()?;
-            // Frames are numbered only here, so that a session report can overtake queued frames. Frames queued for
-            // a connection that has since closed are dropped.
+            // Peer messages are numbered only here, so that a follower's report of its client sessions can overtake
+            // queued ones. Messages queued for a connection that has since closed are dropped.
             if let Output::Send { peer, link, frame } = &mut output {
                 let on = self.peers.get_mut(peer).filter(|peer| peer.link == *link);
                 let Some(peer) = on else { continue };
@@ -340,9 +340,9 @@ impl Consensus {
         linked
     }
 
-    /// Queues session messages, in order, ahead of all pending outputs. This is the response to
-    /// [`Output::Following`] and must be called before the next output is polled (R32). If `link` has closed,
-    /// nothing is sent: the next connection starts with HELLO and gets its own report.
+    /// Queues this follower's report of its client sessions for the leader, in order, ahead of all pending outputs.
+    /// This is the response to [`Output::Following`] and must be called before the next output is polled (R32). If
+    /// the connection `link` has closed, nothing is sent: the next one starts with HELLO and gets its own report.
     pub fn report(&mut self, node: NodeId, link: PeerLink, messages: Vec<SessionMessage>) {
         if self.peers.get(&node).is_none_or(|peer| peer.link != link) {
             return;
@@ -399,7 +399,7 @@ impl Consensus {
         self.stored.log.entry(index)
     }
 
-    /// The persistent state, including records that are not durable yet.
+    /// The persistent state, including changes that are not on disk yet.
     #[must_use]
     pub const fn stored(&self) -> &Stored {
         &self.stored
@@ -473,7 +473,7 @@ impl Consensus {
                 self.handle_nack(node, epoch, promised);
             }
             Message::Fetch { epoch, from } => {
-                // The response may include entries that are held back (R48).
+                // Store the entries that are held back for batching (R48), because the response may include them.
                 self.store_appended();
                 return self.handle_fetch(node, epoch, from);
             }
@@ -582,7 +582,7 @@ impl Consensus {
     }
 
     /// Emits the work accumulated since the last flush: entries for followers, the acknowledgement for the leader,
-    /// and read point requests. A round of inputs thus produces one message per peer.
+    /// and read point (read index) requests. A round of inputs thus produces one message per peer.
     fn flush(&mut self) {
         if self.stopped {
             return;

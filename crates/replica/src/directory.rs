@@ -53,8 +53,8 @@ pub use users::{Holder, Registration, User, Users};
 const ENDED_SESSIONS: usize = 100_000;
 /// The approximate size in bytes of one `Command::Load` chunk, comparable to other log entries.
 pub(crate) const LOAD_BYTES: usize = 8 * 1024;
-/// The maximum total number of results retained for ended sessions. Full windows for all of them would take
-/// gigabytes, and clients can create sessions at no cost.
+/// The maximum total number of write results retained for ended sessions. The per-session maximum for all of them
+/// would take gigabytes, and clients can create sessions at no cost.
 const ENDED_RESULTS: usize = 1_000_000;
 
 /// The grace period until a command changes it. It also applies to logs and snapshots from versions without that
@@ -87,7 +87,7 @@ pub struct Directory {
     ended: OrdSet<(Index, ClientId)>,
     /// The total number of results retained by ended sessions.
     ended_results: usize,
-    /// [`ENDED_RESULTS`], or fewer in a test.
+    /// The limit on write results kept for ended sessions: [`ENDED_RESULTS`], or fewer in a test.
     max_ended_results: usize,
     live: usize,
     /// The index of the last command applied.
@@ -96,7 +96,8 @@ pub struct Directory {
     first: Revision,
     /// The next sequence number.
     next_number: u64,
-    /// The number of log entries in earlier cluster incarnations. Session generations continue after them.
+    /// The number of log entries before this cluster was restored from a backup. Session generations, which derive
+    /// from log indexes, continue after them.
     earlier_entries: u64,
     /// The partly restored state, while `Command::Load` chunks are being applied to an empty directory.
     loading: Option<Box<Builder>>,
@@ -416,13 +417,14 @@ impl Directory {
         let Self { first, bounds, grace, .. } = *self;
         let (applied, members) = (Index(0), None);
         *self = Self { users, applied, first, earlier_entries, bounds, grace, members, ..loaded };
-        // The processes that made these calls belong to the previous cluster.
+        // Drop the results kept for retries of sessionless writes: their senders belong to the backed-up cluster.
         self.call_results = CallResults::default();
         self.clear_attachments();
         true
     }
 
-    /// Clears gateway attachments after a restore, because their positions refer to another log.
+    /// Forgets which gateways have each session's connections after a restore: their ids are positions in another
+    /// log.
     fn clear_attachments(&mut self) {
         let linked = self.sessions.iter().filter(|(_, session)| session.attached_at > Index(0));
         let linked: Vec<ClientId> = linked.map(|(client, _)| client.clone()).collect();
@@ -478,7 +480,7 @@ impl Directory {
         let Some(session) = self.sessions.get(client) else {
             return Written::NotCurrent;
         };
-        // R23 specifies the order of these checks.
+        // R23 specifies the order of these checks on a session's write, starting with whether it is a retry.
         match session.results.lookup(request) {
             Lookup::Known(result) if result.kind() == write.kind() => {
                 return Written::Applied(result.clone());
@@ -490,7 +492,8 @@ impl Directory {
         if !session.is_live() || session.generation != generation {
             return Written::NotCurrent;
         }
-        // Older versions apply such writes, so the rule starts at the same log entry on every replica.
+        // Older versions apply out-of-order writes, so refuse them only from format 4: the same entry on every
+        // replica.
         if self.format() >= Format(4)
             && let Some(refusal) = session.results.out_of_order(request, &write)
         {

@@ -13,7 +13,8 @@ use crate::command::{Call, Command, Write};
 /// The default time limit for erasing discarded messages from disk.
 pub const DEFAULT_WITHIN: Duration = Duration::from_secs(3_600);
 
-/// When the next erasure starts. Later messages never bring it forward, so no client can make erasures more frequent.
+/// When discarded messages are next erased from disk. Later messages never bring that forward, so no client can
+/// make erasures more frequent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Deadline {
     delay: Duration,
@@ -21,7 +22,8 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// Creates a deadline with a delay of half of `within`, which leaves the other half for the erasure itself.
+    /// Creates the deadline for erasing discarded messages. Its delay is half of `within`, which leaves the other
+    /// half for the erasure itself.
     pub(crate) fn new(within: Duration) -> Self {
         Self { delay: within / 2, due: None }
     }
@@ -44,7 +46,7 @@ impl Deadline {
         self.due.get_or_insert(soon);
     }
 
-    /// Schedules an erasure if `command`, which is about to be applied, carries or may remove a message.
+    /// Schedules an erasure of old data on disk if `command`, about to be applied, carries or may remove a message.
     pub(crate) fn observe(&mut self, now: Instant, directory: &Directory, command: &Command) {
         if self.due.is_none() && concerns_messages(directory, command) {
             self.arm(now);

@@ -7,7 +7,7 @@
 /// docs/internals/replication.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// An entry commits once all connected servers have it, even if they are not a quorum.
+    /// Injected bug: an entry commits once all connected servers have it, even if they are not a quorum.
     CommitWithoutQuorum,
     /// Any set of promises elects a leader, even without a quorum.
     ElectWithoutQuorum,
@@ -15,15 +15,16 @@ pub enum Fault {
     ReadsWithoutLease,
     /// Servers accept messages from lower epochs.
     OldEpochsAccepted,
-    /// Half of the servers can elect a leader if they include the leader known to their least informed member.
+    /// Injected bug: half of the servers can elect a leader if they include the leader known to their least
+    /// informed member.
     TieByPresumedLeader,
     /// A restarted process loses its promises.
     PromisesForgotten,
-    /// Half of the servers can elect a leader if they include the leader of the highest known epoch, even a merely
-    /// promised one.
+    /// Injected bug: half of the servers can elect a leader if they include the leader of the highest known epoch,
+    /// even a merely promised one.
     TieByKnown,
-    /// Half of the servers can elect a leader if they include the leader of the newest established epoch,
-    /// regardless of later promises.
+    /// Injected bug: half of the servers can elect a leader if they include the leader of the newest epoch whose
+    /// log one of them holds, regardless of later promises.
     TieByEstablished,
     /// A server stores only its highest promise instead of all pending epochs.
     HighestPromiseOnly,
@@ -55,7 +56,7 @@ pub enum Fault {
     ExpiryOfAttached,
     /// A sequence number is assigned when the request arrives instead of when it is applied.
     NumberAtArrival,
-    /// A blank server votes although it has not been admitted.
+    /// Injected bug: a server with an empty disk votes before it has been admitted as a voter.
     BlankVotes,
     /// A follower's read grant may outlast the leader's own lease.
     GrantBeyondLease,
@@ -63,19 +64,19 @@ pub enum Fault {
     NoWaitForOldLeases,
     /// A commit does not wait for followers that hold a read lease.
     NoWaitForLeaseHolders,
-    /// A server's acknowledgement counts toward its own admission.
+    /// Injected bug: a server's acknowledgement counts toward committing the entry that makes it a voter.
     AdmitCountsItself,
     /// The promise of a replaced server counts toward an election.
     SupersededPromise,
     /// A server keeps its read lease after promising a higher epoch.
     LeaseOutlivesPromise,
-    /// Reads use the published state although the log has later entries that may be committed.
+    /// Injected bug: local reads use the applied state although the log has later entries that may be committed.
     PublishedWithoutTail,
     /// A snapshot transfer resumes from the chunks of a different snapshot.
     ResumesOtherSnapshot,
     /// A server sends chunks of its newest snapshot instead of the one being transferred.
     PieceOfNewest,
-    /// Of the writes that waited for their connection's session, the last is submitted first.
+    /// Injected bug: writes that waited for their connection's session to open are submitted last one first.
     LastWriteFirst,
     /// The restored backup can be copied only from the leader of epoch 0.
     RestoredByLeaderOnly,
@@ -99,20 +100,20 @@ pub enum Fault {
     VoteWithoutLog,
     /// A removed server still counts toward a quorum.
     RemovedCounts,
-    /// A server's retry of a call is applied again.
+    /// Injected bug: a server's retry of a call (a write outside a session) is applied again.
     CallAppliedTwice,
-    /// An idempotency key is not recorded.
+    /// Injected bug: an idempotency key is not recorded.
     KeyForgotten,
     /// A full webhook backlog drops events without reporting a gap.
     WebhookGapOmitted,
     /// A session's write is applied although an earlier entry revoked its token.
     RevokedWriteApplied,
-    /// A call is applied although an earlier entry revoked its token.
+    /// Injected bug: a write outside a session is applied although an earlier entry revoked its token.
     RevokedCallApplied,
 }
 
 impl Fault {
-    /// Every fault.
+    /// Every bug that tests can inject.
     pub const ALL: [Self; 50] = [
         Self::CommitWithoutQuorum,
         Self::ElectWithoutQuorum,

@@ -102,7 +102,7 @@ thread_local! {
     static IS_EXTENDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Reads the part of a value in which the two layouts of format 2 differ.
+/// Runs `read` on the part of a value that has two possible layouts in storage format 2.
 pub(crate) fn read_extended<T>(read: impl FnOnce() -> T) -> T {
     if IS_EXTENDED.get() { Format(3).within(read) } else { read() }
 }
@@ -216,7 +216,7 @@ fn unencodable<E: ser::Error>(format: Format) -> E {
 mod tests {
     use super::*;
 
-    /// The layout of `New` in format 1.
+    /// The test struct `New` as format 1 lays it out, without the later fields.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Old(u8, u16, u8);
 

@@ -53,9 +53,9 @@ pub enum Input {
     Entry(Position, Entry),
     /// The log store has appended the batch with this number.
     Appended(u64),
-    /// The log store's response to a read point request.
+    /// The log store's response to a read point (read index) request.
     ReadPoint {
-        /// The number of the read point request.
+        /// The number of the read point (read index) request.
         ticket: u64,
         /// A position at or after every entry that the log had when the request was made.
         point: Position,
@@ -80,11 +80,11 @@ pub enum Output {
     },
     /// Append the batch with this number, retrying until the log store confirms it. Duplicates are harmless.
     Append(u64, Vec<u8>),
-    /// Request the log's latest position with this ticket, retrying until the log store responds.
+    /// Request the log's latest position under this request number, retrying until the log store responds.
     RequestReadPoint(u64),
     /// No gateway needs the entries up to this position. Pass it to [`trimmer::Trimmer::request`].
     Trim(Position),
-    /// Join again, because this gateway has departed or is giving up its lease.
+    /// Join the set of gateways again, because this gateway was removed from it or is giving up its lease.
     Join,
     /// This gateway's state has diverged from the coordinator's, which indicates a bug. It answers no requests
     /// until a snapshot is installed; [`Output::Load`] follows.
@@ -109,7 +109,7 @@ pub struct Gateway {
     /// Entries read from the log but not yet applied.
     entries: VecDeque<(Position, Entry)>,
     applying: Option<Applying>,
-    /// How many more steps may be applied in this round.
+    /// How many more logged operations may be applied before other input is handled.
     apply_budget: u64,
     links: Links,
     queue: Queue,
@@ -124,13 +124,14 @@ pub struct Gateway {
     unanswered: VecDeque<(Instant, LinkId, RequestId)>,
     /// The position up to which the state is saved and survives a restart.
     saved_position: Position,
-    /// The log position up to which an erasure requires this gateway to save its state and report the save (G17).
+    /// The log position up to which this gateway must save its state and report the save, so that discarded
+    /// messages can be erased from disk (G17).
     save_point: Position,
     /// When `handle_timeout` last ran.
     ticked: Instant,
     log_contact: LogContact,
-    /// The total batch bytes read from the log. The next field is that total when this gateway last reported its
-    /// saved position.
+    /// The total size of the batches read from the log, in bytes. `bytes_read_at_last_batch` is that total when
+    /// this gateway last reported how far it has saved its state.
     bytes_read: u64,
     bytes_read_at_last_batch: u64,
     /// The number and send time of the last batch sent to the log store.
@@ -140,13 +141,13 @@ pub struct Gateway {
     effects: Vec<Effect>,
 }
 
-/// A batch that is being applied.
+/// A gateway's log entry (a batch of operations) that is being applied.
 #[derive(Clone, Debug)]
 struct Applying {
     at: Position,
     gateway: Position,
     steps: std::vec::IntoIter<Step>,
-    /// The local waiter for each remaining step.
+    /// The local request, if any, that waits for each remaining operation of the batch.
     waiters: std::vec::IntoIter<Waiter>,
 }
 
@@ -196,7 +197,7 @@ impl Gateway {
         self.entries.len()
     }
 
-    /// Whether every step that this gateway queued has been read back from the log.
+    /// Whether every operation that this gateway queued has been appended to the log and read back.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.queue.is_empty()
@@ -339,7 +340,8 @@ impl Gateway {
         let applying = self.applying.take();
         self.resolve_as_unknown(applying.into_iter().flat_map(|it| it.waiters).collect());
         let own = self.state.gateways.values().find(|member| Some(member.joined) == self.me);
-        // If this gateway has departed in the snapshot, any of its batches may have been applied before that.
+        // If the snapshot shows that this gateway left the cluster, any of its batches may have been applied before
+        // then.
         let is_gone = own.is_none() && self.me.is_some_and(|me| me <= self.state.position);
         let last = if is_gone { u64::MAX } else { own.map_or(0, |member| member.batch) };
         let skipped = self.queue.skip_through(last);
@@ -366,7 +368,7 @@ impl Gateway {
         self.outputs.push_back(Output::Load);
     }
 
-    /// Resolves the waiters of steps that may reach the log but whose results this gateway will not see.
+    /// Reports an unknown outcome to requests that may reach the log but whose results this gateway will not see.
     fn resolve_as_unknown(&mut self, waiters: Vec<Waiter>) {
         for waiter in waiters {
             match waiter {
@@ -383,7 +385,7 @@ impl Gateway {
         !self.has_diverged && (self.applying.is_some() || !self.entries.is_empty())
     }
 
-    /// Applies received entries until this round's step budget is used up.
+    /// Applies received log entries, up to the number of operations allowed before other input is handled.
     fn apply_some(&mut self) {
         while self.apply_budget > 0 && !self.has_stopped && !self.has_diverged {
             let Some(applying) = &mut self.applying else {
@@ -520,7 +522,7 @@ impl Gateway {
         }
     }
 
-    /// Handles an applied `Attach` step from any gateway, including this one.
+    /// Handles a logged report of a client connection (`Attach`) from any gateway, including this one.
     fn attached(&mut self, identity: &Identity, opened: Opened, waiter: Waiter) {
         let session = match opened {
             Opened::Live { generation, next_id } => {
@@ -569,5 +571,5 @@ impl Gateway {
 const TICK: Duration = Duration::from_millis(100);
 /// A gateway reports its saved position once it has advanced by this many entries, even with no steps to send.
 const REPORT_SAVED_EVERY: u64 = 1_000;
-/// After reading this many bytes, a gateway reports any advance of its saved position.
+/// After reading this many bytes of the log, a gateway reports any progress in saving its state.
 const REPORT_SAVED_EVERY_BYTES: u64 = 64 << 20;

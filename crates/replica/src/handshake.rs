@@ -72,7 +72,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// A short label for metrics.
+    /// A short metrics label for the reason why the peer connection was refused.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -209,7 +209,7 @@ mod tests {
     fn negotiation_picks_the_newest_common_format() {
         let choose = |offered: &str| choose(offered.split(", "));
         assert_eq!(choose(&subprotocols()), Some(Format::NEWEST));
-        // Offers from the first release and from a future one.
+        // Subprotocols offered by the first release and by a future one.
         assert_eq!(choose("rollcall.peer.v1"), Some(Format::FIRST));
         assert_eq!(
             choose("rollcall.peer.v99, rollcall.peer.v2, rollcall.peer.v1"),

@@ -11,7 +11,7 @@ use crate::directory::{Change, Event, Messages, StoredMessage};
 
 /// An element of a `History`: a change, possibly with data that the history's owner derived from it.
 pub trait HistoryItem: Clone {
-    /// The underlying change.
+    /// The directory change that this history element wraps.
     fn change(&self) -> &Change;
 
     /// The element's approximate memory usage in bytes.

@@ -171,12 +171,13 @@ pub struct Replica {
     caller: Caller,
     /// The session attachments and timers, present while this server leads.
     leading: Option<Attached>,
-    /// The epoch in which this leader has settled, and the entry that it must apply before acting on that.
+    /// The epoch in which a quorum has this leader's log, and the entry to apply before taking up a leader's
+    /// duties.
     settles: Option<(Epoch, Index)>,
     following: Option<Following>,
     /// The last known time of contact with a leader (R34).
     last_contact: Instant,
-    /// The last contact time for which clients were cut off, so that it happens once per outage.
+    /// The value of `last_contact` when clients were last told to move, so that this happens once per outage.
     cut_off: Option<Instant>,
     /// The earliest time at which more sessions may be expired.
     expires_from: Instant,
@@ -184,7 +185,7 @@ pub struct Replica {
     next_maintenance: Instant,
     /// The deadlines of requests and reads, in time order.
     deadlines: VecDeque<(Instant, Waiter)>,
-    /// Pending reads, each with its read point once that is known.
+    /// Pending reads, each with its read point (read index) once that is known.
     reads: BTreeMap<ReadId, Option<Index>>,
     readable: BTreeSet<(Index, ReadId)>,
     outputs: VecDeque<Output>,
@@ -199,7 +200,7 @@ pub struct Relayed {
     pub writes: u64,
     /// Session requests forwarded for client connections.
     pub sessions: u64,
-    /// Read point requests. One request serves all reads that were waiting.
+    /// Forwarded read point (read index) requests. One request serves all reads that were waiting.
     pub reads: u64,
 }
 
@@ -209,7 +210,7 @@ struct Following {
     leader: NodeId,
     link: PeerLink,
     epoch: Epoch,
-    /// When this server sent the report.
+    /// When this server reported its client connections to the leader.
     since: Instant,
 }
 
@@ -424,8 +425,8 @@ impl Replica {
                 // entries.
                 self.apply_some();
             } else if !self.settle() && !self.answer_pending_attaches() && !self.erase() {
-                // Apply at least a fixed fraction of the backlog, so that it stays bounded however much arrives per
-                // round.
+                // Apply at least a fixed fraction of the committed but unapplied entries, so that their number
+                // stays bounded however many arrive per round.
                 let behind = self.committed.0.saturating_sub(self.applied.0);
                 self.apply_budget = self.apply_at_once.max(behind / BACKLOG_DIVISOR);
                 return None;
@@ -448,8 +449,8 @@ impl Replica {
                 self.outputs.push_back(Output::ClosePeer { peer, link, why });
             }
             ConsensusOutput::Store(record) => {
-                // Entries that an adopted log replaces are never applied here, but stay on disk, so schedule an
-                // erasure.
+                // Entries that a new leader's log replaces are never applied here, but stay on disk, so schedule
+                // their erasure.
                 if matches!(record, Record::Adopt(_)) {
                     self.compactor.erasure.arm(self.now);
                 }
@@ -508,7 +509,7 @@ impl Replica {
     }
 }
 
-/// A large backlog of committed entries is divided by this to get one round's share.
+/// The divisor that gives the share of a large backlog of committed entries to apply in one round.
 const BACKLOG_DIVISOR: u64 = 16;
 
 #[cfg(test)]

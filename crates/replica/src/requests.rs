@@ -47,7 +47,7 @@ pub enum ClientInput {
     },
     /// A client's active connection is silent or closing, so its standby connections must be checked (R31a).
     Suspect {
-        /// The active connection.
+        /// The client's active connection, which is silent or closing.
         link: LinkId,
     },
     /// A client connection has closed.
@@ -124,7 +124,7 @@ pub enum ClientOutput {
     CutOff,
     /// The client may have lost its active connection: a standby connection must respond or close (R31a).
     CheckStandby {
-        /// The connection, or `None` for all of them.
+        /// The standby connection to check, or `None` for all of them.
         link: Option<LinkId>,
     },
     /// Tokens were revoked: connections that use them must close before they receive later changes (R47).

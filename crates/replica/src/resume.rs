@@ -15,9 +15,9 @@ use crate::history::{History, HistoryItem};
 /// The rooms that a subscription reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Interest<'a> {
-    /// The scope for presence events and deletions, if the subscription receives either.
+    /// The rooms whose presence events and message deletions the subscription receives, if it receives either.
     pub changes: Option<Scope<'a>>,
-    /// The scope for messages.
+    /// The rooms whose messages the subscription receives.
     pub messages: Scope<'a>,
     /// The username whose direct messages the subscription receives.
     pub inbox: Option<&'a Username>,
@@ -33,7 +33,8 @@ pub struct ResumeIndex {
 }
 
 impl ResumeIndex {
-    /// The next revisions after `after` that may match, in order, and the rooms or changes visited to find them.
+    /// The next revisions after `after` that may match the subscription, in order, and the number of rooms or
+    /// changes visited to find them.
     ///
     /// The caller filters the events and calls again until it has reached [`History::newest`], which is always
     /// listed. The list is empty while the index is being extended.
@@ -97,7 +98,7 @@ impl ResumeIndex {
 #[derive(Default)]
 struct Merge<'a> {
     sources: Vec<Box<dyn Iterator<Item = Revision> + 'a>>,
-    /// The next revision of each source, with the source's index.
+    /// The next revision of each merged iterator, with that iterator's index.
     heads: BinaryHeap<Reverse<(Revision, usize)>>,
     visited: usize,
 }
@@ -122,7 +123,7 @@ impl Iterator for Merge<'_> {
     }
 }
 
-/// Up to this many events are scanned instead of looked up by room.
+/// A resuming subscription that missed at most this many events scans them instead of using the room index.
 const SCANNED: usize = 16;
 /// The maximum number of changes indexed in one call.
 const INDEXED_AT_ONCE: usize = 1024;

@@ -35,15 +35,15 @@ pub(crate) struct World {
     pub(crate) requests: u64,
     /// If set, collects every frame that is sent.
     pub(crate) record: Option<Vec<Frame>>,
-    /// The directory limits for servers that start later.
+    /// The limits on registrations and sessions, for test servers started from now on.
     pub(crate) bounds: Bounds,
     /// The session grace period for servers that start later.
     pub(crate) grace: Duration,
-    /// The number of entries between snapshots for servers that start later.
+    /// The number of log entries between snapshots, for test servers started from now on.
     pub(crate) snapshot_every: u64,
-    /// The size and erasure triggers of snapshots, for servers that start later.
+    /// The log size and erasure deadline that trigger a snapshot, for test servers started from now on.
     pub(crate) compaction: Compaction,
-    /// The number of entries per apply round for servers that start later.
+    /// The most log entries applied at once, for test servers started from now on.
     pub(crate) apply_at_once: u64,
     /// Servers whose new connections use the first format, as if they ran the first release.
     pub(crate) old: BTreeSet<u32>,
@@ -358,7 +358,7 @@ impl World {
         self.now = end;
     }
 
-    /// The settled leader, if there is one.
+    /// The id of the leader that has completed its election and accepts writes, if there is one.
     pub(crate) fn leader(&self) -> Option<u32> {
         let leads = |server: &&Server| {
             server.replica.as_ref().is_some_and(|replica| replica.consensus().is_settled())

@@ -66,8 +66,8 @@ pub fn read(name: &str, bytes: &[u8]) -> Result<(Backup, Directory), OpenError> 
     read_pieces(name, FileKind::Backup, bytes)
 }
 
-/// The state after applying the whole log, including uncommitted entries. Returns `None` if the log has neither
-/// INIT nor a snapshot, or only part of a restored backup.
+/// The state after applying the whole log, including uncommitted entries. Returns `None` if the log has neither its
+/// first entry (INIT) nor a snapshot, or only part of a restored backup.
 #[must_use]
 pub fn last_state(log: &Log) -> Option<Directory> {
     let mut directory = log.snapshot().map(|snapshot| snapshot.directory.clone());
@@ -123,7 +123,7 @@ pub fn restore<F: Folder>(
             }
         }
     }
-    // Remove the readmission marker, which would keep this server from bootstrapping the restored cluster.
+    // Remove the marker of discarded state, which would keep this server from bootstrapping the restored cluster.
     match folder.remove(names::READMITTED) {
         Err(why) if why.kind() != std::io::ErrorKind::NotFound => {
             return Err(Failed::new("remove", names::READMITTED)(why));
@@ -233,7 +233,7 @@ mod tests {
         }
     }
 
-    /// The record with a cluster's INIT entry, with or without a restored backup.
+    /// The record with a cluster's first log entry (INIT), with or without a restored backup.
     fn init(restored: bool) -> Record {
         let boots = vec![(NODE, Boot(1))];
         let (cluster, first_revision) = (ClusterId(1), Revision(1));

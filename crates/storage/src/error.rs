@@ -79,7 +79,7 @@ pub enum Refused {
         /// The server that tried to open the files.
         expected: NodeId,
     },
-    /// The files come from different clusters, or from different boot ids of one server.
+    /// The files come from different clusters, or from different data directories of one server.
     Mixed {
         /// The file that does not match the others.
         file: String,

@@ -64,7 +64,7 @@ pub(crate) enum FrameKind {
     Head = 1,
     /// A group of journal records. An empty group marks all earlier frames as durable.
     Group = 2,
-    /// The end of a segment. The journal continues in the next one.
+    /// The last frame of a journal segment. The journal continues in the next segment.
     Seal = 3,
     /// A chunk of a snapshot.
     Piece = 4,

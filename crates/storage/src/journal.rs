@@ -28,7 +28,7 @@ use crate::snapshot::{SnapshotJob, SnapshotWriter, Written};
 /// The journal's size thresholds.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// The size of a segment, in bytes. A segment is larger if a single group needs more.
+    /// The size of a journal segment, in bytes. A segment is larger if one group of records needs more.
     pub segment_bytes: u64,
     /// A snapshot is due after this many bytes of records, or after the size of the last snapshot if that is
     /// larger. Snapshots therefore write no more data than the records do.
@@ -65,20 +65,20 @@ pub struct Journal<F: Folder> {
     salts: Salts,
     /// The state after all appended records, including those that are not durable yet.
     stored: Stored,
-    /// The state before the first record of the buffered group.
+    /// The persistent state before the first record that is buffered for the next write.
     before: State,
     segment: Segment<F::File>,
     /// All segments that are still needed, oldest first. The last one is being written.
     segments: VecDeque<RetainedSegment>,
     spare: Option<F::File>,
-    /// The encoded records of the buffered group, and their format.
+    /// The encoded records that are buffered for the next journal write, and their format version.
     group: Vec<u8>,
     format: Format,
     /// The positions of the last appended, the last written and the last durable record.
     appended: Lsn,
     written: Lsn,
     durable: Lsn,
-    /// Whether a group has been written but not synced.
+    /// Whether a group of journal records has been written but not synced.
     unsynced: bool,
     snapshots: Snapshots,
     obsolete: Vec<String>,
@@ -95,15 +95,16 @@ pub struct Journal<F: Folder> {
 struct Snapshots {
     /// The snapshot that recovery would start from.
     base: Option<SnapshotRef>,
-    /// A snapshot that becomes the base once the written group is synced.
+    /// A snapshot that recovery will start from once the records already written are synced.
     written: Option<SnapshotRef>,
-    /// A snapshot that becomes the base once the buffered group is written and synced.
+    /// A snapshot that recovery will start from once the buffered records are written and synced.
     buffered: Option<SnapshotRef>,
-    /// The newest in-memory snapshot, which may be written once the record at this position is durable.
+    /// The newest in-memory snapshot, with the number of the journal record that must be durable before the
+    /// snapshot may be written.
     newest: Option<(Lsn, Arc<Snapshot>)>,
     /// The number of the snapshot file that is being written.
     writing: Option<u64>,
-    /// The lowest log index that a snapshot must include to complete an erasure.
+    /// The lowest log index that a snapshot must include for deleted messages to be erased from disk.
     required: Index,
     /// The numbers of the snapshot files on disk.
     files: BTreeSet<u64>,
@@ -154,8 +155,8 @@ impl<F: Folder> Journal<F> {
         Ok(())
     }
 
-    /// Switches to the log's format if it has advanced. The buffered records are re-encoded, because a group has a
-    /// single format.
+    /// Switches to the log's format version if it has advanced. The buffered records are re-encoded, because
+    /// records that are written together share one format.
     fn follow_format(&mut self) {
         let format = self.stored.log.format().for_files();
         if format > self.format {
@@ -167,7 +168,7 @@ impl<F: Folder> Journal<F> {
         }
     }
 
-    /// The size of the buffered group, in bytes.
+    /// The size in bytes of the records that are buffered for the next journal write.
     #[must_use]
     pub const fn buffered(&self) -> usize {
         self.group.len()
@@ -231,8 +232,8 @@ impl<F: Folder> Journal<F> {
         if self.unsynced { Ok(()) } else { self.segment.mark() }
     }
 
-    /// Whether the journal needs a file from [`Journal::offer_spare`]. Before there is a log, a spare would only
-    /// take the disk space that the log's first segment needs.
+    /// Whether the journal needs a preallocated segment file from [`Journal::offer_spare`]. While the log is empty,
+    /// that file would only take the disk space that the log's first segment needs.
     #[must_use]
     pub fn wants_spare(&self) -> bool {
         self.spare.is_none() && self.stored.log.last() > Index(0)
@@ -276,12 +277,12 @@ impl<F: Folder> Journal<F> {
         folder.remove(names::SPARE).map_err(Failed::new("remove", names::SPARE))
     }
 
-    /// The bytes of records in the segments that the base snapshot has not made obsolete.
+    /// The size in bytes of the records in the journal segments that no snapshot has made obsolete yet.
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// The size of the base snapshot in bytes, or 0 if there is none.
+    /// The size in bytes of the snapshot that recovery would start from, or 0 if there is none.
     pub fn snapshot_bytes(&self) -> u64 {
         self.snapshots.base.map_or(0, |base| base.bytes)
     }
@@ -346,8 +347,8 @@ impl<F: Folder> Journal<F> {
         self.bytes() / self.threshold()
     }
 
-    /// Makes a written snapshot the base once the next group is durable, unless a newer one has arrived in the
-    /// meantime.
+    /// Makes a written snapshot the starting point for recovery once the next journal write is durable, unless a
+    /// newer snapshot has arrived in the meantime.
     pub fn snapshot_written(&mut self, written: Written) {
         let Written(snapshot) = written;
         self.snapshots.writing = None;
@@ -405,7 +406,7 @@ impl<F: Folder> Journal<F> {
         SnapshotJob { number, salt: self.salts.next(), node, boot, snapshot }
     }
 
-    /// Writes the snapshot that an adopted log starts from.
+    /// Writes the snapshot at the start of a log that was copied from the leader.
     fn stage(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -439,7 +440,7 @@ impl<F: Folder> Journal<F> {
 }
 
 impl Snapshots {
-    /// The snapshot that will be the base once all records are durable.
+    /// The snapshot that recovery will start from once all journal records are durable.
     fn last(&self) -> Option<SnapshotRef> {
         self.buffered.or(self.written).or(self.base)
     }

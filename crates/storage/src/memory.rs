@@ -144,7 +144,7 @@ impl State {
         self.names.values().map(of).sum()
     }
 
-    /// Counts an operation, and fails it if a disk failure has been injected.
+    /// Counts a file system operation, and fails it if a disk failure has been injected.
     fn operate(&mut self) -> io::Result<()> {
         self.operations += 1;
         match self.fails_at {

@@ -8,7 +8,7 @@ pub(crate) const NEXT: &str = "next";
 /// A restored backup for a new cluster to start from.
 pub(crate) const RESTORED: &str = "restored";
 
-/// A marker that the earlier state was corrupt and has been discarded.
+/// The name of the marker file which records that corrupt earlier state has been discarded.
 pub(crate) const READMITTED: &str = "readmitted";
 
 /// The state of a gateway.

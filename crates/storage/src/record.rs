@@ -27,7 +27,7 @@ pub(crate) struct SnapshotRef {
 /// A journal record in its on-disk form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Line {
-    /// The stored form of [`Record::Boot`].
+    /// The stored form of [`Record::Boot`], which holds the random id of a server's data directory.
     Boot(Boot),
     /// The stored form of [`Record::Promise`].
     Promise(Epoch),
@@ -44,8 +44,8 @@ pub(crate) enum Line {
 }
 
 impl Line {
-    /// The on-disk form of a record, or `None` for `Compact`, which only permits discarding entries. `staged` is
-    /// the file of the adopted snapshot.
+    /// The on-disk form of a journal record, or `None` for `Compact`, which only permits discarding entries.
+    /// `staged` is the snapshot file, if the record installs a leader's snapshot.
     pub(crate) fn new(record: Record, staged: Option<SnapshotRef>) -> Option<Self> {
         Some(match record {
             Record::Boot(boot) => Self::Boot(boot),
@@ -91,7 +91,7 @@ pub(crate) struct SegmentHead {
     pub(crate) previous: Option<End>,
     /// The persistent state before the segment's first record.
     pub(crate) state: State,
-    /// The base snapshot when the segment was created, if any.
+    /// The snapshot that recovery would have started from when the segment was created, if any.
     pub(crate) snapshot: Option<SnapshotRef>,
 }
 

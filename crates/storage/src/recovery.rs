@@ -132,8 +132,8 @@ pub fn recover_with<F: Folder>(
         });
     };
     let (newest, cut) = read_newest(folder, node, newest)?;
-    // The newest segment always names the base snapshot, because a snapshot named by an older segment was durable
-    // before it was created.
+    // The newest journal segment always names the snapshot to recover from, because a snapshot named by an older
+    // segment was durable before the newest segment was created.
     let base = newest.snapshot();
     let owner = (node, newest.boot());
     let (of_segments, of_snapshot) = (folder.clone(), folder.clone());
@@ -160,7 +160,7 @@ fn is_readmitted(names: &[String]) -> bool {
 }
 
 impl Found {
-    /// The boot id, from the segment's header or its `Boot` record.
+    /// The boot id (random id of the data directory), from the segment's header or its `Boot` record.
     fn boot(&self) -> Option<Boot> {
         let of_line = |line: &(u64, Line)| match line.1 {
             Line::Boot(boot) => Some(boot),
@@ -169,7 +169,7 @@ impl Found {
         self.head.state.boot.or_else(|| self.lines.iter().find_map(of_line))
     }
 
-    /// The newest base snapshot that this segment refers to.
+    /// The newest snapshot that this journal segment names as the starting point for recovery.
     fn snapshot(&self) -> Option<SnapshotRef> {
         let newest = self.lines.iter().rev().find_map(|(_, line)| match line {
             Line::Base(snapshot) | Line::AdoptSnapshot { snapshot, .. } => Some(*snapshot),
@@ -270,8 +270,8 @@ fn read_segment<F: Folder>(
             At::Frame(_) => return Err(damage(offset, "a preceding frame is missing")),
             At::Nothing if end.is_none() => break,
             At::Nothing => return Err(damage(offset, "the file is truncated")),
-            // A group is written only after the previous one is durable. An invalid frame before a valid one is
-            // therefore corruption, not a torn write.
+            // A group of records is written only after the previous one is durable. An invalid frame before a valid
+            // one is therefore corruption, not a torn write.
             At::Broken(what)
                 if end.is_some() || frame::find(&bytes, salt, offset, frames + 1).is_some() =>
             {
@@ -322,7 +322,8 @@ fn replay(stored: Stored, segments: &VecDeque<Found>) -> Result<Stored, OpenErro
     })
 }
 
-/// The state during replay. Its log starts after the snapshot, even if the records start earlier.
+/// The persistent state while the journal is replayed. Its log starts after the snapshot, even if the journal
+/// records start earlier.
 struct Replay {
     stored: Stored,
     /// The index of the last entry that the snapshot includes.
@@ -408,7 +409,8 @@ impl Replay {
         if self.last < self.base {
             return Err("the log ends before the snapshot");
         }
-        // A snapshot whose INIT entry lists this server's boot id makes it a voter (R26).
+        // This server is a voter if the snapshot shows that the cluster's first entry (INIT) listed its boot id,
+        // the random id of its data directory (R26).
         if let Some((snapshot, boot)) = self.stored.log.snapshot().zip(self.stored.boot) {
             let named = snapshot.admissions.at(self.stored.node, Index(1));
             self.stored.voter |= named == Some((Index(1), boot));

@@ -46,7 +46,7 @@ impl<F: Folder> Removal<F> {
         done.map(drop)
     }
 
-    /// Shortens or deletes the first queued file, and returns whether it is gone.
+    /// Truncates or deletes the first file in the deletion queue, and returns whether it is gone.
     fn shorten(&mut self) -> Result<bool, Failed> {
         let Some(name) = self.names.front() else { return Ok(true) };
         let (mut file, length) = match self.first.take() {
@@ -73,7 +73,7 @@ impl<F: Folder> Removal<F> {
     }
 }
 
-/// The number of bytes freed per step.
+/// The number of bytes truncated at a time from a file that is being deleted.
 const STEP: u64 = 1 << 20;
 
 #[cfg(test)]

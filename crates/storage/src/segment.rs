@@ -11,7 +11,7 @@ use crate::names;
 use crate::record::{End, SegmentHead};
 use crate::recovery::Found;
 
-/// The default length of a segment file. A segment is longer if one group needs more.
+/// The default length of a journal segment file. It is longer if one group of records needs more.
 pub(crate) const BYTES: u64 = 16 << 20;
 
 /// The segment that is currently being written.
@@ -47,7 +47,7 @@ impl Size {
     }
 }
 
-/// The bytes reserved at the end of a segment for a durability marker and the seal.
+/// The bytes reserved at the end of a journal segment for a durability marker and the end-of-segment frame.
 const TAIL_RESERVE: u64 = 2 * frame::size(0) as u64;
 
 /// Preallocates the file for a future segment and fills it with zeros. Syncing blocks that were written before
@@ -82,8 +82,9 @@ fn prepare<F: Folder>(folder: &F, name: &str, bytes: u64, reserve: u64) -> Resul
     Ok(file)
 }
 
-/// Creates a segment of `size`, or larger if its initial contents and `next` more bytes of frames need it. The
-/// segment starts with `group` unless that is empty. `spare` is a file of that size from [`make_spare`].
+/// Creates a journal segment of `size`, or larger if its initial contents and `next` more bytes of frames need it.
+/// It starts with the encoded records in `group`, if any. `spare` is a preallocated file of that size from
+/// [`make_spare`].
 pub(crate) fn make<F: Folder>(
     folder: &F,
     spare: Option<F::File>,
@@ -189,8 +190,8 @@ impl<F: File> Segment<F> {
         Ok(())
     }
 
-    /// Seals the segment, once the next one is durable. The seal is not synced, because losing it in a crash loses
-    /// no data.
+    /// Writes the segment's end marker, once the next segment is durable. The marker is not synced, because losing
+    /// it in a crash loses no data.
     pub(crate) fn seal(mut self) -> Result<(), Failed> {
         self.push(FrameKind::Seal, &[])?;
         self.file.truncate(self.offset).map_err(Failed::new("cut", &self.name))
@@ -199,7 +200,7 @@ impl<F: File> Segment<F> {
 
 /// The zeros for one write when filling a spare segment.
 const PAGE: &[u8] = &[0; 4096];
-/// Bytes of zeros between two syncs.
+/// How many bytes of zeros are written between two syncs when a segment file is preallocated.
 const ZEROS: u64 = 1 << 20;
 /// The largest write buffer that is reused for the next frame, in bytes.
 const MAX_RETAINED_BUFFER: usize = 8 << 20;

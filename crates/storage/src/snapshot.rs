@@ -1,7 +1,7 @@
 //! Snapshot files, which are written in chunks alongside the journal and read whole.
 //!
-//! A file has a header frame, the directory's chunks in order, and an end frame. It is durable under its final name
-//! before any journal record refers to it.
+//! A file has a header frame, the chunks of the replicated state in order, and an end frame. It is durable under
+//! its final name before any journal record refers to it.
 
 use std::sync::Arc;
 
@@ -101,7 +101,7 @@ struct Head {
     admissions: Admissions,
 }
 
-/// Encodes a header and a directory as the bytes of a file, one chunk at a time.
+/// Encodes a header and the replicated state as the bytes of a file, one chunk at a time.
 pub(crate) struct Encoder {
     preamble: Preamble,
     frames: u64,
@@ -219,7 +219,7 @@ pub(crate) fn read_file<F: Folder>(folder: &F, name: &str) -> Result<Vec<u8>, Op
     Ok(bytes)
 }
 
-/// Decodes a file that consists of exactly a header and a directory.
+/// Decodes a file that consists of exactly a header and the replicated state.
 pub(crate) fn read_pieces<H: for<'a> Deserialize<'a>>(
     name: &str,
     kind: FileKind,

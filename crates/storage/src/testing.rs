@@ -53,11 +53,11 @@ pub(crate) struct Server {
     pub(crate) random: Random,
     /// The state after all generated records.
     pub(crate) stored: Stored,
-    /// The commit index, and the directory and admissions that result from the committed entries.
+    /// The commit index. The next two fields are the state and the admitted servers as of that index.
     commit: Index,
     directory: Directory,
     admissions: Admissions,
-    /// The boot id that the first record will store.
+    /// The boot id (random id of the data directory) that the first record will store.
     pub(crate) boot: Boot,
     /// Every snapshot generated so far.
     pub(crate) snapshots: Vec<Arc<Snapshot>>,
@@ -92,7 +92,7 @@ impl Server {
         self.stored = stored;
     }
 
-    /// Generates the next record and applies it.
+    /// Generates the next journal record and applies it to the simulated server's state.
     pub(crate) fn record(&mut self) -> Record {
         let record = self.choose();
         self.stored.apply(&record);
@@ -121,8 +121,8 @@ impl Server {
         }
     }
 
-    /// The record with an empty server's first log. INIT may or may not list the server, and arrives by an append,
-    /// an adopted log or a snapshot.
+    /// The record that gives an empty server its first log. The cluster's first entry (INIT) may or may not list
+    /// the server, and arrives by an append, a copy of the leader's log or a snapshot.
     fn first_log(&mut self, boot: Boot) -> Record {
         let epoch = self.stored.established;
         let mine = if self.random.one_in(2) { boot } else { Boot(1) };
@@ -148,7 +148,7 @@ impl Server {
                 let snapshot = self.snapshot_of(Index(0), vec![init]);
                 self.take_snapshot(risen, snapshot)
             }
-            // Adopt the log of a leader that is also empty.
+            // Copy the log of a leader whose log is also empty.
             _ => {
                 let (base, entries) = (Base::Keep(Index(0)), Vec::new());
                 Record::Adopt(Adopt { epoch: risen, base, entries })
@@ -172,7 +172,7 @@ impl Server {
         Record::Promise(Epoch(self.stored.promised.0 + 1 + self.random.below(3)))
     }
 
-    /// A random epoch whose log this server may adopt.
+    /// A random epoch whose leader's log this server may copy.
     fn next_epoch(&mut self) -> Epoch {
         let Stored { established, promised, voter, .. } = self.stored;
         let most = if voter { promised } else { promised.max(Epoch(established.0 + 2)) };
@@ -183,7 +183,7 @@ impl Server {
         let epoch = self.next_epoch();
         let (from, last) =
             (self.commit.max(self.stored.log.first().previous()), self.stored.log.last());
-        // Never truncate entry 1, which is INIT.
+        // Never truncate entry 1, the INIT entry that creates the cluster.
         let from = from.max(Index(1)).min(last);
         let keep = Index(from.0 + self.random.below(last.0 - from.0 + 1));
         let least = self.stored.log.epoch_at(keep).unwrap_or_default();
@@ -196,7 +196,8 @@ impl Server {
         Record::Adopt(Adopt { epoch, base: Base::Keep(keep), entries })
     }
 
-    /// Adopts a log that starts with a snapshot, which may include entries that this server never had.
+    /// Generates a record that replaces the log with a leader's, starting with a snapshot. The snapshot may include
+    /// entries that this server never had.
     fn adopt_snapshot(&mut self) -> Record {
         let epoch = self.next_epoch();
         while self.commit == Index(0) {

@@ -108,7 +108,7 @@ impl RemoteKeys {
             } else if self.keys().is_some() {
                 RETRY_INTERVAL
             } else {
-                // The provider may be starting at the same time as this server.
+                // Retry soon, because the JWKS provider may be starting at the same time as this server.
                 backoff = (backoff * 2).clamp(Duration::from_secs(1), DEMAND_INTERVAL);
                 backoff
             };

@@ -64,7 +64,7 @@ impl Claimed {
 /// The setting `default_rights`, which applies to permissions that a token omits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Defaults {
-    /// Join and read every room, look up every user and request sequence numbers.
+    /// By default, a token may join and read every room, look up every user and request sequence numbers.
     #[default]
     Permissive,
     None,
@@ -146,7 +146,7 @@ impl Permissions {
         members.any(|member| member.contains('*') && !member.contains(SUBJECT))
     }
 
-    /// The entry of `rooms` with this name.
+    /// The room with this name, if the token's `rooms` permission lists it.
     pub(crate) fn room(&self, name: &str) -> Option<&RoomName> {
         self.rooms.as_ref()?.get(name)
     }

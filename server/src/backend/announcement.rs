@@ -20,7 +20,7 @@ impl Announcement {
         Self(Arc::new(Inner { change, body: OnceLock::new() }))
     }
 
-    /// The cached encoding. There is one cache, so all callers must pass the same function.
+    /// The change's encoding, computed once and cached. All callers must therefore pass the same `encode`.
     pub(crate) fn encoded(&self, encode: fn(&Change) -> Box<str>) -> &str {
         self.0.body.get_or_init(|| encode(&self.0.change))
     }

@@ -18,7 +18,7 @@ pub(crate) struct Calls {
     webhooks: watch::Receiver<WebhookView>,
 }
 
-/// The applied webhook state.
+/// The replicated webhook state as applied on this server, and whether this server is the sender.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WebhookView {
     /// Whether this server delivers the webhooks.
@@ -107,7 +107,7 @@ impl CallPort {
         }
     }
 
-    /// Passes one round's share of the queued calls to `start`.
+    /// Passes queued sessionless writes to `start`, up to the limit for one event loop iteration.
     pub(super) fn feed(&mut self, mut start: impl FnMut(CallId, Call, Option<Token>)) {
         for _ in 0..PER_ROUND {
             match self.first.take().or_else(|| self.requests.try_recv().ok()) {
@@ -138,7 +138,8 @@ impl CallPort {
         });
     }
 
-    /// Sends results to the callers. The state that includes their writes must already be published.
+    /// Sends the results of sessionless writes to their callers. The state that includes those writes must already
+    /// be published.
     pub(super) fn complete(
         &mut self,
         mut poll: impl FnMut() -> Option<(CallId, Result<Called, Refused>)>,
@@ -151,14 +152,15 @@ impl CallPort {
         }
     }
 
-    /// Fails all current and future calls, because the state machine has stopped.
+    /// Fails all pending and future sessionless writes, because the state machine has stopped.
     pub(super) fn close(&mut self) {
         self.requests.close();
         self.callers.clear();
     }
 }
 
-/// Capacity of the call channel. Further callers wait for space.
+/// Capacity of the channel for sessionless writes. Further callers wait for space.
 const QUEUED: usize = 256;
-/// Maximum calls per round. Bounds the work between two heartbeats; a call can hold 100 messages.
+/// Maximum sessionless writes per event loop iteration. Bounds the work between two heartbeats; one write can hold
+/// 100 messages.
 const PER_ROUND: usize = 128;

@@ -93,7 +93,8 @@ impl JoinedLog {
         }
     }
 
-    /// Joins the log. Returns `None` if the log must be opened again after a rollback.
+    /// Joins the shared log as a gateway. Returns `None` if the log must be reopened because the store had lost
+    /// entries.
     async fn join(
         log: Log,
         config: &mut Config,
@@ -114,7 +115,8 @@ impl JoinedLog {
             return Ok(None);
         }
         known.retain(|known| known.directory == checkpoint.directory);
-        // This gateway's own checkpoints come last. Those of all peers together could exceed etcd's limit on conditions.
+        // Use only the last two checkpoints; this gateway's own come last. Each adds conditions to etcd
+        // transactions, and those of all peers together could exceed etcd's limit.
         for known in known.iter().rev().take(2) {
             log.adopt(&known.evidence);
             checkpoint.next_number = checkpoint.next_number.max(known.next_number);
@@ -288,7 +290,8 @@ impl Backend for GatewayHandle {
         self.published.state()
     }
 
-    /// Always false: other gateways may have newer entries, so every lookup needs a read point from the store.
+    /// Always false: other gateways may have newer entries, so every lookup must first ask the log store for its
+    /// latest position.
     fn is_readable(&self) -> bool {
         false
     }
@@ -315,8 +318,8 @@ impl PeerEndpoint for GatewayHandle {
 
 /// Capacity of the request channel to the log store. Most kinds of request have only one in flight.
 const REQUESTS: usize = 64;
-/// A starting gateway further behind than this many entries prefers a snapshot. That is a few seconds of a busy
-/// directory.
+/// A starting gateway that is more than this many log entries behind prefers a snapshot to replaying them. That is
+/// a few seconds of writes under heavy load.
 const MAX_REPLAYED_ENTRIES: u64 = 1_000;
 /// Capacity of the event channel from the log store to the node.
 const EVENTS: usize = 64;

@@ -34,7 +34,7 @@ impl InMemory {
         Arc::new(Self { calls: Calls::channel().0, directory, is_readable: is_readable.into() })
     }
 
-    /// Registers a user and returns the resulting delivery for a shard.
+    /// Registers a user and returns the resulting update for a shard (client thread).
     pub(crate) fn connect(&self, name: &str) -> Delivery {
         let client =
             ClientId::new(&name.replace(|c: char| !c.is_ascii() || c == '/', "-")).unwrap();
@@ -68,7 +68,7 @@ impl InMemory {
         self.call(Format::NEWEST, Call::Reserve(prefix.parse().unwrap()));
     }
 
-    /// Applies a call, in a log of at least this format.
+    /// Applies a sessionless write, after raising the log's format version to at least `format`.
     pub(crate) fn call(&self, format: Format, call: Call) {
         self.apply(Command::Format(format));
         let since = self.directory.lock().unwrap().0.applied();
@@ -85,7 +85,7 @@ impl InMemory {
         Arc::make_mut(state).advance(&[], directory.users().clone());
     }
 
-    /// A delivery with no changes.
+    /// An update for a shard (client thread) that has the current state and no changes.
     pub(crate) fn delivery(&self) -> Delivery {
         Delivery { state: self.state(), steps: Vec::new(), outputs: Vec::new(), stopped: false }
     }

@@ -1,5 +1,5 @@
-//! The bounded, non-blocking queue from the node to one shard. A shard that is behind gets several rounds merged
-//! into one delivery. If it is far behind, it gets the state without the changes that led to it.
+//! The bounded, non-blocking queue of updates from the backend to one shard (client thread). A shard that is behind
+//! gets several updates merged into one. If it is far behind, it gets the state without the changes that led to it.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use super::{ChangeInterest, Delivery, Step, ToShard};
 
-/// The channel to a shard, and the deliveries that did not fit into it.
+/// The channel to a shard (client thread), and the updates that did not fit into it.
 pub(in crate::backend) struct ShardQueue {
     to: mpsc::Sender<Delivery>,
     interest: ChangeInterest,
-    /// The deliveries that did not fit into the channel, merged into one.
+    /// The updates that did not fit into the channel to the shard (client thread), merged into one.
     backlog: Option<Delivery>,
-    /// The total weight of the steps in `backlog`.
+    /// The approximate cost in work and memory of the state changes in `backlog`; a presence event counts as 1.
     weight: usize,
 }
 
@@ -30,12 +30,12 @@ impl ShardQueue {
         self.interest.is_on()
     }
 
-    /// Whether a delivery is waiting for space in the channel.
+    /// Whether an update is waiting for space in the channel to the shard (client thread).
     pub(in crate::backend) const fn is_behind(&self) -> bool {
         self.backlog.is_some()
     }
 
-    /// Sends a delivery, or adds it to the backlog if the channel is full.
+    /// Sends a batch of changes and responses to the shard, or holds it back if the shard's channel is full.
     pub(in crate::backend) fn deliver(&mut self, delivery: Delivery) {
         let weight = delivery.steps.iter().flat_map(|steps| steps.iter()).map(Step::weight);
         let merged = match self.backlog.take() {
@@ -61,7 +61,7 @@ impl ShardQueue {
         }
     }
 
-    /// Sends the backlog if the channel has space again.
+    /// Sends the updates that were held back, if the channel to the shard has space again.
     pub(in crate::backend) fn catch_up(&mut self) {
         if let Some(backlog) = self.backlog.take() {
             self.try_send(backlog);
@@ -76,7 +76,7 @@ impl ShardQueue {
     }
 }
 
-/// Waits until one of the shards with a backlog has space in its channel or has exited.
+/// Waits until a shard (client thread) whose channel is full has space again or has exited.
 pub(in crate::backend) async fn wait_for_space(shards: &[ShardQueue]) {
     let behind = shards.iter().filter(|shard_queue| shard_queue.is_behind());
     let waits: Vec<_> =
@@ -86,7 +86,8 @@ pub(in crate::backend) async fn wait_for_space(shards: &[ShardQueue]) {
     }
 }
 
-/// Maximum weight of the steps waiting for one shard. Beyond it they are replaced by a single `Installed` step.
+/// Maximum total weight (about one per event) of the changes held back for one shard (client thread). Beyond it
+/// they are dropped, and the shard is told that a snapshot was installed.
 const MAX_BACKLOG_WEIGHT: usize = 65_536;
 
 #[cfg(test)]
@@ -99,7 +100,7 @@ mod tests {
     use crate::backend::State;
     use crate::config::Config;
 
-    /// A delivery with the state at `revision` and the given number of steps.
+    /// An update for a shard with the state at `revision` and the given number of state changes.
     fn delivery(revision: u64, steps: usize) -> Delivery {
         let users = Directory::new(Revision(revision), Bounds::default()).users().clone();
         let state = Arc::new(State::new(users, &Config::default()));

@@ -9,14 +9,14 @@ use rollcall_shared::id::Revision;
 use super::shard_queue::{self, ShardQueue};
 use super::{Announcement, Delivery, State, Step, ToShard, shard_of, shard_of_read};
 
-/// The queues to all shards.
+/// The backend's outgoing queues, one to each shard (a thread that serves clients).
 pub(crate) struct Shards(Vec<ShardQueue>);
 
-/// The output of one round for the shards.
+/// What one iteration of the backend's event loop produces for the shards (client threads).
 pub(crate) struct RoundOutput {
-    /// The state changes of the round.
+    /// The state changes of this event loop iteration.
     pub(crate) steps: Vec<Step>,
-    /// Whether the state changed in this round.
+    /// Whether the replicated state changed in this event loop iteration.
     pub(crate) has_changed: bool,
     /// Whether this server is partitioned, so that its clients must move to another.
     pub(crate) cut_off: bool,
@@ -29,7 +29,7 @@ impl Shards {
         Self(shards.into_iter().map(ShardQueue::new).collect())
     }
 
-    /// An empty output for a new round.
+    /// An empty collection of output for the shards, for a new event loop iteration.
     pub(crate) fn new_round(&self) -> RoundOutput {
         let to_shards = self.0.iter().map(|_| Vec::new()).collect();
         RoundOutput { steps: Vec::new(), has_changed: false, cut_off: false, to_shards }
@@ -40,7 +40,7 @@ impl Shards {
         self.0.iter().any(ShardQueue::is_behind)
     }
 
-    /// Waits until one of the shards with a backlog has space in its channel or has exited.
+    /// Waits until a shard (client thread) whose channel is full has space again or has exited.
     pub(crate) async fn wait_for_space(&self) {
         shard_queue::wait_for_space(&self.0).await;
     }
@@ -70,7 +70,8 @@ impl RoundOutput {
         self.steps.push(Step::Installed(revision));
     }
 
-    /// Queues an output for the shard that owns its connection or read, or for all shards.
+    /// Queues a client output for the shard (client thread) that owns its connection or read request, or for all
+    /// shards.
     pub(crate) fn push_output(&mut self, output: ClientOutput) {
         let shard = match &output {
             ClientOutput::Opened { link, .. }
@@ -96,7 +97,7 @@ impl RoundOutput {
         }
     }
 
-    /// Applies the round's steps to `before`. Returns `None` if the state did not change.
+    /// Applies the collected state changes to `before`. Returns `None` if the state did not change.
     pub(crate) fn next_state(&mut self, before: &State, users: &Users) -> Option<Arc<State>> {
         self.has_changed = !self.steps.is_empty() || users.changed_silently(&before.users);
         self.has_changed.then(|| {

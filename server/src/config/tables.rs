@@ -37,12 +37,12 @@ pub(crate) struct Reader<'a> {
     errors: Vec<(usize, String)>,
 }
 
-/// The keys of one kind of table.
+/// The allowed and required keys of one kind of TOML table.
 pub(crate) struct Shape {
     pub(crate) keys: &'static [&'static str],
     /// The required keys, each with an example value.
     pub(crate) required: &'static [(&'static str, &'static str)],
-    /// The error message for a value that is not such a table.
+    /// The error message for a TOML value that is not a table of this kind.
     pub(crate) expected: &'static str,
 }
 

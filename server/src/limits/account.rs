@@ -40,7 +40,7 @@ impl Account {
     pub(crate) fn charge(&mut self, rate: Rate, cost: u64, now: Instant) -> Duration {
         let price = Duration::from_micros(cost * 1_000_000 / rate.per_second.max(1));
         self.0 = self.0.max(now) + price;
-        // A cost larger than the whole burst is allowed if nothing else is outstanding.
+        // A cost larger than the whole burst is allowed if the allowance is full.
         self.0.since(now).saturating_sub(rate.burst.max(price))
     }
 }
@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(account.take(rate, 1, at(1000)), Err(Duration::from_millis(100)));
         assert_eq!(account.take(rate, 5, at(1100)), Err(Duration::from_millis(400)));
         assert_eq!(account.take(rate, 1, at(1100)), Ok(()));
-        // A cost larger than the burst must wait until nothing else is outstanding.
+        // A cost larger than the burst must wait until the allowance has refilled completely.
         assert!(account.take(rate, 100, at(1100)).is_err());
         assert_eq!(account.take(rate, 100, at(5000)), Ok(()));
         assert!(account.take(rate, 1, at(12_000)).is_err());

@@ -38,7 +38,8 @@ impl ConnectionLimits {
         }
     }
 
-    /// Allows up to `links` clients, after reserving files for the server itself, its peers and HTTP connections.
+    /// Allows up to `links` client connections, after reserving file descriptors for the server itself, its peers
+    /// and HTTP connections.
     fn within(files: u64, threads: usize, links: usize) -> Option<Self> {
         let files = usize::try_from(files).unwrap_or(usize::MAX);
         let left = files.checked_sub(OWN_FILES + threads * THREAD_FILES)?;
@@ -51,8 +52,8 @@ impl ConnectionLimits {
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
     free: Arc<Semaphore>,
-    /// Notified when a new connection waits for a slot. Wakes the longest waiter among the connections that have
-    /// had time to send a request.
+    /// Notified when a new HTTP connection waits for a free slot. That evicts the connection that has been idle
+    /// longest, among those that have had time to send a request.
     crowded: Notify,
 }
 

@@ -226,7 +226,8 @@ impl Quotas {
         used_by(&mut self.used(), from, now).health.take(self.requests, 1, now)
     }
 
-    /// Charges a registration to its address while the directory is nearly full, or returns how long to wait.
+    /// Counts a registration against its IP address's rate limit while the cluster is near its registration limit,
+    /// or returns how long to wait.
     pub(crate) fn register(&self, from: IpAddr) -> Result<(), Duration> {
         let Some(from) = charged_address(from) else { return Ok(()) };
         let now = clock::now();
@@ -245,7 +246,7 @@ impl Quotas {
     pub(crate) fn refused_token(&self, from: IpAddr) {
         if let Some(from) = charged_address(from) {
             let now = clock::now();
-            // The limit is enforced before the next token is checked, so the result is not needed here.
+            // This only counts the failure. The limit is enforced before the next token is checked.
             let _ = used_by(&mut self.used(), from, now).refused_tokens.take(
                 self.refused_tokens,
                 1,
@@ -284,9 +285,10 @@ impl Share {
         }
     }
 
-    /// Sets the size and returns whether it fits. One address or subject may use a quarter of the total.
+    /// Sets this connection's memory use and returns whether it fits the budget. One address or subject may use a
+    /// quarter of the total.
     pub(crate) fn set(&mut self, bytes: usize) -> bool {
-        // Most connections stay below one step, and so take no lock.
+        // Most connections use less memory than one accounting unit (`STEP`), and so take no lock.
         let (before, now) =
             (self.bytes, if bytes < STEP { 0 } else { bytes.next_multiple_of(STEP) });
         if now == before {
@@ -355,8 +357,8 @@ fn used_by(all: &mut HashMap<IpAddr, Used>, from: IpAddr, now: Instant) -> &mut 
 const MESSAGE_BURST: Duration = Duration::from_secs(4);
 /// Memory is counted in multiples of this many bytes. Smaller amounts are not counted.
 const STEP: usize = 4 * 1024;
-/// Below this size, only the budgets of a connection's own address and subject apply. Other clients that
-/// exhaust the total therefore cannot close it.
+/// A connection that uses less memory than this is subject only to the budgets of its own IP address and subject.
+/// Other clients that exhaust the server's total budget therefore cannot get it closed.
 const SMALL_BYTES: usize = 32 * 1024;
 /// The burst of new connections per address, in seconds of the rate. All clients behind one address reconnect at
 /// once when a server fails.

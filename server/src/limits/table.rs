@@ -1,5 +1,5 @@
-//! A bounded table of rate limit accounts. It evicts only accounts that owe nothing, so no key can reset
-//! or reduce the allowance of another.
+//! A bounded table of rate limiter states, one per key. It evicts only those whose allowance is full again, so no
+//! key can reset or reduce the allowance of another.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -11,15 +11,15 @@ use rollcall_shared::time::Instant;
 pub(super) struct Table<K, V> {
     entries: HashMap<K, V>,
     capacity: usize,
-    /// The size that triggers the next sweep: twice the size after the last one, so that sweeping takes constant
-    /// time per new key.
+    /// The table size that triggers the next eviction scan: twice the size after the last one, so that scanning
+    /// takes constant time per new key.
     sweep_at: usize,
     swept: Instant,
 }
 
-/// An entry whose default value is a full allowance.
+/// The rate limit state of one key. Its default value is a full allowance.
 pub(super) trait Entry: Copy + Default {
-    /// Whether the allowance is full again.
+    /// Whether the rate limit allowance has refilled completely.
     fn is_settled(self, now: Instant) -> bool;
 }
 
@@ -33,7 +33,8 @@ impl<K: Eq + Hash, V: Entry> Table<K, V> {
         self.entries.get(key).copied().unwrap_or_default()
     }
 
-    /// Stores an entry. If the key is new and the table is full of unsettled entries, returns how long to wait.
+    /// Stores a key's rate limit state. If the key is new, the table is full and no entry can be evicted, returns
+    /// how long to wait.
     pub(super) fn set(&mut self, key: K, value: V, now: Instant) -> Result<(), Duration> {
         if self.entries.len() >= self.sweep_at && !self.entries.contains_key(&key) {
             if self.entries.len() < self.capacity || now.since(self.swept) >= SWEEP_INTERVAL {
@@ -55,18 +56,18 @@ impl<K: Eq + Hash, V: Entry> Table<K, V> {
     }
 }
 
-/// The capacity of each table. A request leaves a debt of milliseconds, so reaching this takes millions
-/// of admitted requests per second.
+/// The capacity of each rate limit table. An entry can be evicted milliseconds after its request, so filling a
+/// table takes millions of admitted requests per second.
 pub(super) const CAPACITY: usize = 500_000;
 const FIRST_SWEEP: usize = 1024;
-/// The shortest time between two sweeps of a full table.
+/// The shortest time between two scans of a full rate limit table for evictable entries.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A test entry that is settled at the given millisecond.
+    /// A test entry whose rate limit allowance is full again at the given millisecond.
     impl Entry for u64 {
         fn is_settled(self, now: Instant) -> bool {
             Instant::from_millis(self) <= now

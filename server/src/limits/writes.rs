@@ -22,7 +22,7 @@ pub(crate) struct WriteLimits {
     accounts: Table<Key, Accounts>,
 }
 
-/// The accounts that a write is charged to.
+/// The rate limits that a write counts against: the user's, and the shared one of its address or back end.
 #[derive(Clone, Debug)]
 pub(crate) struct Payer {
     user: Option<Key>,
@@ -33,7 +33,7 @@ pub(crate) struct Payer {
 pub(crate) enum Cost {
     /// A registration that the session does not hold yet, with this many bytes of `meta`.
     Join(usize),
-    /// Any other presence write, with this many bytes of `meta`.
+    /// A presence write other than a new registration, with this many bytes of `meta`.
     Update(usize),
     /// A member's message with this many bytes of data.
     Message(usize),
@@ -44,7 +44,7 @@ pub(crate) enum Cost {
 /// The limit that refused a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Exceeded {
-    /// The name of the setting, without its `_s`.
+    /// The name of the exceeded rate limit setting, without its `_s` suffix.
     pub(crate) limit: &'static str,
     pub(crate) wait: Duration,
 }
@@ -53,8 +53,8 @@ pub(crate) struct Exceeded {
 enum Key {
     User(Subject),
     Group(Group),
-    /// One username of an address or back end. The key includes the group, so that other clients cannot spend the
-    /// allowance by using the name.
+    /// The rate limit key of one username behind a shared IP address or back end. It includes that address or back
+    /// end, so that other clients cannot spend the allowance by using the name.
     Member(Group, Username),
 }
 
@@ -101,7 +101,7 @@ impl WriteLimits {
         Self { user, shared, accounts: Table::new(CAPACITY) }
     }
 
-    /// Charges a write to the payer's accounts. A write over either limit costs nothing.
+    /// Counts a write against the user's rate limit and the shared one. A write over either is not counted.
     pub(crate) fn charge(
         &mut self,
         payer: Payer,
@@ -128,8 +128,8 @@ impl Payer {
         Self { user: Some(Key::User(subject.clone())), shared: None }
     }
 
-    /// A subject that stands for many users, or else an address, writing as `name`. Loopback has no shared
-    /// limit, and without a subject none at all.
+    /// The rate limit keys for a write as `name` by a back end (a subject that stands for many users), or else by
+    /// an IP address. Loopback has no shared limit, and without a subject no limit at all.
     pub(crate) fn group(
         subject: Option<&Subject>,
         from: IpAddr,
@@ -162,7 +162,7 @@ impl Entry for Accounts {
     }
 }
 
-/// Each burst is this many seconds of its rate.
+/// Each burst constant is a duration: the burst is what its rate limit allows in that time.
 const UPDATE_BURST: Duration = Duration::from_secs(10);
 const BYTES_BURST: Duration = Duration::from_secs(8);
 const USER_JOIN_BURST: Duration = Duration::from_secs(30);
@@ -218,11 +218,12 @@ mod tests {
         let check = |load: (u64, u64), cost, payer: &dyn Fn(u64) -> Payer| {
             assert_eq!(admitted(&mut limits(), load, cost, payer), load.0, "{cost:?} {load:?}");
         };
-        // A cursor in `meta` in two tabs, four sessions of cursors, and one session of the largest messages.
+        // Realistic loads of one user: mouse positions in `meta` from two tabs, mouse positions as messages from
+        // four sessions, and maximum-size messages from one session.
         check((2 * 60 * 60, 60), Cost::Update(META_BYTES), &|_| user("ann"));
         check((4 * 120 * 60, 60), Cost::Message(100), &|_| user("ann"));
         check((200, 0), Cost::Message(DATA_BYTES), &|_| user("ann"));
-        // Ten tabs restore 300 rooms each.
+        // Ten browser tabs rejoin 300 rooms each after a reconnect.
         check((3000, 0), Cost::Join(META_BYTES), &|_| user("ann"));
         // 500 users behind one address move their cursors at 30 Hz.
         check((500 * 30 * 10, 10), Cost::Message(100), &|n| member(None, NAT, n % 500));

@@ -18,7 +18,7 @@ pub(crate) struct Frames {
     is_message_open: bool,
     /// An upper bound for the size of the read buffer, or 0 if it has held no large frame.
     buffer_bytes: usize,
-    /// The length and capacity of the buffer for fragments.
+    /// The length and capacity of tungstenite's buffer for reassembling a fragmented message.
     joined_bytes: usize,
     joined_capacity: usize,
 }
@@ -28,9 +28,9 @@ enum Position {
     #[default]
     Start,
     Length,
-    /// The number of length bytes left, and the length so far.
+    /// In a WebSocket frame's extended length field: the number of its bytes left, and its value so far.
     LongLength(u8, u64),
-    /// The number of bytes left in the mask and payload.
+    /// The number of bytes left in the WebSocket frame's masking key and payload.
     Payload(u64),
 }
 
@@ -130,7 +130,7 @@ impl Frames {
 /// buffer only when a read finds it empty.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
-    /// The bytes seen of the current header, whose last two are the length.
+    /// How many bytes of the current TLS record header have been read. Its last two bytes are the length.
     header_bytes: u8,
     /// The number of bytes left in the current record.
     left: u16,
@@ -141,7 +141,7 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    /// Advances over the result of a read, which is empty if the socket has no input.
+    /// Tracks the TLS record boundaries in the bytes of one read, which are empty if the socket has no input.
     pub(crate) fn handle_read(&mut self, mut bytes: &[u8]) {
         if self.header_bytes == 0 && self.has_plaintext {
             self.buffered = 0;
@@ -178,8 +178,8 @@ impl Records {
 /// The size of tungstenite's initial read buffer, and of each of its reads. Every connection keeps the
 /// buffer, and it is zeroed before each read, so 4 KiB would cost memory and time.
 pub(crate) const READ_BUFFER_BYTES: usize = 512;
-/// Frames up to this size count as needing no extra buffer. It covers one read before and one after a frame; a
-/// longer frame never ends in the read that has its header.
+/// WebSocket frames up to this size count as needing no extra buffer. The size is two socket reads, one before and
+/// one after a frame; a longer frame never ends in the read that has its header.
 const SMALL_FRAME_BYTES: usize = 2 * READ_BUFFER_BYTES;
 const MASK_BYTES: usize = 4;
 const FINAL: u8 = 0x80;

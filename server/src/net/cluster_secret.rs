@@ -28,7 +28,8 @@ use crate::net::stream::{Socket, Stream};
 
 /// The loaded cluster secrets and the TLS configurations for peer connections.
 pub(crate) struct ClusterSecret {
-    /// One secret, or two during rotation, followed by their [`verbatim`] forms.
+    /// HMAC keys for the cluster secret (two during rotation), followed by keys for the unstripped lines that older
+    /// releases use ([`verbatim`]).
     keys: Vec<hmac::Key>,
     server: Arc<ServerConfig>,
     connector: TlsConnector,

@@ -21,7 +21,7 @@ pub(crate) struct Metered {
     is_drained: bool,
     /// Bytes of [`Metered::send`] that the socket has not accepted yet. They precede any later write.
     backlog: Bytes,
-    /// The size of the allocation that `backlog` is the end of.
+    /// The size of the whole buffer that `backlog`, the unsent remainder, keeps allocated.
     backlog_capacity: usize,
     /// Total bytes received.
     pub(crate) received: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Metered {
 impl Metered {
     /// A stream whose first bytes, `ahead`, were read with the HTTP request.
     pub(crate) fn new(stream: Stream, ahead: Bytes) -> Self {
-        // A slice would keep the whole buffer of the HTTP request.
+        // Copy the bytes, because a slice would keep the HTTP request's whole buffer allocated.
         let ahead = Bytes::copy_from_slice(&ahead);
         let (received, work, frames) = (0, 0, Frames::default());
         let backlog = Bytes::new();

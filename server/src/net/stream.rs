@@ -23,7 +23,7 @@ pub(crate) struct Socket {
     tcp: Tcp,
     /// How many more bytes the peer may send, until [`Socket::trust`].
     untrusted_bytes: Option<u32>,
-    /// Present on accepted TLS connections.
+    /// Tracks incoming TLS records to estimate rustls's memory. `Some` only on accepted TLS connections.
     records: Option<Records>,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Socket {
 enum Tcp {
     /// Registered with this thread's runtime.
     Attached(TcpStream),
-    /// Between two runtimes.
+    /// Deregistered, while the socket moves from one thread's Tokio runtime to another's.
     Detached(std::net::TcpStream),
     #[default]
     Closed,
@@ -66,7 +66,7 @@ impl Stream {
         if tls.wants_read() && !tls.wants_write() {
             return input;
         }
-        // All complete records are processed already, so this call only reports the buffers.
+        // All complete TLS records are processed already, so this call only reports rustls's buffer sizes.
         tls.process_new_packets().map_or(input, |state| {
             // A decrypted record is freed only after its last byte is read.
             let plaintext = if state.plaintext_bytes_to_read() > 0 { input } else { 0 };
@@ -112,13 +112,13 @@ impl Socket {
         Self { tcp: Tcp::Attached(stream), ..Self::default() }
     }
 
-    /// An accepted TLS connection, whose reads fail after `bytes` unless it is trusted by then.
+    /// An accepted TLS connection whose reads fail after `bytes` bytes, unless that limit is lifted first.
     pub(crate) fn for_tls_handshake(stream: TcpStream, bytes: u32) -> Self {
         let records = Some(Records::default());
         Self { tcp: Tcp::Attached(stream), untrusted_bytes: Some(bytes), records }
     }
 
-    /// Lifts the limit on input.
+    /// Removes the limit on how many bytes an untrusted peer may send.
     pub(crate) const fn trust(&mut self) {
         self.untrusted_bytes = None;
     }

@@ -72,7 +72,8 @@ impl Protocol for Native {
         if kind == RequestKind::Hello && request.is_ok() {
             self.part_bytes.set(part_bytes);
         } else if kind == RequestKind::Ping {
-            // A rate limit must not leave the client's new primary connection on standby.
+            // Note the ping even if it is rate limited, or a connection that the client has just made its primary
+            // would still be treated as a standby.
             shard.sessions().note_ping(link, started, incoming.standby);
         }
         let is_admitted = request

@@ -21,7 +21,7 @@ use crate::service::output::Response;
 pub(crate) struct Sse {
     /// The cluster incarnation, which every event id includes.
     pub(crate) cluster: String,
-    /// Whether the client sent a cursor, even one of another incarnation.
+    /// Whether the client sent a position to resume from, even one from another cluster incarnation.
     pub(crate) has_cursor: bool,
 }
 
@@ -68,13 +68,14 @@ impl Sink for Sse {
     }
 }
 
-/// A whole stream that makes `EventSource` reconnect. A comment gives the cause.
+/// A complete SSE response body that makes `EventSource` reconnect later. An SSE comment gives the cause.
 pub(crate) fn retry_later(error: &Error) -> String {
     let wait_ms = error.retry_after_ms.unwrap_or(0).max(RETRY_MS);
     format!("retry: {wait_ms}\n: {}\n\n", json::text(error))
 }
 
-/// A part of the first response. Only the last has an id, so an interrupted snapshot is sent again.
+/// An SSE event with one part of a subscription's initial snapshot. Only the last part has an id, so an interrupted
+/// snapshot is sent again.
 struct Event {
     id: String,
 }

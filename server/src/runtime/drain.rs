@@ -30,7 +30,7 @@ impl Drain {
         usize::try_from((links as u128 * left).div_ceil(duration)).unwrap_or(links)
     }
 
-    /// The interval at which to close the next of `links` connections.
+    /// The interval between connection closes that spreads `links` connections evenly over the drain.
     pub(crate) fn pace(self, links: usize) -> Duration {
         (self.duration / u32::try_from(links).unwrap_or(u32::MAX).max(1)).max(SHORTEST_PACE)
     }
@@ -43,7 +43,7 @@ impl Drain {
     }
 }
 
-/// The minimum interval between closes. Connections that are due within it are closed together.
+/// The minimum interval between connection closes in a drain. Connections due within it are closed together.
 const SHORTEST_PACE: Duration = Duration::from_millis(10);
 
 #[cfg(test)]

@@ -146,7 +146,7 @@ fn runtime() -> io::Result<LocalRuntime> {
 
 /// The channels to the started threads.
 pub(crate) struct Started {
-    /// The shards that receive new connections, round robin.
+    /// The channels that pass new connections to the shards (client threads), round robin.
     pub(crate) incoming: Vec<mpsc::Sender<NewConnection>>,
     /// Reports why the backend has stopped.
     pub(crate) stop_result: oneshot::Receiver<StopResult>,
@@ -211,7 +211,7 @@ async fn serve_shard(
             biased;
             _ = stopped.changed() => break,
             Ok(()) = access.changed() => shard.apply_reload(),
-            // The server cannot run without either of these tasks.
+            // The server cannot run without the tasks that carry messages to and from the backend.
             _ = &mut outbox => panic!("nothing goes to the node any more"),
             _ = &mut inbox => panic!("nothing comes from the node any more"),
             next = arrived.recv() => {
@@ -252,8 +252,8 @@ async fn serve_shard(
 /// The nice value of the node's thread. At 0, ten competing processes per CPU delayed it by up to 270 ms. The
 /// thread also serves clients, and at -10 other threads wait longer.
 const NICE: i32 = -5;
-/// How many tasks a thread runs before it polls for I/O again. All clients of the first shard count as one task,
-/// which polls about sixty of them.
+/// How many tasks a thread runs before it polls for I/O again. All client connections on the main event loop count
+/// as one task, which polls about sixty of them.
 const EVENT_INTERVAL: u32 = 8;
 /// How long in-flight requests may take once shutdown has begun.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_millis(100);

@@ -71,7 +71,8 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
     let may_publish = |room: &RoomName| by(&rights.publish, "room", room.as_str(), "`publish`");
     match request {
         Request::ConnectUser(connect) => may_register(grant, "username", &connect.username),
-        // Only the replicated state knows who holds the name; see `hide_holder`.
+        // Only the replicated state knows which session holds the username; `hide_holder` keeps errors from
+        // revealing it.
         Request::DisconnectUser(_) if !grant.is_anonymous() => Ok(()),
         Request::DisconnectUser(leave) => may_register(grant, "username", &leave.username),
         Request::GetUserAddress(lookup) => {
@@ -113,14 +114,14 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
     }
 }
 
-/// The exact room that replaces a prefix filter which only `rooms` allows.
+/// The single room to subscribe to instead of a prefix, if only the token's `rooms` permission allows that prefix.
 pub(super) fn narrow(grant: &Grant, filter: &Filter) -> Option<Filter> {
     let Filter::Prefix(prefix) = filter else { return None };
     let room = grant.rights.room(prefix.as_str().strip_suffix('/')?)?;
     (!watches(grant, prefix.as_str())).then(|| Filter::Room(room.clone()))
 }
 
-/// Whether an existing subscription may continue under this grant.
+/// Whether an existing subscription may continue with the permissions of `grant`.
 pub(super) fn covers(service: &Service, grant: &Grant, topic: &Topic) -> bool {
     may_subscribe(service, grant, &topic.filter, topic.messages, topic.presence).is_ok()
         && topic.inbox.iter().all(|inbox| may_register(grant, "inbox", inbox).is_ok())
@@ -176,7 +177,7 @@ pub(super) fn hide_holder(service: &Service, link: &Link, name: &Username, error
     refusal.map_or(error, |it| denied(service, link, RequestKind::DisconnectUser.as_str(), it))
 }
 
-/// Whether `watch` covers every name with this prefix.
+/// Whether the `watch` permission covers every name with this prefix.
 pub(super) fn watches(grant: &Grant, prefix: &str) -> bool {
     may_watch(&grant.rights.watch, grant.name(), prefix)
 }
@@ -202,7 +203,7 @@ fn may_look_up(grant: &Grant, field: &str, name: &Username) -> Result<(), Error>
     may_reach(grant, &grant.rights.look_up, "`look_up`", field, name)
 }
 
-/// Allows a name that matches the `patterns` of `right`, or that is in one of the token's rooms.
+/// Allows a name that matches the `patterns` of the permission `right`, or is in one of the token's rooms.
 fn may_reach(
     grant: &Grant,
     patterns: &[String],

@@ -23,10 +23,10 @@ pub(crate) struct Heartbeat {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Role {
-    /// No other connection depends on this one.
+    /// The client has no standby connections that rely on this connection's heartbeat.
     #[default]
     Independent,
-    /// Standby connections depend on this one.
+    /// The client's active connection. Its standby connections are checked if this one fails.
     Active {
         is_reported: bool,
     },
@@ -79,7 +79,7 @@ impl Heartbeat {
         };
     }
 
-    /// Gives a standby connection one interval to respond. Returns whether the deadlines changed.
+    /// Gives a standby connection one heartbeat interval to respond. Returns whether its deadlines changed.
     pub(crate) fn handle_check(&mut self, now: Instant) -> bool {
         // The client may take this long to notice that its active connection has failed.
         self.no_standby_before = now + 3 * self.interval;

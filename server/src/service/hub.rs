@@ -42,13 +42,13 @@ pub(crate) struct Hub {
     large_responses: Rc<Semaphore>,
     subscriptions: RefCell<LiveSubscriptions>,
     resume_index: RefCell<ResumeIndex>,
-    /// Inbox names whose owner may have changed.
+    /// Usernames with direct message subscriptions whose owning session may have changed.
     released: RefCell<Vec<Username>>,
-    /// Subscriptions that resume catching up once the next state is applied.
+    /// Subscriptions whose history replay continues once the shard has applied its next batch of changes.
     parked: RefCell<Vec<(Rc<Link>, SubscriptionId)>>,
-    /// Requested subscriptions whose read point this shard has not applied yet.
+    /// Requested subscriptions whose read point (read index) this shard has not applied yet.
     waiting: RefCell<Vec<Waiting>>,
-    /// Steps of protocol adapters that wait until this shard has applied their revision.
+    /// Callbacks of protocol adapters, each waiting until this shard has applied a given revision.
     deferred: RefCell<Vec<Deferred>>,
     /// Changes that have been received but not yet announced to subscribers.
     work: RefCell<Backlog>,
@@ -70,7 +70,7 @@ impl SubscribeRequest {
     }
 }
 
-/// A subscription that must not begin before this shard has applied `read_point`.
+/// A subscription that must not begin before this shard has applied the revision `read_point`.
 struct Waiting {
     read_point: Revision,
     request: SubscribeRequest,
@@ -95,7 +95,7 @@ impl Hub {
         }
     }
 
-    /// Begins a subscription as soon as this shard has applied `read_point`.
+    /// Begins a subscription as soon as this shard has applied the revision `read_point`.
     pub(super) fn begin_from(&self, read_point: Revision, request: SubscribeRequest) {
         self.enable_changes();
         if self.applied.borrow().users.revision() < read_point {

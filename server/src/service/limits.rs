@@ -22,7 +22,7 @@ pub(super) fn charge_writes<'a>(
     now: Instant,
 ) -> Result<(), Error> {
     let (mut published, mut published_bytes) = (0, 0);
-    // The limits that span sessions come last, so a session's refused writes cost its user nothing.
+    // Per-user limits are charged after per-session ones, so a session's refused writes cost its user nothing.
     for write in writes {
         match write {
             Write::Connect { username, device, presence, .. } => {
@@ -33,8 +33,8 @@ pub(super) fn charge_writes<'a>(
                     Some(if is_update { Cost::Update(bytes) } else { Cost::Join(bytes) })
                 })?;
             }
-            // A leave is covered by the cost of its join. Only repeated leaves and those of registrations not held
-            // are charged.
+            // A leave is paid for by its join. Only repeated leaves, and leaves of registrations that the session
+            // does not hold, count against the rate limit.
             Write::Disconnect { username, device } => {
                 charge_payer(service, link, Some(username), || {
                     let is_free = is_holder(service, link, username, device)
@@ -64,7 +64,7 @@ pub(super) fn charge_writes<'a>(
     charge_payer(service, link, None, || Some(Cost::Published(published_bytes)))
 }
 
-/// Applies the limits that span sessions to a write by the member `name`, or else by a publisher.
+/// Applies the rate limits shared by several sessions to a write by the room member `name`, or else by a publisher.
 fn charge_payer(
     service: &Service,
     link: &Link,
@@ -79,8 +79,8 @@ fn charge_payer(
     })
 }
 
-/// The accounts that a write is charged to. Operators are exempt: they can stop the server anyway, and need a way
-/// to run load tests.
+/// The rate limit accounts that a write is charged to. Operators are exempt: they can stop the server anyway, and
+/// need a way to run load tests.
 fn payer(link: &Link, name: Option<&Username>) -> Option<Payer> {
     let state = link.state();
     match (&state.grant, state.subject()) {
@@ -111,7 +111,7 @@ fn is_leaving(link: &Link, username: &Username, device: &Device) -> bool {
     })
 }
 
-/// Charges published messages to the subject, or else to the address.
+/// Charges published messages to the rate limit of the token's subject, or else of the client's IP address.
 fn charge_publish(service: &Service, link: &Link, count: u64) -> Result<(), Error> {
     service.quotas.publish(link.state().subject(), link.peer.ip(), count).map_err(|wait| {
         service.context.metrics.limited("publish");

@@ -46,7 +46,7 @@ pub(crate) struct Link {
     /// Which of the server's URLs the client connected to.
     pub(crate) url_choice: UrlChoice,
     pub(crate) sink: Rc<dyn Sink>,
-    /// A copy of [`Sink::is_adapter`], for the fan-out.
+    /// A cached copy of [`Sink::is_adapter`], which is read while sending events to subscribers.
     pub(crate) is_adapted: bool,
     queue_bytes: usize,
     state: RefCell<State>,
@@ -66,16 +66,16 @@ pub(crate) struct State {
     pub(crate) grant: Option<Grant>,
     /// The Pusher app that signed an HTTP request, as a subject.
     pub(crate) app: Option<Subject>,
-    /// Whether a `Hello` is waiting for keys or a read point.
+    /// Whether a `Hello` is waiting for JWT signing keys or a read point (read index).
     pub(crate) is_logging_in: bool,
-    /// Whether the grant is from a `Hello` that has not been checked for revocation at a read point. The connection
-    /// keeps the grant, so that requests after a failed `Hello` get an error that clients retry.
+    /// Whether the token of the `Hello` has not yet been checked for revocation against up-to-date state. The
+    /// connection keeps its permissions, so that requests after a failed `Hello` get an error that clients retry.
     pub(crate) is_unconfirmed: bool,
-    /// Whether reading pauses because an adapter's queue is full or a write waits for a read point.
+    /// Whether reading pauses because a protocol adapter's queue is full or a write waits for its token check.
     pub(crate) is_backlogged: bool,
     /// The account of the request rate limit.
     request_account: Account,
-    /// The account for message bytes, which throttles reading.
+    /// The rate limit account for message bytes. Exceeding it slows reading from the socket.
     message_throttle: Account,
     pub(crate) heartbeat: Heartbeat,
     /// The rate limit account for ping and pong frames.
@@ -88,7 +88,7 @@ pub(crate) struct State {
     pub(crate) has_sent_message: bool,
     /// Requests that the replica has not answered yet, oldest first.
     pub(crate) pending: VecDeque<Pending>,
-    /// Boxed because the first entry allocates a node for eleven.
+    /// The connection's subscriptions. Boxed because a `BTreeMap`'s first entry allocates a node for eleven.
     pub(crate) subscriptions: BTreeMap<SubscriptionId, Box<Subscription>>,
     pub(crate) last_subscription: u64,
     /// The total number of usernames in the subscriptions' filters.
@@ -103,7 +103,7 @@ pub(crate) struct State {
     pub(crate) responses: VecDeque<Box<dyn Parts>>,
     /// The response whose next part is being encoded on a helper thread.
     pub(crate) part: Option<JoinHandle<Part>>,
-    /// The number of requests that wait for their read point to be applied.
+    /// The number of requests that wait until this shard has applied their read point (read index).
     pub(crate) waiting: usize,
     /// The total number of usernames in the waiting requests.
     pub(crate) waiting_names: usize,

@@ -26,7 +26,7 @@ pub(crate) struct Links {
     last_id: Cell<u64>,
     open: RefCell<HashMap<LinkId, Rc<Link>>>,
     removed: Notify,
-    /// Has a receiver for each open socket. A socket outlives its link during the closing handshake.
+    /// Has a receiver for each open socket. A socket outlives its connection state during the closing handshake.
     sockets: watch::Sender<()>,
 }
 

@@ -15,11 +15,11 @@ pub(crate) struct Listing {
     pub(crate) unknown: std::vec::IntoIter<Username>,
     pub(crate) messages: std::vec::IntoIter<Arc<StoredMessage>>,
     pub(crate) revision: Revision,
-    /// The subscription that starts with this list.
+    /// The subscription whose initial snapshot this list is, if any.
     pub(crate) subscription: Option<SubscriptionId>,
 }
 
-/// The request that the list responds to.
+/// The type of response that carries a list of users.
 #[derive(Clone, Copy)]
 pub(crate) enum Head {
     UserAddress,
@@ -30,7 +30,7 @@ pub(crate) enum Head {
     },
 }
 
-/// The source of a listing's users.
+/// Where the users of a lookup result or subscription snapshot are read from.
 enum Source {
     Names(std::vec::IntoIter<(Username, User)>),
     Room { users: Box<Users>, room: RoomName, after: Option<Username> },

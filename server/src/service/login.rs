@@ -71,7 +71,7 @@ impl Service {
             let mut has_waited = true;
             loop {
                 match self.log_in(from, token, is_known) {
-                    // One more attempt follows a fetch that ended before the wait began.
+                    // If the signing key fetch ended before the wait for it began, try the login once more.
                     Err(error) if error.code == ErrorCode::Overloaded && has_waited => {}
                     result => return result,
                 }
@@ -86,7 +86,7 @@ impl Service {
     }
 }
 
-/// Refuses a grant whose token is revoked in `users`.
+/// Returns an error if the token behind `grant` is revoked in the replicated state `users`.
 pub(crate) fn check_revocation(grant: Option<&Grant>, users: &Users) -> Result<(), Error> {
     grant.map_or(Ok(()), |grant| grant.check_revocation(users).map_err(|it| refusal(it.cause)))
 }
@@ -116,5 +116,5 @@ pub(crate) fn is_expired_or_revoked(error: &Error) -> bool {
     matches!(error.field.as_deref(), Some("exp" | "iat"))
 }
 
-/// How long a login waits for keys.
+/// How long a login waits for JWT signing keys to be fetched.
 const KEYS_DEADLINE: Duration = Duration::from_secs(3);

@@ -1,7 +1,8 @@
 //! The only code that submits a client's write to the backend.
 //!
-//! Every write passes [`admit`]. A [`session`] then submits it under the client's request id, or a [`caller`]
-//! as a call, and [`results`] turns the outcome into a response. Clients that do not retry [`wait`] for a leader.
+//! Every write passes the checks in [`admit`]. [`session`] then submits it under the client's request id, or
+//! [`caller`] submits it without a session, and [`results`] turns the outcome into a response. Clients that do not
+//! retry [`wait`] for a leader.
 
 pub(crate) mod adapter;
 pub(super) mod admit;

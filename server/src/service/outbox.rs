@@ -29,7 +29,7 @@ impl Outbox {
     pub(crate) async fn run(&self, backend: mpsc::Sender<Batch>) {
         loop {
             self.ready.notified().await;
-            // Inputs that arrive while the channel is full join the batch.
+            // Requests that arrive while the channel to the backend is full join the same batch.
             let Ok(permit) = backend.reserve().await else { return };
             let batch = self.take();
             if !batch.is_empty() {

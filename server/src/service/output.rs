@@ -11,7 +11,7 @@ use super::listing::Listing;
 pub(crate) enum Response {
     Welcome(Box<Welcome>),
     Written(WriteReply),
-    /// An adapter has ended its own session.
+    /// A protocol adapter has ended its client's session.
     Closed,
     Messages(Messages),
     Rooms(Rooms),

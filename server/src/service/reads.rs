@@ -32,7 +32,7 @@ pub(super) struct Reads {
     service: Arc<Service>,
     shard: u64,
     waiting: RefCell<HashMap<ReadId, Vec<Reader>>>,
-    /// Reads whose read point has arrived, each with the state that serves it.
+    /// Reads whose read point (read index) has arrived, each with the state that serves it.
     ready: RefCell<VecDeque<(Read, Arc<State>)>>,
 }
 
@@ -89,7 +89,7 @@ impl Reads {
     }
 
     fn wait(&self, reader: Reader, outbox: &Outbox) {
-        // A read point that was already requested may precede a write that this reader must see.
+        // A read index that was already requested may precede a write that this reader must see.
         let batch = outbox.batch_number() % (1 << SHARD_SHIFT);
         let read = ReadId(self.shard << SHARD_SHIFT | batch);
         let mut waiting = self.waiting.borrow_mut();
@@ -100,7 +100,7 @@ impl Reads {
         readers.push(reader);
     }
 
-    /// Continues the reads of `id` with a state that is recent enough, or fails them without one.
+    /// Continues the reads that waited for the read index request `id`, or fails them if `state` is `None`.
     pub(super) fn resolve(&self, id: ReadId, state: Option<&Arc<State>>, links: &Links, hub: &Hub) {
         let readers = self.waiting.borrow_mut().remove(&id).unwrap_or_default();
         for reader in readers {
@@ -148,7 +148,7 @@ impl Reads {
     /// Serves a read from a state that includes every write acknowledged before the read arrived.
     fn answer(&self, Read { link, ticket, query }: Read, users: &Users, hub: &Hub) {
         let valid = check_revocation(link.state().grant.as_ref(), users);
-        // The prefix may have been reserved since the request was authorized.
+        // The Pusher name prefix may have been reserved since the request was authorized.
         let valid =
             valid.and_then(|()| query.check(self.service.isolation(link.state().grant.as_ref())));
         if let Err(error) = valid {
@@ -197,12 +197,12 @@ impl Query {
             Self::Messages(page) => isolation.read_room(error_texts::room_of(&page.target)?, false),
             Self::Members(page) => isolation.read_room(&page.room, true),
             Self::Rooms(page) => isolation.list_rooms(page.prefix.as_ref()),
-            // The hub checks a subscription when it starts.
+            // A subscription is checked later, when it starts.
             Self::Subscribe(_) => Ok(()),
         }
     }
 
-    /// The memory and work of the query, in usernames.
+    /// The query's cost in memory and work, in units of one username lookup.
     fn size(&self) -> usize {
         match self {
             Self::Users(names) => names.len(),
@@ -236,7 +236,7 @@ fn visible_rooms(
     Rooms::new(own.by_ref().take(limit).collect(), own.next().is_some())
 }
 
-/// An item of a page costs about as much as this many usernames.
+/// One message, room or member in a paged response costs about as much as looking up this many usernames.
 const PAGE_ITEM_WEIGHT: usize = 16;
-/// Items read before the sockets get a turn.
+/// The amount of lookup work, in usernames, that is done before the sockets get a turn.
 const ITEMS_PER_TURN: usize = 4096;

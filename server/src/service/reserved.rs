@@ -1,7 +1,7 @@
-//! Isolates the names below the reserved prefix, which belong to a protocol adapter.
+//! Isolates the names under the reserved prefix `$pusher/`, which belong to the Pusher protocol adapter.
 //!
-//! These checks come in addition to those of [`super::authorize`], and apply without authentication too.
-//! Only a permission that starts with the prefix literally passes them.
+//! These checks come in addition to those of [`super::authorize`], and apply without authentication too. Only a
+//! permission that starts with the prefix literally passes them.
 
 use std::slice::from_ref;
 use std::time::Duration;
@@ -19,8 +19,9 @@ use super::{Service, error_texts};
 use crate::auth::{Grant, matches_any, may_watch};
 
 impl Service {
-    /// Reserves the prefix in the log, unless it is reserved already. An adapter serves nothing before that.
-    /// Servers that lack these checks also lack the log format for it.
+    /// Reserves the name prefix of Pusher apps in the replicated log, unless it is reserved already. A protocol
+    /// adapter serves nothing before that. Older servers, which do not protect the prefix, also lack the log format
+    /// for reserving it.
     pub(crate) async fn reserve(&self) -> Result<(), Error> {
         if is_reserved_in(&self.backend.state().users) {
             return Ok(());
@@ -40,7 +41,7 @@ impl Service {
         }
     }
 
-    /// Reserves the prefix as soon as an app is configured.
+    /// Reserves the name prefix of Pusher apps as soon as one is configured.
     pub(crate) async fn reserve_for_apps(&self) {
         let mut access = self.context.access_changes();
         while access.wait_for(|access| !access.pusher.is_empty()).await.is_ok()
@@ -50,7 +51,7 @@ impl Service {
         }
     }
 
-    /// Whether filters that are wider than the reserved prefix omit this name.
+    /// Whether this name is reserved for Pusher apps, and so is omitted by filters wider than the reserved prefix.
     pub(super) fn hides(&self, name: &str) -> bool {
         name.starts_with(RESERVED_PREFIX) && is_reserved_in(&self.backend.state().users)
     }
@@ -64,7 +65,7 @@ pub(super) fn is_reserved_in(users: &Users) -> bool {
     users.reserved_prefix(RESERVED_PREFIX).is_some()
 }
 
-/// The reserved-name checks for one caller.
+/// Checks one caller's access to the names reserved for Pusher apps.
 #[derive(Clone, Copy)]
 pub(super) struct Isolation<'a> {
     service: &'a Service,
@@ -77,7 +78,8 @@ impl Isolation<'_> {
         match request {
             Request::ConnectUser(connect) => self.register("username", &connect.username),
             Request::EndSession(end) => self.register("username", &end.username),
-            // A client may remove what it holds; `hide_holder` covers the other outcomes.
+            // A client may remove its own registrations; `hide_holder` keeps a failure from revealing those of
+            // others.
             Request::DisconnectUser(leave) => {
                 self.is_reserved("username", leave.username.as_str()).map(drop)
             }
@@ -172,7 +174,7 @@ impl Isolation<'_> {
 
     pub(super) fn list_rooms(self, prefix: Option<&Prefix>) -> Result<(), Error> {
         let Some(prefix) = prefix else { return Ok(()) };
-        // Without any `watch` for the prefix, the list has only the token's own `rooms`.
+        // Without a `watch` permission for the prefix, only the rooms in the token's `rooms` permission are listed.
         self.require("prefix", prefix.as_str(), "watch", |grant| {
             watches_all(grant, prefix) || !watches(grant, prefix.as_str())
         })
@@ -201,12 +203,13 @@ impl Isolation<'_> {
         Err(Error::in_field(field, message).code(ErrorCode::Forbidden))
     }
 
-    /// Whether a name is reserved. Fails for a name over the normal length limit if the prefix is not reserved.
+    /// Whether a name is reserved for Pusher apps. Fails for a name over the normal length limit if it has their
+    /// prefix but that is not reserved.
     fn is_reserved(self, field: &str, name: &str) -> Result<bool, Error> {
         if !name.starts_with(RESERVED_PREFIX) {
             return Ok(false);
         }
-        // This server's state may be behind the reservation.
+        // This server may not have applied the Pusher prefix's reservation yet, so a configured app counts too.
         let has_apps = !self.service.context.access().pusher.is_empty();
         let is_reserved = has_apps || self.service.hides(name);
         if !is_reserved && name.len() > USERNAME_BYTES {
@@ -217,7 +220,7 @@ impl Isolation<'_> {
     }
 }
 
-/// Each pattern that starts with the reserved prefix, as a list of one.
+/// Yields each permission pattern that starts with the reserved Pusher prefix, as a one-element slice.
 fn explicit(patterns: &[String]) -> impl Iterator<Item = &[String]> {
     patterns.iter().filter(|pattern| pattern.starts_with(RESERVED_PREFIX)).map(from_ref)
 }
@@ -239,5 +242,5 @@ fn may_be_reserved(room: &RoomName) -> bool {
     room.as_str().starts_with(RESERVED_PREFIX.trim_end_matches('/'))
 }
 
-/// The pause between attempts to reserve the prefix.
+/// The pause between attempts to reserve the name prefix of Pusher apps.
 const RETRY_DELAY: Duration = Duration::from_millis(500);

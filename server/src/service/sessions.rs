@@ -115,14 +115,15 @@ impl Sessions<'_> {
         self.outbox.submit(ClientInput::Linked { link: link.id(), client, principal });
     }
 
-    /// Records a client's heartbeat. Standby is granted only once all servers can send standby checks.
+    /// Records a client's heartbeat. The slower standby heartbeat is granted only once all servers can ask each
+    /// other to check standby connections.
     pub(crate) fn note_ping(&self, link: &Link, now: Instant, standby: Option<bool>) {
         let is_supported = || self.service.backend.state().users.supports_app_api();
         let standby = standby.map(|wanted| wanted && is_supported());
         link.state().heartbeat.handle_ping(clock::from_timer(now), standby);
     }
 
-    /// Has all servers check the standby connections that depend on this one.
+    /// Asks all servers to check that the client's standby connections are alive, if this is its active one.
     pub(crate) fn suspect(&self, link: &Link) {
         let state = link.state();
         if state.linked && state.heartbeat.is_active() {
@@ -130,7 +131,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Starts a standby check on one connection, or on all of them.
+    /// Requires one standby connection, or all of them, to show within a heartbeat interval that it is alive.
     pub(super) fn check_standby(&self, link: Option<LinkId>) {
         let now = clock::from_timer(Instant::now());
         let check = |link: &Rc<Link>| {
@@ -172,7 +173,7 @@ impl Sessions<'_> {
         Ok(())
     }
 
-    /// Replaces a connection's grant. Closes the connection if the new grant does not cover all its subscriptions.
+    /// Replaces a connection's permissions. Closes it if the new ones do not cover all its subscriptions.
     fn set_grant(&self, link: &Link, grant: Grant) {
         let mut state = link.state();
         let keeps = state.subscriptions.values().all(|it| covers(self.service, &grant, &it.topic));

@@ -1,4 +1,4 @@
-//! The service on one thread: dispatches requests and the backend's deliveries to its parts.
+//! The service on one thread: dispatches client requests, and the backend's results and changes, to its components.
 //!
 //! A shard never leaves its thread, so nothing here is locked.
 
@@ -36,7 +36,7 @@ pub(crate) struct Shard {
     reads: Reads,
     /// The access settings. A change stays pending until the connections have been checked against it.
     access: RefCell<watch::Receiver<Arc<Access>>>,
-    /// Whether the last delivered state had the reserved prefix.
+    /// Whether the Pusher name prefix was reserved in the last state that this shard received.
     is_isolated: Cell<bool>,
     /// A reference to this shard for the tasks that it spawns.
     this: Weak<Self>,
@@ -144,8 +144,8 @@ impl Shard {
         }
     }
 
-    /// Processes deliveries until the backend stops. Write results leave at once; reads and events
-    /// are served in portions.
+    /// Processes the backend's batches until it stops. Write results are sent at once; reads and events are served
+    /// in portions.
     pub(crate) async fn run_inbox(&self, mut inbox: mpsc::Receiver<Delivery>) {
         loop {
             let delivery = if self.has_work() {
@@ -211,7 +211,7 @@ impl Shard {
             ClientOutput::Readable { read } => reads.resolve(read, Some(state), links, hub),
             ClientOutput::Unreadable { read } => reads.resolve(read, None, links, hub),
             ClientOutput::CheckStandby { link } => self.sessions().check_standby(link),
-            // Revocations were already handled by `expel_revoked`.
+            // `expel_revoked` has already closed the connections whose tokens were revoked.
             ClientOutput::Revoked { .. } => {}
             ClientOutput::CutOff => links.close_where(CloseCode::CutOff, |link| {
                 // Any connection of a known client may have a session without requesting one (R29).

@@ -17,7 +17,7 @@ use crate::context::VERSION;
 use crate::runtime::clock;
 
 impl Service {
-    /// The state for answering a new lookup, if this server may do so without a read point.
+    /// The state for answering a new lookup, if this server may do so without a read index request.
     pub(crate) fn readable(&self) -> Option<Arc<State>> {
         self.backend.is_readable().then(|| self.backend.state())
     }
@@ -37,8 +37,9 @@ impl Service {
         own.chain(members).chain(origin_of(&url_choice::url_at(local, tls), tls))
     }
 
-    /// Whether `GetStatus` includes the version and the counts. The Rust client of the first release cannot decode a
-    /// status without them, so they are also sent in the setups of that release that keep them from the public.
+    /// Whether `GetStatus` includes the version and the counts. The Rust client of the first release cannot decode
+    /// a status without them, so a local server without authentication, which that release supported, sends them to
+    /// every caller.
     pub(crate) fn shows_full_status(&self, grant: Option<&Grant>) -> bool {
         grant.is_some_and(Grant::sees_full_status) || self.context.config.is_local_and_open()
     }

@@ -42,7 +42,7 @@ impl Topic {
         is_enabled && matches(&self.filter, &change.username)
     }
 
-    /// Whether the filter is wide enough to match reserved names without naming the reserved prefix.
+    /// Whether the filter could match names reserved for Pusher apps without spelling out their prefix.
     pub(crate) fn omits_reserved(&self) -> bool {
         match &self.filter {
             Filter::All => true,

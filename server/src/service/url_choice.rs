@@ -20,14 +20,14 @@ pub(crate) struct UrlChoice {
 }
 
 impl UrlChoice {
-    /// Derives the choice from a request's `Host` header.
+    /// Chooses which advertised URLs suit a client, from its request's `Host` header.
     pub(crate) fn new(local: SocketAddr, context: &Context, headers: &HeaderMap) -> Self {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse().ok());
         let tls = context.config.tls_cert.is_some();
         Self { local, tls, url_index: host.map_or(0, |host| url_index(&context.urls, &host)) }
     }
 
-    /// The choice for a request without a `Host` header.
+    /// The choice of advertised URL for a request without a `Host` header.
     #[cfg(test)]
     pub(crate) const fn at(local: SocketAddr) -> Self {
         Self { local, tls: false, url_index: 0 }

@@ -124,7 +124,8 @@ async fn serve_requests(
             () = evicted => true,
             () = sleep(lifetime.saturating_sub(LAST_RESPONSE)) => false,
         };
-        // The current response is finished first, unless it is a slow download whose slot is needed.
+        // The current response is finished first, unless it is a slow download and another client needs the
+        // connection slot.
         Pin::new(&mut serving).graceful_shutdown();
         tokio::select! {
             biased;

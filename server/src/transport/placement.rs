@@ -41,7 +41,7 @@ pub(crate) enum NewConnection {
 /// A WebSocket or event stream after its handshake, which any shard can serve.
 pub(crate) struct Upgraded {
     stream: Stream,
-    /// Bytes that were read with the HTTP request.
+    /// Bytes that followed the HTTP request and were read along with it.
     ahead: Bytes,
     purpose: Purpose,
     admission: Admission,
@@ -77,7 +77,7 @@ impl Upgraded {
     pub(super) async fn place(self, shard: &Rc<Shard>, first: Option<&FirstShard>) {
         match first {
             Some(first) if first.is_next(shard) => first.send(self).await,
-            // A new task frees the larger state of the HTTP connection.
+            // Serving the socket in a new task lets the HTTP connection's larger task be freed.
             _ => drop(tokio::task::spawn_local(self.serve(Rc::clone(shard)))),
         }
     }
@@ -109,8 +109,8 @@ impl Upgraded {
     }
 }
 
-/// The channel to the first shard. That shard shares the node's thread, so it receives connections from the other
-/// shards only after their slow handshakes.
+/// The channel to the first shard. That shard shares a thread with the consensus node, so it receives connections
+/// from the other shards only after their slow handshakes.
 #[derive(Clone)]
 pub(crate) struct FirstShard {
     to: mpsc::Sender<NewConnection>,
@@ -128,8 +128,8 @@ impl FirstShard {
         Self { to, links: Arc::default(), shards }
     }
 
-    /// Whether the first shard has less than its share of the connections. Its share is smaller because it also
-    /// runs the node, but a few clients get the lowest latency there.
+    /// Whether the first shard has less than its share of the connections. Its share is smaller because its thread
+    /// also runs the consensus node, but a few clients get the lowest latency there.
     fn is_next(&self, shard: &Shard) -> bool {
         let links = shard.context().metrics.connections();
         (self.links.load(Ordering::Relaxed) * (self.shards + 1)) as u64 <= links

@@ -24,7 +24,7 @@ use crate::service::link::{Closing, Link};
 use crate::service::ops::caller::{Caller, first_ticket};
 use crate::service::shard::Shard;
 
-/// An accepted request for a stream.
+/// An accepted request for a server-sent event stream.
 pub(super) struct EventStream {
     pub(super) caller: Caller,
     pub(super) subscribe: Subscribe,

@@ -71,7 +71,7 @@ struct Driver {
     writes: u64,
     /// The count of received bytes at the end of the last complete message.
     message_end: u64,
-    /// How much of the stream's input cost has been charged to the request rate limit.
+    /// How much of the cost of the socket's input has been charged to the request rate limit.
     counted: u64,
     share: Share,
     /// When a graceful close began.
@@ -177,7 +177,7 @@ impl Driver {
     fn release_read_buffer(&mut self, cx: &Context<'_>) {
         if self.socket.get_ref().frames.is_releasable() {
             self.socket = wrap(self.socket.get_mut().take());
-            // The socket still has the waker of the old state.
+            // The socket still holds the waker that the replaced WebSocket state registered, so poll again.
             cx.waker().wake_by_ref();
         }
     }

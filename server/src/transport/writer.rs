@@ -41,7 +41,7 @@ pub(super) fn poll_write(
         })?;
     }
     if hub.has_more(link) {
-        // The rest is encoded after the other connections have had a turn.
+        // The remaining output is encoded after the other connections have had a turn.
         cx.waker().wake_by_ref();
         return Poll::Pending;
     }

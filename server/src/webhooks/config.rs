@@ -17,16 +17,16 @@ use crate::net::http_client::Url;
 use crate::protocol::pusher::apps::{App, Apps};
 use crate::protocol::pusher::names::PREFIX;
 
-/// One configured endpoint.
+/// One configured webhook endpoint.
 #[derive(Clone)]
 pub(crate) struct Webhook {
-    /// The part that is replicated.
+    /// The webhook's replicated settings: its name, filters and limits.
     pub(super) endpoint: Endpoint,
     pub(super) url: Url,
     pub(super) encoding: Encoding,
 }
 
-/// The native endpoints and those of the Pusher apps.
+/// Loads the webhook endpoints: those of `[[webhooks]]` and those of the Pusher apps.
 pub(crate) fn load(config: &Config, apps: &Apps) -> Result<Vec<Webhook>, Vec<StartError>> {
     let mut all = native(config)?;
     all.extend(apps.iter().flat_map(of_app));
@@ -52,7 +52,7 @@ fn of_app(app: &Arc<App>) -> impl Iterator<Item = Webhook> {
     })
 }
 
-/// Reads the endpoints and their secret files, or returns every error in them.
+/// Reads the webhook endpoints and their secret files, or returns every error in them.
 fn native(config: &Config) -> Result<Vec<Webhook>, Vec<StartError>> {
     let Some(file) = &config.tuning.webhooks else { return Ok(Vec::new()) };
     tables::read("webhooks", file, |reader, root| {

@@ -7,12 +7,13 @@ use std::time::Duration;
 use rollcall_shared::id::Revision;
 use rollcall_shared::time::Instant;
 
-/// Consecutive ranges of undelivered events, oldest first: each range's last revision and when it was first seen.
+/// Consecutive ranges of undelivered webhook events, oldest first: each range's last revision and when it was first
+/// seen.
 #[derive(Default)]
 pub(super) struct Lag(VecDeque<(Revision, Instant)>);
 
 impl Lag {
-    /// Notes that the backlog holds the events after `cursor`, up to `newest`.
+    /// Notes that the webhook backlog holds the events after revision `cursor`, up to `newest`.
     pub(super) fn observe(&mut self, cursor: Revision, newest: Revision, now: Instant) {
         self.0.retain(|(last, _)| cursor < *last && *last <= newest);
         if newest > self.0.back().map_or(cursor, |(last, _)| *last) {
@@ -23,13 +24,13 @@ impl Lag {
         }
     }
 
-    /// How long the first event after `cursor` has waited.
+    /// How long the first undelivered webhook event after revision `cursor` has waited.
     pub(super) fn after(&self, cursor: Revision, now: Instant) -> Duration {
         let oldest = self.0.iter().find(|(last, _)| *last > cursor);
         oldest.map_or(Duration::ZERO, |(_, seen)| now.since(*seen))
     }
 
-    /// Joins the two neighbouring ranges that together span the least time.
+    /// Merges the two neighbouring revision ranges that together span the least time.
     fn merge_shortest(&mut self) {
         let span = |index: &usize| self.0[index + 1].1.since(self.0[index - 1].1);
         if let Some(index) = (1..self.0.len() - 1).min_by_key(span) {

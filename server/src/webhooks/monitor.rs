@@ -12,7 +12,7 @@ use crate::backend::{Backend, WebhookView};
 use crate::runtime::clock;
 use crate::telemetry::metrics::Scrape;
 
-/// This server's observations, by endpoint name.
+/// The webhook delivery statistics of this server, by endpoint name.
 #[derive(Default)]
 pub(crate) struct Monitor(Mutex<BTreeMap<String, Observed>>);
 
@@ -49,7 +49,7 @@ impl Monitor {
         observed.last_error = result.err();
     }
 
-    /// The status of every endpoint in the replicated state.
+    /// The status of every webhook endpoint in the replicated state.
     pub(crate) fn status(&self, backend: &dyn Backend) -> Vec<WebhookStatus> {
         let sender = backend.calls().webhooks().borrow().is_sender;
         let (state, all, unobserved) = (backend.state(), self.lock(), Observed::default());

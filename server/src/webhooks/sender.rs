@@ -16,7 +16,7 @@ use crate::backend::{Backend, Calls, WebhookView};
 use crate::net::http_client::{HttpClient, Url};
 use crate::runtime::clock;
 
-/// Delivers the backlog of the endpoint with this name.
+/// Delivers the pending events of the webhook endpoint with this name.
 pub(super) async fn run(name: String, webhooks: Arc<Webhooks>, backend: Arc<dyn Backend>) {
     let (delivered, to_acknowledge) = watch::channel(Revision(0));
     let mut sender = Sender {
@@ -28,7 +28,7 @@ pub(super) async fn run(name: String, webhooks: Arc<Webhooks>, backend: Arc<dyn 
         delivered,
         client: None,
     };
-    // The next request does not wait for the commit of the cursor.
+    // The next webhook request does not wait until the previous delivery's cursor is committed.
     tokio::select! {
         () = async { while sender.deliver_batch().await.is_some() {} } => {}
         () = acknowledge(&name, backend.calls(), to_acknowledge) => {}
@@ -46,13 +46,13 @@ struct Sender<'a> {
     client: Option<(Url, HttpClient)>,
 }
 
-/// A batch that the endpoint has not accepted yet.
+/// A batch of events that the webhook endpoint has not accepted yet.
 struct Pending {
     payload: Payload,
     through: Revision,
-    /// The range of dropped events in the backlog when the batch was taken.
+    /// The revision range of the events that the webhook backlog had dropped when this batch was taken.
     gap: Option<(Revision, Revision)>,
-    /// Whether the batch reached the end of the backlog.
+    /// Whether the batch reached the end of the webhook backlog.
     is_last: bool,
 }
 
@@ -70,7 +70,7 @@ impl Sender<'_> {
             failures += 1;
             let retry_in_s = delay.as_secs();
             tracing::warn!(endpoint, error, failures, retry_in_s, "webhook delivery failed");
-            // A reload may have corrected the URL or the secret.
+            // A configuration reload may have corrected the webhook's URL or secret, so it ends the retry delay.
             let _ = timeout(delay, self.configured.changed()).await;
             pending = self.next_batch(Some(pending)).await?;
         }
@@ -84,7 +84,8 @@ impl Sender<'_> {
         Some(())
     }
 
-    /// Waits for undelivered events. A failed batch is repeated unchanged, unless a gap has replaced its events.
+    /// Waits for undelivered webhook events. A failed batch is repeated unchanged, unless the backlog has since
+    /// dropped events.
     async fn next_batch(&mut self, mut failed: Option<Pending>) -> Option<Pending> {
         loop {
             let webhook = self.configuration().await?;
@@ -96,7 +97,7 @@ impl Sender<'_> {
     }
 
     fn take_batch(&mut self, webhook: &Webhook, failed: Option<Pending>) -> Option<Pending> {
-        // Clone the view, because encoding under the borrow would block the thread that commits.
+        // Clone the webhook state, because encoding under the borrow would block the thread that commits.
         let view = self.view.borrow_and_update().clone();
         let backlog = view.webhooks.get(self.name).filter(|_| view.is_sender)?;
         let after = *self.delivered.borrow();
@@ -133,7 +134,7 @@ impl Sender<'_> {
     }
 }
 
-/// Advances the replicated cursor to what was delivered, with one write in flight.
+/// Advances the webhook endpoint's replicated cursor to the last delivered revision, one write at a time.
 async fn acknowledge(name: &str, calls: &Calls, mut delivered: watch::Receiver<Revision>) {
     while delivered.changed().await.is_ok() {
         let through = *delivered.borrow_and_update();
@@ -151,7 +152,8 @@ fn backoff(earlier_failures: u32) -> Duration {
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// The pause after the backlog was emptied. Without it, every commit would cause a request and a second commit.
+/// The pause after the webhook backlog was emptied. Without it, every commit would cause a webhook request and a
+/// second commit to record its delivery.
 const LINGER: Duration = Duration::from_millis(10);
 
 #[cfg(test)]

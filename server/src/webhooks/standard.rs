@@ -37,7 +37,7 @@ impl Payload {
     /// The space for events and their commas in a body of 64 KiB.
     pub(super) const EVENT_BYTES: usize = (64 << 10) - 128;
 
-    /// Wraps events that are already JSON.
+    /// Wraps webhook events that are already JSON in a request body.
     pub(super) fn new(cluster: String, events: Vec<String>) -> Self {
         let mut random = [0; 16];
         getrandom::fill(&mut random).expect("the system provided randomness at startup");

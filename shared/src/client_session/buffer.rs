@@ -23,7 +23,7 @@ pub struct ChangeBuffer {
 
 #[derive(Clone, Debug)]
 enum Queue {
-    /// Every change, in order.
+    /// Every change, in order and without merging.
     Unmerged(VecDeque<WatchEvent>),
     /// The net change of each device, ordered by the device's latest change.
     Net {

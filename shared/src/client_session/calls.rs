@@ -77,7 +77,7 @@ impl Calls {
         true
     }
 
-    /// The superseded calls that get the result of this call, oldest first.
+    /// The earlier calls that this call replaced before they were sent, oldest first. They get its result.
     pub(super) fn superseded_by(&self, id: CallId) -> Vec<CallId> {
         let Some(group) = self.calls.get(&id).and_then(|call| call.group) else {
             return Vec::new();
@@ -90,8 +90,9 @@ impl Calls {
         self.calls.iter().take_while(move |(older, _)| *older < id)
     }
 
-    /// Moves the deadline of `own` and of every call that may be queued behind a download requested at `requested`.
-    /// Older calls keep theirs, so that a series of downloads cannot delay a timeout indefinitely.
+    /// Extends the deadline of the call `own` and of every call that may be queued behind a large response
+    /// requested at `requested`. Older calls keep theirs, so that a series of large responses cannot delay a
+    /// timeout indefinitely.
     pub(super) fn extend(&mut self, own: Option<CallId>, requested: Instant, deadline: Instant) {
         for (id, call) in self.calls.iter_mut() {
             if own.is_some_and(|own| own <= *id) || requested.since(call.started) < OVERTAKING {
@@ -182,5 +183,5 @@ impl Calls {
 const MAX_CALLS: usize = 1024;
 /// Maximum number of superseded calls, in addition to the pending ones. They hold no request.
 const MAX_SUPERSEDED: usize = 65_536;
-/// A download may overtake the response to a write that was sent this much earlier.
+/// A large response may overtake the response to a write that was sent this much earlier than its request.
 const OVERTAKING: Duration = Duration::from_secs(1);

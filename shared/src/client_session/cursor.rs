@@ -22,7 +22,7 @@ pub struct Baseline {
     pub(super) snapshot: Cursor,
     /// The position that the application asked to resume from.
     pub(super) since: Option<Cursor>,
-    /// After a gap: how many events lead up to the snapshot.
+    /// After missed events: the number of events that turn the previous state into the new snapshot.
     pub(super) gap: Option<usize>,
 }
 

@@ -55,7 +55,7 @@ impl Session {
         };
         let flow = &mut ready.flow;
         flow.download_until = now + if more { stall } else { ready.round_trips.response_timeout() };
-        // The server's pings are queued behind the download, and it closes a connection that stays silent.
+        // Ping the server: its own pings are queued behind the large response, and it closes a silent connection.
         if now.since(flow.last_ping) >= flow.heartbeat {
             flow.last_ping = now;
             self.ping(link);
@@ -81,7 +81,7 @@ impl Session {
         Some(&self.links.get(&link)?.ready()?.flow)
     }
 
-    /// Leaves half of a call's timeout for another server.
+    /// How long to wait on a stalled connection. Leaves half of a call's timeout for another server.
     fn stall_timeout(&self) -> Duration {
         (self.config.timeout / 2).max(round_trips::MAX_TIMEOUT)
     }

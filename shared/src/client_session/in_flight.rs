@@ -19,7 +19,7 @@ pub(super) struct InFlight {
     to_send: Table<RequestId, ()>,
     /// The requests' timers, by time. A timer fires when a response is late or a retry delay ends.
     due: Table<(Instant, RequestId), ()>,
-    /// The stored messages, which are applied in this order.
+    /// The requests in flight that send stored messages, which are applied in this order.
     messages: Table<RequestId, ()>,
     window: Window,
 }
@@ -61,7 +61,7 @@ pub(super) enum Owner {
     Call(CallId),
     /// A subscription that is being started on one connection.
     Watch(WatchId),
-    /// The session itself, restoring or removing a registration.
+    /// The session made the request itself, to restore or remove a registration.
     Session,
     /// The outcome is not awaited, for example because the call has timed out.
     Detached,
@@ -153,7 +153,7 @@ impl InFlight {
         now
     }
 
-    /// The message that must be applied before this request, if this request is a message.
+    /// If this request sends a message, the earlier message request that must be applied before it.
     pub(super) fn previous_message(&self, id: RequestId) -> Option<RequestId> {
         self.messages.get(&id)?;
         self.messages.iter().map(|(older, ())| *older).take_while(|older| *older < id).last()
@@ -281,7 +281,7 @@ pub(super) const fn is_transient(request: &Request) -> bool {
     )
 }
 
-/// Whether the request is a message that is retried, in order with the other such messages.
+/// Whether the request sends a stored message. Such requests are retried, and keep their order.
 pub(super) const fn is_stored_message(request: &Request) -> bool {
     request.kind().is_ordered() && !is_transient(request)
 }

@@ -47,8 +47,8 @@ pub(super) struct Ready {
     pub(super) features: Option<Vec<String>>,
     pub(super) round_trips: RoundTrips,
     pub(super) health: Health,
-    /// Whether the connection has been the primary, or has entered the random draw for it, since it was last
-    /// silent.
+    /// Whether the connection has been the primary, or has had its random chance to become it, since it was last
+    /// unresponsive.
     pub(super) had_chance: bool,
     /// The id and send time of the oldest unanswered `Ping`.
     pub(super) ping: Option<(RequestId, Instant)>,
@@ -98,7 +98,8 @@ fn standby_ms_in(welcome: &str) -> Option<u64> {
 /// The heartbeat role that the client last requested for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The response to this `Ping`, or to a later one, confirms the active role.
+    /// The connection is leaving standby. The response to this `Ping`, or to a later one, confirms that it is
+    /// active.
     Activating(RequestId),
     Active,
     Standby,
@@ -124,7 +125,7 @@ pub(super) enum Step {
     Greeting { hello: RequestId },
 }
 
-/// A deadline that may be extended once, after a sleep.
+/// The deadline of one stage of connecting. It may be extended once, if the client slept through it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StepDeadline {
     at: Instant,

@@ -140,8 +140,8 @@ impl Session {
                     retry.is_some() || error.code == Code::Refused(ErrorCode::Internal);
                 let is_taken = error.code == Code::Refused(ErrorCode::Forbidden);
                 let renames = is_taken && self.config.renames;
-                // The client id belongs to an earlier user of this tab. Rename only once, although older
-                // connections may get the same error.
+                // The client id belongs to an earlier user of this browser tab. Switch to a new id only once,
+                // although older connections may get the same error.
                 if renames && id.0 > self.renamed {
                     self.renamed = self.last_link;
                     self.output(Output::Rename);
@@ -166,7 +166,7 @@ impl Session {
     fn handle_welcome(&mut self, id: LinkId, greeting: &Greeting, text: &str) {
         let (now, renews) = (self.now, matches!(self.config.token, Token::Ask));
         if let Some(ready) = self.ready_mut(id) {
-            // The response to a renewal.
+            // This `Welcome` is the response to a token renewal.
             ready.set_token_lifetime(now, greeting.token_expires_in_ms, renews);
             (ready.welcome, ready.features) = (text.into(), features_in(text));
             if self.primary == Some(id) {
@@ -181,7 +181,8 @@ impl Session {
         let cluster = greeting.cluster.as_str();
         let known = self.cluster_session.as_ref();
         if known.is_some_and(|known| known.cluster != cluster) && self.primary.is_some() {
-            // Either the other connections are dead and not yet detected, or the URLs lead to two clusters.
+            // This server reports another cluster id. Either the other connections are dead and not yet detected,
+            // or the URLs lead to two clusters.
             self.drop_link(id, "different cluster incarnation");
             self.check_links(Link::handle_suspected_failure);
             return;
@@ -218,7 +219,7 @@ impl Session {
     /// Records the server-side session from a `Welcome`. If it differs from the previous one, all registrations
     /// have ended and must be restored.
     fn handle_session(&mut self, greeting: &Greeting) {
-        // Cap the server's value, so that request ids cannot run out.
+        // Cap the next request id that the server suggests, so that request ids cannot run out.
         self.next_request = self.next_request.max(greeting.next_id.0.min(limits::REQUEST_ID / 2));
         let (cluster, number) = (greeting.cluster.as_str(), greeting.session);
         let known = self.cluster_session.as_ref();

@@ -20,7 +20,7 @@ pub(super) struct Liveness {
     pinged_at: Option<Instant>,
     /// After a wake-up, the deadline for the response to the `Ping`.
     grace: Option<Instant>,
-    /// The number of consecutive wake-ups without incoming data.
+    /// The number of consecutive wake-ups from sleep without incoming data.
     wakes: u32,
     /// After a late response: when continued silence counts as another one.
     stalled_at: Option<Instant>,
@@ -72,7 +72,7 @@ impl Liveness {
         self.last_received + self.period + self.heartbeat
     }
 
-    /// A `Ping` was sent ahead of schedule.
+    /// Records that a `Ping` was sent ahead of schedule.
     pub(super) fn handle_ping_sent(&mut self, now: Instant) {
         (self.pinged_at, self.is_overdue) = (Some(now), true);
     }
@@ -87,7 +87,8 @@ impl Liveness {
         self.stalled_at = None;
     }
 
-    /// A response was late. A client that sends nothing more must still move its subscriptions off a frozen server.
+    /// Records a late response and starts a silence timer: a client that sends nothing more must still move its
+    /// subscriptions off a frozen server.
     pub(super) fn handle_late(&mut self, now: Instant) {
         self.stalled_at.get_or_insert(now + STALL);
     }
@@ -135,12 +136,12 @@ impl Liveness {
         Verdict::Ping
     }
 
-    /// Whether a wake-up `Ping` is pending, or data arrived within the last second.
+    /// Whether a `Ping` sent after a sleep or network change is pending, or data arrived within the last second.
     pub(super) fn is_fresh(&self, now: Instant) -> bool {
         self.awaits_wake_response() || now.since(self.last_received) < GRACE
     }
 
-    /// Whether a wake-up `Ping` awaits its response.
+    /// Whether the `Ping` sent after a sleep or network change still awaits its response.
     pub(super) fn awaits_wake_response(&self) -> bool {
         self.grace.is_some()
     }
@@ -148,9 +149,9 @@ impl Liveness {
 
 /// How long a connection may stay silent after a late response.
 const STALL: Duration = Duration::from_secs(2);
-/// The timeout for the response to a wake-up `Ping`.
+/// The timeout for the response to the `Ping` sent after a sleep or network change.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
-/// Maximum number of consecutive wake-ups without incoming data.
+/// Maximum number of consecutive wake-ups from sleep without incoming data before a connection counts as dead.
 const MAX_WAKES: u32 = 2;
 /// The bounds to which a server's heartbeat interval is clamped.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(50);

@@ -64,7 +64,7 @@ impl Session {
         links[self.random.below(links.len() as u64) as usize]
     }
 
-    /// Gives each candidate with a measured latency its one chance to replace the current primary.
+    /// Gives each candidate connection with a measured latency one random chance to replace the primary connection.
     fn draw(&mut self, current: LinkId, candidates: &[LinkId]) -> LinkId {
         let had_chance = |id: &&LinkId| {
             self.links.get(id).and_then(Link::ready).is_some_and(|ready| ready.had_chance)

@@ -9,21 +9,21 @@ use super::backoff::Backoff;
 use super::{Lifecycle, Session, Token};
 use crate::time::Instant;
 
-/// The schedule of probes.
+/// The schedule of probes: extra connection attempts through the configured URLs.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     next: Option<(Need, Instant)>,
-    /// Probes since the need arose.
+    /// The number of extra connection attempts made for the current reason.
     attempts: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
-    /// The first attempt is pending; the load balancer may have chosen a frozen server.
+    /// The first connection attempt is still pending; the load balancer may have chosen a frozen server.
     First,
-    /// Only one connection is healthy.
+    /// A standby connection is needed, because only one connection is healthy.
     Standby,
-    /// No connection is healthy.
+    /// A replacement connection is needed, because no connection is healthy.
     Replacement,
 }
 
@@ -34,7 +34,7 @@ impl Probes {
 }
 
 impl Session {
-    /// Opens a probe if one is due.
+    /// Opens an extra connection through a configured URL to find another server, if one is due.
     pub(super) fn open_probe(&mut self) {
         self.plan_probe();
         let may_open = self.primary.is_some() || self.next_open <= self.now;
@@ -50,7 +50,7 @@ impl Session {
         self.probes.next = Some((need, self.probe_time(need)));
     }
 
-    /// Restarts the schedule when the need changes.
+    /// Restarts the schedule of extra connection attempts when the reason for making them changes.
     pub(super) fn plan_probe(&mut self) {
         let need = self.probe_need();
         if need != self.probes.next.map(|(need, _)| need) {
@@ -94,7 +94,7 @@ impl Session {
 
 /// Long enough for a handshake on a slow network, and leaves time for retries within the default timeout.
 const FIRST_DELAY: Duration = Duration::from_millis(1500);
-/// Gives the advertised URLs a head start.
+/// The minimum delay before seeking a standby through a configured URL, so that advertised URLs are tried first.
 const MIN_STANDBY_DELAY: Duration = Duration::from_millis(500);
-/// A load balancer with sticky sessions never yields a standby, so attempts become rare.
+/// The maximum delay between attempts to find a standby server, which sticky load balancers never yield.
 const MAX_STANDBY_DELAY: Duration = Duration::from_secs(60);

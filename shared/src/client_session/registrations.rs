@@ -95,8 +95,8 @@ pub(super) fn key(request: &Request) -> Option<Key> {
 }
 
 impl Registrations {
-    /// Starts a call's write for `key`. Returns `true` if it can be queued now; otherwise it waits behind the
-    /// pending write.
+    /// Starts a call's write for the registration `key`. Returns `true` if it can be queued now; otherwise it waits
+    /// behind the pending write.
     pub(super) fn begin_write(&mut self, key: Key, call: CallId) -> bool {
         let entry = self.entries.get_or_insert(key, || Entry {
             wanted: None,
@@ -111,7 +111,7 @@ impl Registrations {
         !std::mem::replace(&mut entry.busy, true)
     }
 
-    /// Removes the newest call that waits for `key`, if `is_superseded` holds for it.
+    /// Removes the newest call that waits for the registration `key`, if `is_superseded` holds for it.
     pub(super) fn drop_last_waiting(
         &mut self,
         key: &Key,
@@ -125,7 +125,8 @@ impl Registrations {
         }
     }
 
-    /// Cancels a call whose write was not sent. Returns the next call for `key` that may start, if any.
+    /// Cancels a call whose write was not sent. Returns the next call that may start for the registration `key`, if
+    /// any.
     pub(super) fn cancel_write(
         &mut self,
         key: &Key,
@@ -140,7 +141,7 @@ impl Registrations {
         self.finish_write(key, outcome)
     }
 
-    /// Completes the pending write for `key`. Returns the next call that may start, if any.
+    /// Completes the pending write for the registration `key`. Returns the next call that may start, if any.
     pub(super) fn finish_write(&mut self, key: &Key, outcome: Outcome) -> Option<CallId> {
         let entry = self.entries.get_mut(key)?;
         entry.apply_outcome(outcome);
@@ -151,7 +152,7 @@ impl Registrations {
         next
     }
 
-    /// Marks `key` for reconciliation, or removes its entry if nothing is left to track.
+    /// Marks the registration `key` for reconciliation with the server, or forgets it if nothing is left to track.
     fn mark_dirty(&mut self, key: &Key) {
         match self.entries.get(key) {
             Some(Entry { busy: false, wanted: None, actual: Actual::Nothing, .. }) => {
@@ -247,7 +248,8 @@ impl Registrations {
         }
     }
 
-    /// Returns the next write that moves the server toward the desired state, and marks its key as busy.
+    /// Returns the next write that brings the server's registrations closer to the desired ones, and marks that
+    /// registration as busy.
     pub(super) fn next_write(&mut self) -> Option<Request> {
         while let Some((key, ())) = self.dirty.pop_first() {
             let Some(entry) = self.entries.get_mut(&key) else {

@@ -13,7 +13,7 @@ use crate::time::Instant;
 pub(super) enum Refresh {
     #[default]
     Idle,
-    /// The token callback is running. The id belongs to no connection.
+    /// The token callback is running. The id only identifies this fetch, and belongs to no connection.
     Fetching(LinkId),
     /// The connections have received the new token. After this time, unresponsive servers are no longer waited for.
     Renewing(Instant),
@@ -74,7 +74,8 @@ impl Session {
         }
     }
 
-    /// The callback returned a token for one connection. A refresh may have supplied a newer one in the meantime.
+    /// Handles the token that the token callback returned for one connection. A refresh may have supplied a newer
+    /// one in the meantime.
     pub(super) fn token_ready(&mut self, id: LinkId, token: Option<String>) {
         if self.links.get(&id).is_some_and(|link| link.wants_token) {
             self.set_token(id, token);
@@ -98,8 +99,8 @@ impl Session {
         }
     }
 
-    /// Renews the connections whose permissions differ from those of the newest token. Each connection fetches its own
-    /// token, and a room must not be lost by a failover to a connection that predates its grant.
+    /// Renews the connections whose permissions differ from those of the newest token. Each connection fetches its
+    /// own token, and access to a room must not be lost by a failover to a connection with an older one.
     pub(super) fn share_newest_token(&mut self) {
         let confirmed = self.links.iter().filter_map(|(_, link)| Some((link, link.rights()?)));
         let newest = confirmed.max_by_key(|(link, _)| link.token_fetched_at);

@@ -89,7 +89,8 @@ impl Session {
         }
     }
 
-    /// Whether a write can be sent without overtaking a message. `paused` means that one awaits its retry.
+    /// Whether a write can be sent without overtaking an earlier message. `paused` means that a message awaits its
+    /// retry.
     fn may_start(&self, call: CallId, request: &Request, paused: bool) -> bool {
         match request {
             _ if is_stored_message(request) => !paused && self.registrations.allow(request),
@@ -195,7 +196,7 @@ impl Session {
                     || !self.watches.contains(watch)
                     || pending.refusal.as_ref().is_some_and(|it| it.code == NOT_OWNER))
             {
-                // The request is outdated. If the watch still needs one, it makes a new one.
+                // The `Subscribe` request is outdated. If the subscription still needs one, it makes a new one.
                 self.in_flight.remove(id);
                 self.watches.handle_answered(watch, link);
                 continue;
@@ -264,7 +265,7 @@ impl Session {
 
     /// Schedules a retry with backoff, after every eligible server has refused the request.
     fn pause(&mut self, id: RequestId, refusal: Error, at_least: Duration) {
-        // A message that waits behind another one has not had its own attempt yet.
+        // A message that was refused while waiting behind an earlier one does not increase its backoff.
         let is_attempt = self.in_flight.previous_message(id).is_none();
         let Some(pending) = self.in_flight.get_mut(id) else {
             return;

@@ -165,7 +165,8 @@ impl Session {
         }
     }
 
-    /// Whether this request renews a subscription whose inbox name the session itself is leaving or rejoining.
+    /// Whether this request renews a direct message subscription for a username that the session itself is
+    /// unregistering or registering again.
     fn inbox_is_changing(&self, id: RequestId) -> bool {
         let Some(Pending {
             owner: Owner::Watch(watch),

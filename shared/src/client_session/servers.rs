@@ -132,7 +132,8 @@ impl Servers {
         self.all.iter_mut().filter(|it| due(it)).min_by_key(|it| it.retry_at)
     }
 
-    /// Records a probe and returns its URL, unless too many are pending.
+    /// Records an extra connection attempt through a configured URL and returns the URL, unless too many are
+    /// pending.
     pub(super) fn add_probe(&mut self, url: &str, link: LinkId) -> Option<Arc<str>> {
         if self.all.iter().filter(|it| it.is_probe()).count() >= MAX_PROBES {
             return None;
@@ -209,7 +210,7 @@ impl Servers {
         self.all.retain(|it| !(it.is_probe() && it.link == Some(link)));
         if let Some(server) = self.server_of(link) {
             if server.away_until > at {
-                server.failures = 0; // The URL is not at fault, so do not fall back to others.
+                server.failures = 0; // The server asked for this pause, so do not fall back to its other URLs.
             }
             (server.link, server.retry_at) = (None, at.max(server.away_until));
         }
@@ -236,7 +237,8 @@ impl Servers {
         in_use: impl Fn(LinkId) -> bool,
     ) -> Vec<LinkId> {
         let members = &members[..members.len().min(MAX_MEMBERS)];
-        // Each gateway lists itself and its next two. Following every list would walk around the ring forever.
+        // Each gateway server lists itself and the next two. Following every list would circle through all of them
+        // forever.
         let listed = std::mem::replace(&mut self.listed, members.len());
         let is_partial =
             [listed, members.len()] == [LISTED_GATEWAYS; 2] && primary.is_some_and(|it| it != link);
@@ -327,9 +329,9 @@ impl Server {
     }
 }
 
-/// The number of members that a gateway lists, regardless of the total.
+/// The number of cluster members that a gateway server lists to clients, however many there are.
 const LISTED_GATEWAYS: usize = 3;
-/// Maximum number of pending probes.
+/// Maximum number of pending probes (extra connection attempts through the configured URLs).
 const MAX_PROBES: usize = 3;
 /// The number of members that a session may discover before connections to further ones are delayed.
 const MAX_LEARNED: u32 = 32;

@@ -8,7 +8,7 @@ use super::{LinkId, Session};
 use crate::id::RequestId;
 
 impl Session {
-    /// Chooses the role for the next `Ping`, and returns its `standby` field.
+    /// Chooses whether the next `Ping` requests the active or the standby role, and returns its `standby` field.
     pub(super) fn choose_role(&mut self, link: LinkId) -> Option<bool> {
         let primary = self.primary.and_then(|id| self.links.get(&id)).and_then(Link::ready);
         let is_covered =
@@ -24,7 +24,7 @@ impl Session {
                 ready.liveness.set_period(Some(interval));
                 Some(true)
             }
-            // After a sleep, the primary's state is unknown. The server keeps the role that it has.
+            // After the client slept, the primary connection's state is unknown, so request no change of role.
             Role::Standby => None,
             _ => Some(false),
         }

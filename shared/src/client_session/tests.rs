@@ -40,7 +40,7 @@ struct Rig {
     session: Session,
     now_ms: u64,
     outputs: Vec<Output>,
-    /// The request ids of the hidden pings.
+    /// The request ids of the latency pings that the test harness answers itself and omits from its record.
     left_out: Vec<u64>,
     keep_pings: bool,
     /// The number of servers in the cluster, for [`Rig::join`].
@@ -248,7 +248,7 @@ impl Rig {
         self.drain().into_iter().filter_map(opened).collect()
     }
 
-    /// Returns the outputs since the last call, in the short notation.
+    /// Returns the session's actions and events since the last call, each as one short line of text.
     fn drain(&mut self) -> Vec<String> {
         self.poll();
         let visible_id =

@@ -17,7 +17,8 @@ pub struct WatchQueue {
     /// Whether `live` has dropped events since it was last empty.
     overflowed: bool,
     cursor: Cursor,
-    /// After a gap: the cursor of the snapshot, and how many events that lead to it are still to be pushed.
+    /// After missed events: the new snapshot's cursor, and how many of the events that lead to it are still to be
+    /// queued.
     target: Option<(Cursor, usize)>,
     resumed: bool,
     gaps: u32,

@@ -46,7 +46,8 @@ struct Watch {
     progress: Progress,
     /// Whether messages are missing before the next message.
     lost: bool,
-    /// The watch must subscribe again: its inbox ended with a registration that has since been restored.
+    /// The subscription must be renewed: its direct messages stopped with a registration that has since been
+    /// restored.
     renews: bool,
 }
 
@@ -93,8 +94,8 @@ impl Watch {
         }
     }
 
-    /// Whether the watch must be subscribed on the primary connection now. If moving would lose events, it stays on
-    /// a healthy server until its next change.
+    /// Whether the subscription must move to the primary connection now. If moving would lose events, it stays on a
+    /// healthy server until its next change.
     fn is_misplaced(
         &self,
         primary: LinkId,
@@ -104,7 +105,7 @@ impl Watch {
         let link = self.number.map(|number| number.0);
         let resume = self.since().map(|since| (primary, since));
         let loses = resume.is_some() && self.cannot_resume == resume;
-        // Moving during a snapshot or a replay would download it twice.
+        // Moving the subscription to another connection during a snapshot or replay would download it twice.
         let replays =
             self.since() < Some(self.baseline.snapshot.revision) && link.is_some_and(is_busy);
         let stays = (loses || replays || link.is_none())
@@ -118,15 +119,15 @@ impl Watch {
         let mut subscribe = Subscribe { since: self.since(), ..self.request.clone() };
         match subscribe.inbox.as_ref().map(holds) {
             Some(Some(false)) => return None,
-            // The inbox's registration has ended, so continue without it. A first request keeps the inbox, and the
-            // server rejects it.
+            // The registration that received direct messages has ended, so subscribe without `inbox`. A
+            // subscription's first request keeps it, and the server rejects that request.
             Some(None) if self.call.is_none() && !subscribe.filter.is_empty() => {
                 subscribe.inbox = None;
             }
             _ => {}
         }
         if matches!(self.progress, Progress::Outdated(_)) {
-            // Request as many of the new incarnation's messages as possible.
+            // The cluster was reset or restored, so request as much of its message history as possible.
             subscribe.messages = subscribe.messages.map(|_| limits::MESSAGES);
         }
         if matches!(self.progress, Progress::Resuming(_)) {
@@ -135,7 +136,8 @@ impl Watch {
         Some(subscribe)
     }
 
-    /// Compares the position with the cluster incarnation, once that is known and whenever it changes.
+    /// Checks whether the subscription's resume position belongs to the current cluster incarnation, once that is
+    /// known and whenever it changes.
     fn enter_cluster(&mut self, cluster: &Arc<str>) {
         match (self.progress, &mut self.baseline.since) {
             (Progress::Resuming(_), Some(since))
@@ -167,7 +169,7 @@ impl Watch {
             (changes, gone) = self.view.changes_to(&view, revision);
         }
         self.lost |= response.messages_lost || matches!(self.progress, Progress::Outdated(_));
-        // A restored cluster still has messages that the application has received.
+        // A cluster restored from a backup still has messages that the application has received, so skip those.
         let received = self.revision().filter(|it| *it <= revision).unwrap_or_default();
         let start = events.len();
         // Joins come first and leaves last, so that the sender of a message is present.
@@ -314,7 +316,7 @@ impl Watches {
         self.watches.get(&id)?.number.map(|number| number.0)
     }
 
-    /// Whether this request only fetched the snapshot for a watch that resumes from a cursor.
+    /// Whether this request only fetched the snapshot for a subscription that resumes from a stored cursor.
     pub(super) fn is_snapshot_only(&self, id: WatchId, requested: &Subscribe) -> bool {
         self.watches.get(&id).is_some_and(|watch| match watch.progress {
             Progress::New => false,
@@ -340,7 +342,7 @@ impl Watches {
         }
     }
 
-    /// The call that waits for the first response.
+    /// The application's subscribe call that waits for the first `Subscribed` response.
     pub(super) fn call(&self, id: WatchId) -> Option<CallId> {
         self.watches.get(&id)?.call
     }
@@ -349,10 +351,11 @@ impl Watches {
         Some(self.watches.get(&id)?.baseline.clone())
     }
 
-    /// Handles the complete response to a `Subscribe`. Returns `None` if the watch is gone or does not move.
+    /// Handles the complete response to a `Subscribe`. Returns `None` if the subscription is gone or does not move
+    /// to this connection.
     ///
-    /// If the watch is already subscribed on another healthy connection, `stays` is the revision that it asked to
-    /// resume from. It then stays there rather than accept a snapshot in place of the later events.
+    /// If it is already active on another healthy connection, `stays` is the revision that it asked to resume from.
+    /// It then stays there rather than accept a snapshot in place of the later events.
     pub(super) fn handle_subscribed(
         &mut self,
         id: WatchId,
@@ -364,12 +367,12 @@ impl Watches {
         let watch = self.watches.get_mut(&id)?;
         let revision = response.revision.unwrap_or_default();
         let continues = match watch.progress {
-            // If the previous subscription was ahead, the duplicate events are dropped later.
+            // If the subscription on the previous connection was ahead, the duplicate events are dropped later.
             Progress::At(done) => response.recovered == Some(true) || done >= revision,
             Progress::New | Progress::Resuming(_) | Progress::Outdated(_) => false,
         };
         if !continues && stays.is_some() && matches!(watch.progress, Progress::At(_)) {
-            // The server cannot resume, for example after a restart. It will be able to after the next change.
+            // The server cannot resume the subscription, for example after a restart. It can after the next change.
             watch.cannot_resume = stays.map(|since| (link, since));
             return None;
         }
@@ -404,7 +407,8 @@ impl Watches {
         Some(Output::Event(Event::Change { watch: id, change: WatchEvent::Deleted(deletion) }))
     }
 
-    /// Moves a subscription's watch to `revision`, unless the push is a duplicate or from an earlier incarnation.
+    /// Advances a subscription to `revision`, unless the pushed event is a duplicate or from before a cluster
+    /// reset.
     fn advance(
         &mut self,
         number: SubscriptionKey,

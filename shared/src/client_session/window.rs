@@ -26,7 +26,7 @@ impl Window {
         self.0.push_back((id, false));
     }
 
-    /// Marks a write as answered or abandoned, and advances the window.
+    /// Marks a write as answered or abandoned, and advances the window of unacknowledged writes.
     pub(super) fn complete(&mut self, id: RequestId) {
         if let Ok(at) = self.0.binary_search_by_key(&id, |(id, _)| *id) {
             self.0[at].1 = true;

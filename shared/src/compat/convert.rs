@@ -6,8 +6,8 @@
 use super::message::{self, api};
 use crate::wire;
 
-/// Implements `From` for released structs. Each row lists the arguments of `new`, then the fields that have
-/// setters.
+/// Implements `From` for structs frozen by a release. Each row lists the arguments of `new`, then the fields that
+/// have setters.
 macro_rules! to_wire {
     ($($module:ident::$name:ident($($required:ident),*) $(.$optional:ident)*;)*) => {$(
         impl From<$module::$name> for wire::$name {
@@ -91,7 +91,7 @@ impl From<wire::Error> for message::Error {
     }
 }
 
-/// Converts a presence event or a message to the released types.
+/// Converts a presence event or a message to the types frozen by a release.
 pub(super) fn split_change(change: wire::Change) -> (message::Change, api::MessageExtras) {
     let wire::Change { event, published, user, store, .. } = change;
     let released = message::Change {

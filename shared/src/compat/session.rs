@@ -1,6 +1,7 @@
-//! The released API of the client session: wraps [`crate::client_session`] in exhaustive types.
+//! The client session's backward-compatible API: wraps [`crate::client_session`] in exhaustive types that a release
+//! has frozen.
 //!
-//! Events that those types cannot express are skipped. They arrive only for options that the released requests
+//! Events that those types cannot express are skipped. They arrive only for options that the frozen request types
 //! lack.
 
 mod convert;
@@ -24,11 +25,12 @@ pub use crate::client_session::{
 use crate::id::{ClientId, Device, Revision};
 use crate::time::Instant;
 
-/// A client's session. Drive it like [`current::Session`].
+/// A client's session, with backward-compatible types. Use it like [`current::Session`].
 #[derive(Debug)]
 pub struct Session {
     inner: current::Session,
-    /// Caches the converted errors that `closed_because` and `refusal` return by reference, until the next input.
+    /// Caches the errors that `closed_because` and `refusal` return by reference, converted to the
+    /// backward-compatible type. Cleared by the session's next input.
     closed_because: OnceLock<Error>,
     refusal: OnceLock<Error>,
 }
@@ -113,7 +115,7 @@ impl Session {
         std::iter::from_fn(|| self.inner.poll()).find_map(convert::polled)
     }
 
-    /// Like [`Session::poll`], without deletions and without the extra fields of messages.
+    /// Like [`Session::poll`], but omits message deletions and the message fields in `MessageExtras`.
     pub fn poll_output(&mut self) -> Option<Output> {
         std::iter::from_fn(|| self.poll()).find_map(Polled::into_output)
     }
@@ -149,7 +151,7 @@ impl Session {
 }
 
 impl Cursor {
-    /// [`Cursor::read`] with the released error type.
+    /// Parses a subscription cursor like [`Cursor::read`], but with the backward-compatible error type.
     ///
     /// # Errors
     /// `invalid_argument` for the field `since`.

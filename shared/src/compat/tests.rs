@@ -1,4 +1,4 @@
-//! Checks that the released types behave like the current ones.
+//! Checks that the types frozen by a release behave like the current ones.
 
 use super::message::{self, api};
 use super::session::{Code, Config, Event, LinkId, Output, Polled, Session, WatchQueue};
@@ -6,7 +6,7 @@ use crate::id::{ClientId, RequestId, Revision};
 use crate::time::Instant;
 use crate::{json, wire};
 
-/// Each released request, with every field set.
+/// One sample of each request type frozen by a release, with every field set.
 const REQUESTS: [(&str, &str); 15] = [
     ("Hello", r#"{"token":"t","versions":[1],"session":2,"members":true}"#),
     ("ConnectUser", r#"{"username":"a","device":"d","ip":"observed","port":1,"meta":{"a":1}}"#),

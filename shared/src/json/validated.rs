@@ -18,7 +18,8 @@ impl<'a> Object<'a> {
         {
             return Ok(object);
         }
-        // The text is invalid, is not an object, or has a name with an escape, which cannot be borrowed.
+        // The fast path failed: the JSON is invalid, is not an object, or has an escaped key, which cannot be
+        // borrowed.
         serde_json::from_str::<&RawValue>(text).map_err(|error| error.to_string())?;
         Self::read(text).map_err(|error| error.into_parts().1)
     }

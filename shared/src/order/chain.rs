@@ -12,24 +12,24 @@ use crate::time::Instant;
 #[derive(Debug)]
 pub(super) struct Chain {
     pub(super) from: Arc<str>,
-    /// Every message up to this number has arrived, was reported missing, or precedes the start.
+    /// Every message up to this sequence number has arrived, was reported missing, or is too old to matter.
     pub(super) through: u64,
-    /// The known ranges beyond gaps, in order. They touch neither each other nor `through`.
+    /// The sequence-number ranges received after a gap, in order. None is adjacent to another or to `through`.
     pieces: VecDeque<Piece>,
-    /// Whether other senders' messages wait until this sender has passed their number.
+    /// Whether other senders' messages are held until this sender has reached their sequence number.
     pub(super) awaited: bool,
 }
 
-/// A range without gaps: the sender has a message `previous`, and all its later messages up to `number` have
-/// arrived.
+/// A range of one sender's sequence numbers without losses: it sent a message numbered `previous`, and all its
+/// later messages up to `number` have arrived.
 #[derive(Debug)]
 pub(super) struct Piece {
     pub(super) previous: u64,
     pub(super) number: u64,
-    /// When the gap before this piece, or any later gap, was first detected. Never later than the next piece's
-    /// `since`.
+    /// When messages missing before this range, or before any later one, were first detected. Never later than the
+    /// next range's `since`.
     pub(super) since: Instant,
-    /// Whether the piece is known only from notes, not from messages.
+    /// Whether this range is known only from the sender's progress notes, not from its messages.
     pub(super) note: bool,
 }
 
@@ -42,31 +42,31 @@ impl Chain {
         self.pieces.len()
     }
 
-    /// The first and last number of each gap. Only the last is certain to be a message of this sender.
+    /// The bounds of each range of missing sequence numbers. Only the last number is certainly this sender's.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (u64, u64)> {
         let ends = self.pieces.iter().map(|piece| piece.number);
         let starts = std::iter::once(self.through).chain(ends);
         starts.zip(&self.pieces).map(|(end, piece)| (end + 1, piece.previous))
     }
 
-    /// The last number of the first gap, and when the oldest gap was detected.
+    /// The last sequence number of the first missing range, and when the oldest loss was detected.
     pub(super) fn first_gap(&self) -> Option<(u64, Instant)> {
         self.pieces.front().map(|piece| (piece.previous, piece.since))
     }
 
-    /// Whether `number` is already accounted for, so that no new message can have it.
+    /// Whether this sequence number is already accounted for, so that no new message can have it.
     pub(super) fn covers(&self, number: u64) -> bool {
         number <= self.through
             || self.pieces.iter().any(|known| known.previous < number && number <= known.number)
     }
 
-    /// Records the range that a message or note covers, and merges it with adjacent ranges.
+    /// Records the sequence numbers that a message or progress note covers, merging adjacent ranges.
     pub(super) fn add(&mut self, mut piece: Piece) {
         if piece.previous <= self.through {
             self.raise(piece.number);
             return;
         }
-        // Keep only the first and the last note-only piece, so that a sender of notes alone uses bounded memory.
+        // Keep only the first and last range known from progress notes alone, to bound an idle sender's memory.
         let mut notes = self.pieces.iter().enumerate().filter(|(_, known)| known.note);
         if piece.note
             && let Some((last, known)) = notes.nth(1)
@@ -79,7 +79,7 @@ impl Chain {
         }
         let from = self.pieces.partition_point(|known| known.number < piece.previous);
         while let Some(known) = self.pieces.get(from) {
-            // Inherit the earlier detection time: later pieces have been waiting for this gap too.
+            // Inherit the earlier detection time: later ranges have been waiting for these missing messages too.
             piece.since = piece.since.min(known.since);
             if known.previous > piece.number {
                 break;
@@ -92,7 +92,7 @@ impl Chain {
         self.pieces.insert(from, piece);
     }
 
-    /// Stops waiting for all numbers up to `number`.
+    /// Stops waiting for all sequence numbers up to `number`.
     pub(super) fn raise(&mut self, number: u64) {
         self.through = self.through.max(number);
         while let Some(piece) = self.pieces.front().filter(|next| next.previous <= self.through) {
@@ -101,7 +101,7 @@ impl Chain {
         }
     }
 
-    /// Stops waiting for the first gap, and returns its first and last number.
+    /// Stops waiting for the first range of missing messages, and returns its first and last sequence number.
     pub(super) fn give_up(&mut self) -> Option<(u64, u64)> {
         let piece = self.pieces.pop_front()?;
         let gap = (self.through + 1, piece.previous);

@@ -93,7 +93,7 @@ fn dense_stream_is_delivered_in_order_without_waiting() {
     assert_eq!(rig.events(), "1, 2, 3");
     let gap = Gap { from: "".into(), first: 4, last: 4 };
     assert_eq!(rig.order.missing(), std::slice::from_ref(&gap));
-    // A note marks number 4 as unused, so it is skipped.
+    // The sender's progress note marks sequence number 4 as unused, so it is skipped.
     rig.order.note(rig.now, Tag { from: "", previous: 3, number: 4 }).unwrap();
     assert_eq!(rig.events(), "5");
     assert_eq!(rig.order.missing(), []);
@@ -145,9 +145,9 @@ fn note_reveals_the_loss_of_the_last_message() {
         "a3 => a3 \n a~9<5 => \n wait- => \n a~12<5 => \n wait => missing a4..5
          a5<3 => late a5 \n a14<5 => a14",
     );
-    // The timeout of a gap that a note revealed also releases earlier messages.
+    // When a loss revealed by a sender's progress note times out, buffered messages before it are delivered too.
     check(Some(1), "+b a~9<5 wait- => \n b4 => \n wait => b4, missing a1..5");
-    // Stale notes, and notes about received messages, have no effect.
+    // A sender's progress notes have no effect if they are stale or describe messages already received.
     check(Some(1), "a3 a~9<3 a~4<0 a~7<3 => a3 \n a12<3 => a12 \n a~40<30 a~50<20 a30<12 => a30");
 }
 
@@ -208,7 +208,7 @@ fn number_of_tracked_senders_is_bounded() {
         rig.events();
     }
     assert_eq!(rig.order.chains.len(), MAX_SENDERS);
-    // When an evicted sender returns, its earlier messages are not reported missing.
+    // When a sender evicted from the reordering buffer returns, its earlier messages are not reported missing.
     rig.act("a9000").unwrap();
     let again = Tag { from: "sender 1", previous: 1, number: 9001 };
     rig.order.push(rig.now, again, "sender 19001".to_owned()).unwrap();

@@ -30,7 +30,7 @@ objects! {
         pub version: u32,
         /// The cluster incarnation. If it changes, revisions and sequence numbers restart.
         pub cluster: String,
-        /// The session incarnation.
+        /// The session's number, which changes when the client's session ends and a new one starts.
         pub session: SessionNumber,
         /// Whether the session given in `Hello` was resumed with its registrations.
         pub resumed: bool,
@@ -77,7 +77,7 @@ objects! {
         pub admin: bool,
         /// Rooms that the client may publish to and delete messages from.
         pub publish: Option<Vec<String>>,
-        /// Subjects that the client may publish to.
+        /// Token subjects (users) that the client may publish notifications to.
         pub publish_users: Option<Vec<String>>,
         /// Rooms that the client may join and read, as literal names.
         pub rooms: Option<Vec<String>>,
@@ -121,7 +121,7 @@ objects! {
         pub node: NodeId,
         /// The cluster incarnation.
         pub cluster: String,
-        /// The session incarnation.
+        /// The session's number, which changes when the client's session ends and a new one starts.
         pub session: SessionNumber,
         /// A request id greater than every id applied so far.
         pub next_id: RequestId,
@@ -145,7 +145,7 @@ objects! {
     /// Payload of `GoingAway`.
     #[non_exhaustive]
     pub struct GoingAway {
-        /// A one-word reason.
+        /// Why the server is closing the connection, in one word.
         pub reason: String,
         /// How long to wait before reconnecting to this server, in milliseconds.
         pub retry_after_ms: Option<u64>,
@@ -162,7 +162,7 @@ objects! {
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct GetSequenceNumber {
-        /// How many numbers to allocate, 1 to 10,000; defaults to 1.
+        /// How many sequence numbers to allocate, 1 to 10,000; defaults to 1.
         pub count: Option<u32>,
     }
 
@@ -170,9 +170,9 @@ objects! {
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct SequenceNumber {
-        /// The first allocated number.
+        /// The first allocated sequence number.
         pub first: u64,
-        /// How many numbers were allocated.
+        /// How many sequence numbers were allocated.
         pub count: u32,
     }
 }

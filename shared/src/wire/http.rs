@@ -32,7 +32,7 @@ objects! {
     /// A request to revoke a subject's tokens.
     #[non_exhaustive]
     pub struct Revoke {
-        /// The subject.
+        /// The subject (`sub` claim) whose tokens are revoked.
         pub sub: Subject,
         /// How long the tokens are refused, in seconds; defaults to 30 days.
         pub ttl_s: Option<u64>,

@@ -36,7 +36,7 @@ objects! {
     pub struct Publish {
         /// The room to publish to. Specify either `room` or `user`.
         pub room: Option<RoomName>,
-        /// The subject to publish to.
+        /// The token subject (user) to publish to.
         pub user: Option<Subject>,
         /// The message content.
         pub data: Data,
@@ -76,9 +76,9 @@ objects! {
         pub event: Option<EventName>,
         /// Whether the message came from `Publish` rather than from a member.
         pub published: Option<bool>,
-        /// The subject that the message was published to.
+        /// The token subject (user) that the message was published to.
         pub user: Option<Subject>,
-        /// `false` if the message is not retained; otherwise absent.
+        /// `false` if the message is not stored in the history; otherwise absent.
         pub store: Option<bool>,
     }
 

@@ -79,7 +79,7 @@ objects! {
         pub username: Username,
         /// The device, if the request specified one.
         pub device: Option<Device>,
-        /// The revision after the termination.
+        /// The revision after the user's sessions were terminated.
         pub revision: Revision,
     }
 

@@ -14,7 +14,7 @@ objects! {
         pub filter: Filter,
         /// Replay the changes after this revision instead of sending a snapshot.
         pub since: Option<Revision>,
-        /// Also deliver these users' messages, starting with up to this many from the history.
+        /// Also deliver the selected users' messages, starting with up to this many from the history.
         pub messages: Option<u32>,
         /// Also deliver direct messages to this username, which the session must have registered.
         pub inbox: Option<Username>,
@@ -29,11 +29,11 @@ objects! {
     pub struct Subscribed {
         /// The subscription id, unique within its connection.
         pub subscription: SubscriptionId,
-        /// The revision of the `users` snapshot, or `since` if the subscription was recovered.
+        /// The revision of the `users` snapshot, or `since` if the subscription resumed without a snapshot.
         pub revision: Revision,
         /// Whether the changes after `since` are replayed; present if the request had `since`.
         pub recovered: Option<bool>,
-        /// The matching users; empty if the subscription was recovered.
+        /// The matching users; empty if the subscription resumed from `since` without a snapshot.
         pub users: Vec<User>,
         /// The message history, oldest first, if messages were requested.
         pub messages: Option<Vec<Message>>,
@@ -59,14 +59,14 @@ objects! {
     /// Payload of `Users`: a continuation of a large response.
     #[non_exhaustive]
     pub struct Further {
-        /// More users. A user whose addresses did not fit in the previous part is repeated with the remaining
-        /// addresses.
+        /// More users of a multi-part response. A user whose addresses did not fit in the previous part is repeated
+        /// with the remaining addresses.
         pub users: Vec<User>,
         /// The requested usernames that are offline.
         pub unknown: Option<Vec<Username>>,
-        /// More message history.
+        /// More messages from the history, continuing the previous part of the response.
         pub messages: Option<Vec<Message>>,
-        /// Whether another part follows.
+        /// Whether another part of the response follows.
         pub more: bool,
     }
 
@@ -88,7 +88,7 @@ objects! {
         pub messages: Vec<Change>,
         /// Whether messages sent after `since` have been evicted from the history.
         pub messages_lost: bool,
-        /// Whether another part follows.
+        /// Whether another part of the response follows.
         pub more: bool,
     }
 
@@ -120,9 +120,9 @@ objects! {
         pub event: Option<EventName>,
         /// Whether the message came from `Publish` rather than from a member.
         pub published: Option<bool>,
-        /// The subject that the message was published to.
+        /// The token subject (user) that the message was published to.
         pub user: Option<Subject>,
-        /// `false` if the message is not retained; otherwise absent.
+        /// `false` if the message is not stored in the history; otherwise absent.
         pub store: Option<bool>,
     }
 }

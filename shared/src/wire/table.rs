@@ -60,7 +60,7 @@ macro_rules! fields {
     };
 }
 
-/// Keeps an item if schemas are generated. `compat` redefines it, because released types have no schemas.
+/// Keeps an item if JSON Schemas are generated. `compat` redefines it, because its frozen types have no schemas.
 macro_rules! with_schema {
     ($item:item) => {
         #[cfg(feature = "schema")]

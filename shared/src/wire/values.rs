@@ -1,6 +1,7 @@
-//! Small value types that the released API shares with the current one.
+//! Small value types that the backward-compatible API (`compat`) shares with the current one.
 //!
-//! They are exhaustive and released, so they cannot grow. A new field belongs in the payload that contains them.
+//! They are exhaustive and frozen by a release, so they cannot grow. A new field belongs in the payload that
+//! contains them.
 
 #[cfg(not(target_arch = "wasm32"))]
 use std::net::{IpAddr, SocketAddr};
@@ -71,7 +72,7 @@ objects! {
         pub device: Device,
         /// The device's address and metadata.
         pub presence: Presence,
-        /// The revision of its last change.
+        /// The revision of the device's last change.
         pub revision: Revision,
     }
 

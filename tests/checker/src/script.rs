@@ -55,8 +55,8 @@ impl<'a> Script<'a> {
     }
 }
 
-/// R28: server 1 promises epoch 1 to server 3, loses its disk, is readmitted and helps epoch 0 commit a write. Its
-/// old promise must not count toward the election.
+/// R28: server 1 votes for server 3 in epoch 1, loses its disk, is readmitted and helps epoch 0 commit a write. Its
+/// old vote must not count toward the election.
 #[must_use]
 pub fn promise_of_a_replaced_server(model: &Cluster) -> Script<'_> {
     let mut script = Script::new(model);

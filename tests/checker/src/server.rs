@@ -29,7 +29,7 @@ pub struct Server {
     configured: u32,
     /// The last applied index. Only membership changes have an effect in this model.
     applied: Index,
-    /// Counts process starts, as `boot` counts disks.
+    /// Counts the server's process starts, whereas `boot` changes only when its disk is replaced.
     pub process: u64,
     boot: u64,
     /// Why the server stopped permanently, if it did.
@@ -73,7 +73,7 @@ impl Server {
         server
     }
 
-    /// Makes later records wait for [`Server::sync`].
+    /// Makes later journal records durable only when [`Server::sync`] is called.
     pub const fn slow_down(&mut self) {
         self.slow = true;
     }
@@ -103,7 +103,7 @@ impl Server {
     /// Delivers a message from `peer`.
     pub fn receive(&mut self, peer: u32, link: PeerLink, message: Message) {
         let peer = NodeId(peer);
-        // The model drops irrelevant messages, so renumber frames to avoid gaps.
+        // The model drops irrelevant peer messages, so renumber the rest, or the receiver would detect a loss.
         let frame = Frame { number: self.core.received_from(peer), message };
         let now = self.later();
         self.core.handle(now, Input::Received { peer, link, frame });
@@ -182,7 +182,8 @@ impl Server {
             if !self.core.is_running(Timer::Commit) {
                 return;
             }
-            // Leases have zero length, so the commit timer can fire immediately.
+            // Read leases have zero length in the model, so the timer that delays commits for them can fire at
+            // once.
             let now = self.later();
             self.core.expire(now, Timer::Commit);
         }

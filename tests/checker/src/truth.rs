@@ -89,7 +89,8 @@ impl Truth {
     }
 }
 
-/// Invariant 4: the established epoch is at most the promised one, and pending epochs lie between them.
+/// Invariant 4: a server's established epoch (the newest whose initial log it holds) is at most its promised
+/// (voted) epoch, and the pending ones (promised since) lie between them.
 fn promises(core: &Consensus) -> Result<(), String> {
     let stored = core.stored();
     let between = |epoch: &Epoch| *epoch > stored.established && *epoch <= stored.promised;

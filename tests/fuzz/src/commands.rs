@@ -18,7 +18,7 @@ pub(crate) fn apply(bytes: &[u8]) {
     }
 }
 
-/// Two seed inputs: a log of calls, and the commands that restore the resulting state.
+/// Two fuzz seeds: a log of HTTP calls (writes without a session), and the commands that restore its state.
 pub(crate) fn seeds() -> [Vec<u8>; 2] {
     let valid = "the name is valid";
     let (name, events) = ("app".to_owned(), EventType::ALL.into_iter().collect());
@@ -68,7 +68,7 @@ fn replay(mut bytes: &[u8]) -> Directory {
         Directory::to_be_loaded(Revision(100), Bounds::default()).in_format(Format::NEWEST);
     while let Ok((command, rest)) = Format::NEWEST.read(bytes) {
         let outcome = directory.apply(directory.applied().next(), command, &mut Vec::new());
-        // A real restore continues above the backup's revisions, which this directory does not.
+        // Stop after a restore: a real one continues above the backup's revisions, but this state machine does not.
         if outcome == rollcall_replica::directory::Outcome::Loaded(true) {
             break;
         }

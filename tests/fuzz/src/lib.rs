@@ -88,7 +88,7 @@ fn client_messages(bytes: &[u8]) {
     if let Ok(incoming) = Incoming::parse(text)
         && let Ok(request) = incoming.request()
     {
-        // A parsed request must survive a round trip.
+        // A parsed request must be unchanged after it is encoded and parsed again.
         let again = request.encode(None, incoming.id);
         let again = Incoming::parse(&again).ok().and_then(|it| it.request().ok());
         assert_eq!(again, Some(request));
@@ -183,7 +183,7 @@ fn frames_of_format_1() -> Vec<Vec<u8>> {
     let mut rest = &all[..];
     while let Some((length, more)) = rest.split_first_chunk() {
         let (frame, more) = more.split_at(u32::from_le_bytes(*length) as usize);
-        // Skip frames that carry snapshots, which are long and add no coverage.
+        // Skip peer messages that carry snapshots, which are long and add no coverage.
         if frame.len() < 1024 && frames.len() < 200 {
             frames.push([&[0], frame].concat());
         }

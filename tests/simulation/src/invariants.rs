@@ -48,23 +48,23 @@ pub enum Event<'a> {
         node: u32,
         /// The data that the server had submitted to storage.
         given: SubmittedData<'a>,
-        /// The result of recovery.
+        /// The state recovered from the server's disk, or the error.
         found: Result<&'a Stored, &'a OpenError>,
     },
     /// A file of a stopped server was corrupted.
     Damaged {
         node: u32,
         file: &'a str,
-        /// The stored state before the corruption.
+        /// The server's stored state before the file was corrupted.
         before: &'a Stored,
-        /// The journal's last records, if no later marker proves that they were written completely.
+        /// The journal's last records, unless a durability marker after them proves that they are complete.
         unproven: &'a [Record],
-        /// The result of recovery after the corruption.
+        /// The state recovered from the disk after the file was corrupted, or the error.
         found: Result<&'a Stored, &'a OpenError>,
     },
     /// A server lost its disk.
     LostDisk { node: u32 },
-    /// A server finished a step.
+    /// A server finished handling a simulation event and its resulting outputs.
     Step {
         node: u32,
         /// Distinguishes the server's process starts.
@@ -75,11 +75,11 @@ pub enum Event<'a> {
     Committed { index: Index },
     /// A server's lease lets it answer reads from the state after entry `point`.
     ReadPoint { node: u32, point: Index },
-    /// A server's replica produced an output for its clients or shards.
+    /// A server's replica state machine produced an output for the threads that serve clients.
     Output { node: u32, output: &'a Output, replica: &'a Replica },
-    /// A server published a whole state, at startup or after installing a snapshot.
+    /// A server exposed a whole new state to its clients, at startup or after installing a snapshot.
     Published { node: u32, revision: Revision },
-    /// A server applied a change to its directory.
+    /// A server applied a change to its directory of online users.
     Changes { node: u32, change: &'a Change },
     /// A client sent or resent a write.
     Sent { client: &'a ClientId, request: RequestId, link: LinkId },
@@ -87,7 +87,7 @@ pub enum Event<'a> {
     Requested { operation: &'a Operation },
     /// A client received the response to an operation.
     Answered { operation: &'a Operation, answer: &'a Response },
-    /// A server completed a call.
+    /// A server completed an HTTP call (a write without a session).
     Called { id: CallId, result: Result<Called, Refused> },
     /// The webhook receiver got a request.
     Webhook {
@@ -117,7 +117,7 @@ pub enum Event<'a> {
         /// Time since the last disconnect or leader change, in microseconds.
         by: u64,
     },
-    /// A client connected to a healthy server holds a session number other than that of its live session.
+    /// A client connected to a healthy server holds the id of a session other than its live one.
     WrongSession {
         client: &'a str,
         /// The session number that the client received.
@@ -125,11 +125,11 @@ pub enum Event<'a> {
         /// The client's live session in the committed state.
         live: Option<SessionNumber>,
     },
-    /// A partition trial started: some servers of a healthy cluster were cut off.
+    /// A partition trial (a scripted availability check) started: some servers of a healthy cluster were cut off.
     TrialBegins { trial: &'a Trial },
-    /// The partition trial's settling time is over, and responses count from here on.
+    /// The cluster has had time to adapt to the scripted partition, so its responses are checked from here on.
     TrialSettled,
-    /// The trial's partition healed.
+    /// The scripted network partition healed.
     TrialEnds,
 }
 

@@ -1,6 +1,6 @@
 //! The simulator's event loop, and the parts common to clusters and gateways.
 //!
-//! Client behavior is in `crowd` and `watch`. A `World` provides the servers.
+//! The modules `crowd` and `watch` simulate clients and subscribers. A `World` provides the servers.
 
 mod backend;
 mod chaos;
@@ -55,7 +55,7 @@ pub struct Failure {
     pub what: String,
     /// Simulated time of the failure, in microseconds.
     pub at: u64,
-    /// Number of steps before the failure.
+    /// Number of simulation steps before the failure.
     pub steps: u64,
 }
 
@@ -99,7 +99,7 @@ pub(crate) trait World: Sized {
 
     fn new(plan: &Plan, random: &mut Random) -> Self;
 
-    /// The invariants that apply to this world.
+    /// The invariants that apply to this kind of deployment: a cluster or gateways.
     fn invariants() -> Vec<Box<dyn Invariant>>;
 
     /// The event for a client's next step.
@@ -122,7 +122,7 @@ pub(crate) trait World: Sized {
     /// Passes a client input to a server and processes the resulting outputs.
     fn submit(sim: &mut Sim<Self>, node: u32, input: ClientInput) -> Outcome;
 
-    /// Passes a client input to a server, leaving the outputs for the server's next step.
+    /// Passes a client input to a server, but leaves its outputs to be polled with its next event.
     fn submit_deferred(sim: &mut Sim<Self>, node: u32, input: ClientInput);
 
     /// Starts a call (a write without a session) on a server that is not paused.
@@ -134,7 +134,7 @@ pub(crate) trait World: Sized {
         token: Option<Token>,
     ) -> Outcome;
 
-    /// Takes the next result of a server's calls.
+    /// Takes the result of a server's next completed HTTP call (a write without a session).
     fn poll_called(&mut self, node: u32) -> Option<(CallId, Result<Called, Refused>)>;
 
     /// Whether a server believes that it is the webhook sender.
@@ -143,7 +143,7 @@ pub(crate) trait World: Sized {
     /// The ids of the running servers.
     fn running(&self) -> Vec<u32>;
 
-    /// A server's directory, if the server is running.
+    /// A server's directory of online users, if the server is running.
     fn directory(&self, node: u32) -> Option<&Directory>;
 
     /// Whether clients may use every kind of request.
@@ -151,7 +151,7 @@ pub(crate) trait World: Sized {
         true
     }
 
-    /// Whether a server may answer reads from its published state, without asking for a read point.
+    /// Whether a server may answer reads from its local state, without asking for a read point (read index).
     fn is_readable(&self, _node: u32, _now: u64) -> bool {
         false
     }

@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 async fn main() {
     let driver = Driver::default();
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
-    // Polls new futures in the order of insertion.
+    // `FuturesUnordered` first polls new futures in the order of insertion.
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {

@@ -66,13 +66,13 @@ impl Driver {
         thread::spawn(move || {
             for line in lines.lines().map_while(Result::ok) {
                 if let Some(port) = port_of(&line) {
-                    // The receiver is dropped once the port is known.
+                    // Ignore send errors: the channel's receiver is dropped once chromedriver's port is known.
                     let _ = sender.send(port);
                 }
             }
         });
         let port = port.recv_timeout(TEST_TIMEOUT);
-        // Construct the driver first, so that an early return kills the process.
+        // Construct the `Driver` first, so that an early return drops it and kills chromedriver.
         let mut driver = Self { child, port: 0, folder };
         driver.port = port.ok()?;
         Some(driver)

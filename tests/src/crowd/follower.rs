@@ -1,4 +1,5 @@
-//! A subscriber that checks that each change arrives once and in order, and that no permanent user goes offline.
+//! A test subscriber that checks that each change arrives once and in order, and that only temporary users go
+//! offline.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +12,17 @@ use crate::wire::within;
 /// The addresses of all online users, by username.
 pub type Directory = BTreeMap<String, Vec<Address>>;
 
-/// The prefix of users that may go offline. All others must stay online once registered.
+/// The username prefix of test users that may go offline. All others must stay online once registered.
 pub const TEMPORARY_PREFIX: &str = "temp-";
 
-/// The prefix of counter users, which have one device whose port increases by one with each change.
+/// The username prefix of counter users: test users whose one device increments its port with each change.
 pub const COUNTING: &str = "user-";
 
-/// A checked subscription to all users or to some counter users.
+/// A test subscription, to all users or a prefix, that checks the changes that it receives.
 #[derive(Debug)]
 pub struct Follower {
     filter: Filter,
-    /// Sends the revision at which the subscriber stops.
+    /// Tells the subscriber's task the revision at which to stop.
     end: watch::Sender<Option<u64>>,
     task: JoinHandle<Followed>,
 }
@@ -35,7 +36,7 @@ pub struct Followed {
     pub resyncs: usize,
     pub directory: Directory,
     pub faults: Vec<String>,
-    /// The last port of each counter user.
+    /// The last port seen for each test user whose port counts its changes.
     counts: BTreeMap<String, u16>,
 }
 
@@ -45,8 +46,8 @@ impl Follower {
         Self::of(client, Filter::All).await
     }
 
-    /// Subscribes with `filter`. A prefix must select counter users: its revisions have gaps, so only their ports
-    /// can reveal a missed change.
+    /// Subscribes with `filter`. A prefix must select users whose port counts their changes: a prefix subscription
+    /// skips revisions, so only the ports can reveal a missed change.
     pub(super) async fn of(client: &Client, filter: Filter) -> Self {
         let events = client.events();
         let watch = client.subscribe(filter.clone()).await.expect("a subscription is granted");
@@ -61,8 +62,8 @@ impl Follower {
         within(&format!("revision {revision} at a follower"), self.task).await.expect("no panic")
     }
 
-    /// Waits for the last change that matches the filter, and returns the observations. Records a fault if the view
-    /// differs from the directory `there`.
+    /// Waits for the last change that matches the filter, and returns what the subscriber observed. Records a
+    /// failure if its view differs from the expected online users `there`.
     pub(super) async fn wait_for_view(self, there: &Directory, revision: u64) -> Followed {
         let wanted = match &self.filter {
             Filter::Prefix(prefix) => {
@@ -73,7 +74,7 @@ impl Follower {
         };
         let revision = match self.filter {
             Filter::All => revision,
-            // These users never go offline, so the last matching change is the newest of their revisions.
+            // The users under the prefix never go offline, so the last matching change has their newest revision.
             _ => newest(&wanted),
         };
         let mut followed = self.until(revision).await;
@@ -122,7 +123,8 @@ impl Followed {
         self.changes += 1;
         let revision = change.change.revision.0;
         let name = change.change.username.to_string();
-        // The changes that a client derives from a resync skip updates and may share a revision.
+        // After a resync, the client derives changes from a snapshot, so they skip updates and may share a
+        // revision.
         let whole = self.resyncs == 0;
         let follows = match (whole, sees_all) {
             (true, true) => revision == seen + 1,
@@ -154,13 +156,13 @@ fn cloned((name, addresses): (&String, &Vec<Address>)) -> (String, Vec<Address>)
     (name.clone(), addresses.clone())
 }
 
-/// The highest revision of any registration in a directory.
+/// The highest revision of any registration among these online users.
 fn newest(directory: &Directory) -> u64 {
     let revisions = directory.values().flatten().map(|address| address.revision.0);
     revisions.max().unwrap_or(0)
 }
 
-/// Describes the first few users that differ between two directories.
+/// Describes the first few users that differ between two sets of online users.
 pub fn difference(found: &Directory, wanted: &Directory) -> String {
     let names = found.keys().chain(wanted.keys().filter(|name| !found.contains_key(*name)));
     let differing = names.filter(|name| found.get(*name) != wanted.get(*name)).take(5);

@@ -2,17 +2,17 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
-/// A call's start time, relative to the start of the workload, and its duration.
+/// A client call's start time, relative to the start of the workload, and its duration.
 #[derive(Clone, Copy, Debug)]
 pub struct Call {
     pub began: Duration,
     pub took: Duration,
 }
 
-/// The labeled periods of a test, and the calls made in them.
+/// The periods of a test, usually labeled with the active fault, and the latencies of client calls in them.
 #[derive(Debug, Default)]
 pub struct Waits {
-    /// The label and start time of each period, in order. A period lasts until the next one starts.
+    /// The label and start time of each test period, in order. A period lasts until the next one starts.
     spans: Vec<(&'static str, Duration)>,
     callers: Vec<Caller>,
 }
@@ -23,27 +23,27 @@ struct Caller {
     calls: Vec<Call>,
 }
 
-/// The latencies of one kind of caller in all periods with the same label.
+/// The call latencies of one kind of client in all test periods with the same label, such as a fault's name.
 #[derive(Debug, Default)]
 struct Row {
     calls: Vec<Duration>,
-    /// The longest call of each caller in each period.
+    /// The duration of each client's slowest call in each test period.
     longest: Vec<Duration>,
 }
 
 impl Waits {
-    /// Starts a new labeled period.
+    /// Starts a new test period, under whose label later call latencies are reported.
     pub(super) fn begin(&mut self, name: &'static str, now: Duration) {
         self.spans.push((name, now));
     }
 
-    /// Adds one caller's calls. `kind` labels the caller in the table.
+    /// Adds one client's call latencies. `kind` labels the client in the latency report.
     pub fn add(&mut self, kind: &'static str, calls: Vec<Call>) {
         self.callers.push(Caller { kind, calls });
     }
 
-    /// Formats the latency table: p50 and p99 of all calls, and p50, p99 and maximum of each caller's longest call
-    /// per period.
+    /// Formats the latency table: p50 and p99 of all client calls, and p50, p99 and maximum of each client's
+    /// slowest call per test period.
     pub fn table(&self) -> String {
         let mut table = format!("{:<36}{:<17}longest of each caller\n", "times in ms", "all calls");
         let columns = ["calls", "p50", "p99", "p50", "p99", "max"];
@@ -79,7 +79,7 @@ impl Waits {
         rows
     }
 
-    /// A call belongs to the period in which it ends, because a fault also delays calls already in flight.
+    /// A client call belongs to the test period in which it ends, because a fault also delays calls in flight.
     fn span_of(&self, call: Call) -> Option<usize> {
         let end = call.began + call.took;
         self.spans.partition_point(|(_, from)| *from <= end).checked_sub(1)

@@ -15,7 +15,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-/// Everything that clients have observed so far.
+/// The consistency checker's record of everything that the test's clients have observed so far.
 #[derive(Debug, Default)]
 pub struct Ledger {
     /// The sequence numbers issued.
@@ -26,20 +26,20 @@ pub struct Ledger {
     registrations: BTreeMap<String, Series>,
     /// The message history of each username.
     senders: BTreeMap<String, Series>,
-    /// The write at each observed revision.
+    /// The write (registration or message) that clients observed at each revision.
     steps: BTreeMap<u64, Step>,
     /// The `sent_at_ms` of each observed message, by revision.
     times: BTreeMap<u64, u64>,
 }
 
-/// The kind of a write: a registration or a message.
+/// The kind of a test write: a registration or a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WriteKind {
     Registration,
     Message,
 }
 
-/// One write: a username was registered with a value, or sent it as a message.
+/// One test write: a registration or a message of a username, carrying a counter value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Step {
     act: WriteKind,
@@ -47,16 +47,17 @@ struct Step {
     value: u64,
 }
 
-/// The writes of one kind under one username. A single writer owns them, and each write increments the value.
+/// The registrations, or the messages, of one username. One writer owns them, and each write carries the next
+/// counter value.
 #[derive(Debug, Default)]
 struct Series {
-    /// The newest value sent.
+    /// The newest counter value sent for the username.
     sent: u64,
-    /// The newest value that was acknowledged or observed by any client.
+    /// The username's newest counter value that was acknowledged or observed by any client.
     known: u64,
-    /// The revision at which each value was written, where known.
+    /// The revision at which each of the username's counter values was written, where known.
     revisions: BTreeMap<u64, u64>,
-    /// The values whose writes were acknowledged.
+    /// The username's counter values whose writes were acknowledged.
     acknowledged: BTreeSet<u64>,
 }
 
@@ -106,7 +107,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Starts the next registration of a username.
+    /// Records that a username is about to be registered again, and returns that write.
     pub fn write(&mut self, name: &str) -> Write {
         self.next_write(WriteKind::Registration, name)
     }
@@ -250,7 +251,7 @@ impl Ledger {
         self.see(&Step { act: WriteKind::Registration, name, value }, revision)
     }
 
-    /// Records that a client observed `step` at `revision`, and checks it against earlier observations.
+    /// Records that a client observed the write `step` at `revision`, and checks it against earlier observations.
     fn see(&mut self, step: &Step, revision: u64) -> Verdict {
         let Step { value, .. } = *step;
         let series = self.series(step)?;
@@ -321,7 +322,7 @@ impl Lookup {
     }
 }
 
-/// Encodes a value as an IP address and port.
+/// Encodes a write's counter value as an IP address and port.
 pub fn address_of(value: u64) -> (Ipv4Addr, u16) {
     let (high, low) = (value / PORTS, value % PORTS);
     let high = u32::try_from(high).expect("no test writes that often");
@@ -369,7 +370,7 @@ fn check(holds: bool, fault: impl FnOnce() -> String) -> Verdict {
 }
 
 const BASE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 0);
-/// Number of values encoded per IP address.
+/// The number of counter values that one IP address encodes, one per port.
 const PORTS: u64 = 30_000;
 
 #[cfg(test)]

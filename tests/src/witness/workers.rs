@@ -1,7 +1,7 @@
 //! The workload's clients: writers and subscribers that move between servers, and one reader per server.
 //!
-//! Each reports requests to the ledger before sending them, and responses on arrival. A client exits when it
-//! detects a violation.
+//! Each reports requests to the consistency checker before sending them, and responses on arrival. A client exits
+//! when it detects a violation.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::{
     roaming::{ATTEMPT, FailoverReason, Link, PAUSE, Received, Roaming, ServerEndpoint, refusal},
 };
 
-/// Identifies a client: writers and subscribers by index, and readers by server id.
+/// Identifies a workload client: writers and subscribers by index, and readers by server id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Worker {
     Writer(usize),

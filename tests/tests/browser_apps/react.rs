@@ -32,7 +32,7 @@ async fn components_share_one_join_through_hydration_strict_mode_and_hot_reload(
     assert_eq!(page.value(older).await, json!([3, true]));
     bob.call("DeleteMessage", json!({ "room": "general", "revision": first["revision"] })).await;
 
-    // The new hook makes Fast Refresh remount the rooms; the parent only reruns its effects.
+    // Adding a hook makes React Fast Refresh remount the room components; their parent only reruns its effects.
     edit(&project, &page, 2, "const onMessage", "useState(); const onMessage").await;
     page.value("setRooms({ c: {} })").await;
     shows(&page, "output", "connected [ann,bob] [3]").await;
@@ -46,7 +46,7 @@ async fn components_share_one_join_through_hydration_strict_mode_and_hot_reload(
     shows(&page, "output", "connected [ann,bob] [4]").await;
     assert_eq!(page.value(counts).await, json!([1, 1, 0, 2]));
 
-    // This edit remounts the provider as well.
+    // This source edit makes the hot reload remount the React provider as well.
     edit(&project, &page, 3, "const [rooms", "useState(); const [rooms").await;
     shows(&page, "#b", "connected [ann,bob] [3,4]").await;
     bob.call("Subscribe", json!({ "usernames": ["general/ann"] })).await;

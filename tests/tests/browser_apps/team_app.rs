@@ -157,7 +157,7 @@ async fn send_while_the_leader_dies(
     (1..=60).map(|number: u8| number.to_string()).collect()
 }
 
-/// Bob loses Ann's room and his old token, and keeps his own room.
+/// Ann removes Bob from her room. He loses that room and his old token, and keeps his own room.
 async fn kick(ann: &Browser, bob: &Browser, server: &Node) {
     submit(bob, ".create", "Notes").await;
     shows(bob, ".rooms li", "Launch 2 online|Notes 1 online").await;
@@ -185,7 +185,8 @@ async fn assert_is_locked_out(page: &Browser, room: &str, server: &Node) {
     client.refused("GetMessages", json!({ "room": room }), "forbidden").await;
 }
 
-/// Repeats the webhook delivery of the archived events. A new leader may do the same, but only with rare timing.
+/// Delivers the webhook events that the app has archived a second time. A new leader may do the same, but only with
+/// rare timing.
 async fn redeliver(page: &Browser, room: &str, data: &Path, server: &Node) {
     let events = call(page, "GET", &format!("/api/rooms/{room}/archive"), "undefined").await;
     let status = http::status(server.address, "").await.expect("the server is running");

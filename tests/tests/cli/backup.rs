@@ -175,7 +175,7 @@ async fn restored_cluster_starts_despite_a_failure_of_its_first_leader() {
     }
 }
 
-/// Two of three servers are lost with their data. The acknowledged writes are rescued from the third server's
+/// Two of three servers are lost with their data. The acknowledged writes are rescued from the third server's data
 /// directory.
 #[tokio::test]
 async fn rescue_recovers_the_state_after_a_majority_is_lost() {

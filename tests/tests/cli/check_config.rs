@@ -131,7 +131,7 @@ async fn as_root_files_unreadable_by_the_server_user_are_errors() {
     let flags: Vec<_> = flags.split(' ').collect();
     let refused = run_with(&flags, &[], folder).await;
     if !is_root {
-        // A user other than root checks the files with their own permissions.
+        // When not run as root, `check-config` checks the files with the caller's own permissions.
         return check(&refused, &[]);
     }
     check(&refused, &["own-key.pem: Permission denied"]);

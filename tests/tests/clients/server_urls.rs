@@ -58,7 +58,7 @@ async fn client_falls_back_to_a_seed_if_the_advertised_url_is_unreachable() {
     client.get_sequence_number().await.expect("it is served");
     client.close().await;
     wait_for_connections(&cluster, &[0, 0, 0]).await;
-    // The seed is also used if the advertised URL refuses connections.
+    // The client also falls back to its seed URL if the advertised URL refuses connections.
     proxies[2].set_target(([127, 0, 0, 1], 9).into());
     proxies[2].heal();
     let client = connect(vec![cluster.url(1), cluster.url(3)]).await;

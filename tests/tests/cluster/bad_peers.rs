@@ -210,7 +210,7 @@ async fn server_of_another_cluster_is_refused() {
 }
 
 async fn refused_for(cluster: &Cluster, id: u64, reason: &str) {
-    // Either side may detect the mismatch first; the other then counts a refusal `by_peer`.
+    // Either server may detect the mismatch first; the other then counts a refusal with reason `by_peer`.
     eventually("it is refused", async || {
         let server = cluster.server(id);
         let refused = refusals(server, reason).await + refusals(server, "by_peer").await;

@@ -42,7 +42,7 @@ async fn history_is_identical_on_all_servers_after_a_flood_and_crashes() {
         let text = &text;
         async move {
             for n in 0..MESSAGES_PER_SENDER {
-                // The small room sends small messages in between.
+                // One sender posts small messages to its own room between the others' large ones.
                 let data = if name == "small/tom" { json!(n) } else { json!([n, text]) };
                 client.call("SendMessage", json!({ "username": name, "data": data })).await;
             }

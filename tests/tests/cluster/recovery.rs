@@ -17,7 +17,7 @@ use tempfile::TempDir;
 /// Servers whose data directories and addresses outlive their processes.
 struct Deployment {
     running: BTreeMap<u64, Server>,
-    /// The `--member` list for servers that start.
+    /// The port of each server in the `--member` list that servers are started with.
     ports: BTreeMap<u64, u16>,
     root: TempDir,
     last_number: u64,
@@ -145,7 +145,7 @@ impl Deployment {
         }
     }
 
-    /// Copies the directories of these servers, lets the cluster issue more numbers, then kills the
+    /// Copies the data directories of these servers, lets the cluster issue more sequence numbers, then kills the
     /// servers and puts the copies back.
     async fn roll_back(&mut self, ids: &[u64]) {
         self.kill(ids);
@@ -215,7 +215,7 @@ async fn a_majority_restarts_on_new_addresses() {
         cluster.run(&format!("member move {}", cluster.member(id))).await;
     }
     cluster.check().await;
-    // The stored list has the new addresses, so a server finds them without `--member`.
+    // The stored member list has the new addresses, so a server finds its peers without `--member`.
     cluster.kill(&[3]);
     cluster.ports.retain(|id, _| *id == 3);
     cluster.start(&[3]).await;
@@ -243,7 +243,8 @@ async fn one_server_moves_then_loses_its_disk_then_is_replaced() {
 #[tokio::test]
 async fn a_server_restored_from_a_disk_image_is_readmitted() {
     let mut cluster = Deployment::new(&[1, 2, 3]).await;
-    // Server 1 misses the last numbers, so together with the image of 2 it would repeat them.
+    // Server 1 misses the last sequence numbers, so with server 2 restored from an old disk image, the two would
+    // issue them again.
     cluster.kill(&[1]);
     cluster.roll_back(&[2]).await;
     cluster.kill(&[3]);

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 pub(crate) enum Outcome {
     /// The payload of a successful response.
     Response(Value),
-    /// `no_quorum`: not applied.
+    /// The error `no_quorum`: the request was not applied.
     NoQuorum,
-    /// `outcome_unknown`: perhaps applied.
+    /// The error `outcome_unknown`: the request may have been applied.
     Unknown,
     /// No response: the server closed the connection, as a partitioned server does (R34). The request may have been
     /// applied.

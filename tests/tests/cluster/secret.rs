@@ -69,7 +69,7 @@ async fn peer_without_the_secret_is_refused_and_learns_nothing() {
             tls::dial(server.address(), tls::SERVERS).await.expect("anybody may speak TLS");
         stranger.write_all(&[7; 64]).await.expect("it listens");
         let mut answer = Vec::new();
-        // How the connection ends does not matter.
+        // Ignore whether the connection ends with a clean close or an error.
         let _ = within("the end of a stranger", stranger.read_to_end(&mut answer)).await;
         assert!(answer.is_empty(), "it was told {answer:?}");
         assert_eq!(refusals(server, "secret").await, before + 2.0);

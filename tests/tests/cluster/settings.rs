@@ -32,7 +32,7 @@ async fn rolling_restart_changes_cluster_settings() {
             }
         })
         .await;
-        // The witness's three registrations already reach the new limit.
+        // The background workload's three registrations already reach the new registration limit.
         let mut client = Client::new(cluster.server(id)).await;
         let payload = json!({ "username": "one-more", "ip": "192.0.2.1", "port": 1 });
         failed("overloaded", &client.request("ConnectUser", payload).await);

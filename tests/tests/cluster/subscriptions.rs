@@ -138,7 +138,7 @@ async fn lagging_server_catches_up_before_resuming_a_subscription() {
                     .await;
             since = revision(&written);
         }
-        // The server resumes with this request pending and a state older than `since`.
+        // The paused server wakes up with this request pending and a state older than the revision `since`.
         let filter = json!({ "all": true, "since": since });
         let mut request_id = mover.submit("Subscribe", filter.clone()).await;
         cluster.cont(late);

@@ -71,7 +71,7 @@ async fn damaged_journal_is_recovered_completely_or_refused() {
     let mut server = Server::on_disk(LONG_GRACE);
     let place = ServerEndpoint { id: 1, address: server.address() };
     let mut load = Load::new(60).write_batch(place, 200).await;
-    // Sequential writes make small groups, so the journal has many frames.
+    // Sequential writes are not batched on disk, so the journal has many frames (groups of records).
     let mut client = Client::new(&server).await;
     for port in 1..=20 {
         client.register("ann", port).await;
@@ -157,7 +157,7 @@ async fn damaged_journal_never_makes_a_majority_lose_writes() {
     assert!(outcomes.started > 0 && outcomes.refused > 20, "{outcomes:?}");
 }
 
-/// The victim gets its snapshot by rejoining after the others have compacted their logs.
+/// The server to be damaged gets its snapshot by rejoining after the others have compacted their logs.
 #[tokio::test]
 async fn a_damaged_snapshot_is_not_used() {
     let mut cluster = Cluster::on_disk(3, LONG_GRACE).await;
@@ -205,12 +205,12 @@ async fn a_damaged_snapshot_is_not_used() {
     assert!(outcomes.refused > 20, "{outcomes:?}");
 }
 
-/// The corruptions to try: a truncation at each frame boundary, a bit flip within each frame, and `random` random
-/// ones, some in the file's unwritten part.
+/// The file corruptions to try: a truncation at each boundary between storage frames, a bit flip within each frame,
+/// and `random` random ones, some in the file's unwritten part.
 fn corruptions(file: &[u8], random: usize) -> Vec<Corruption> {
     let boundaries = boundaries(file);
     let used = *boundaries.last().expect("a file has a beginning");
-    // Trying every frame of a long file is too slow, so sample them and always include the last few.
+    // Trying every storage frame of a long file is too slow, so sample them and always include the last few.
     let step = boundaries.len().div_ceil(40).max(1);
     let frames = boundaries.iter().enumerate();
     let frames = frames.filter(|(n, _)| n % step == 0 || n + 4 > boundaries.len());

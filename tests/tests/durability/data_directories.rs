@@ -126,7 +126,8 @@ async fn peers_refuse_a_server_with_another_clusters_data_directory() {
             let refused = |reason| {
                 metrics.value(&format!("rollcall_peer_links_refused_total{{reason=\"{reason}\"}}"))
             };
-            // Either side may detect the mismatch first; the other then counts a refusal `by_peer`.
+            // Either server may detect the cluster id mismatch first; the other then counts a refusal with reason
+            // `by_peer`.
             let log = ours.log(id);
             let is_logged = log.contains("the peer belongs to another cluster");
             let counted = refused("cluster") + refused("by_peer") >= 1.0;

@@ -24,7 +24,7 @@ impl Files {
         }
         fs::create_dir(folder).expect("its parent is there");
         for (name, bytes) in &self.0 {
-            // Restore the unwritten tail as a sparse hole, which is faster than writing zeros.
+            // Restore the file's trailing zeros as a sparse hole, which is faster than writing them.
             let last = bytes.chunks(4096).rposition(|page| page != [0; 4096]);
             let used = last.map_or(0, |last| bytes.len().min((last + 1) * 4096));
             let path = folder.join(name);
@@ -50,7 +50,7 @@ impl Files {
     }
 }
 
-/// The offset of each frame in a file, followed by the end of the last frame.
+/// The offset of each storage frame in a journal or snapshot file, followed by the end of the last frame.
 pub(crate) fn boundaries(file: &[u8]) -> Vec<usize> {
     let mut boundaries = vec![PREAMBLE];
     let mut at = PREAMBLE;
@@ -82,9 +82,9 @@ fn crc32(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, step)
 }
 
-/// The size of a file's header, in bytes.
+/// The size of the header of a journal or snapshot file, in bytes.
 const PREAMBLE: usize = 32;
-/// The size of a frame's header, in bytes.
+/// The size of a storage frame's header in a journal or snapshot file, in bytes.
 const FRAME: usize = 24;
 const ALIGN: usize = 8;
 

@@ -29,7 +29,7 @@ async fn server_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
     let log = server.wait_for_failure().await;
     let folder = folder.display().to_string();
     assert_contains(&log, &[&folder, "No space left", "free disk space"]);
-    // The server warned earlier, while there was still time to act.
+    // The server logged a low disk space warning earlier, while there was still time to act.
     assert_contains(&log, &["no space for the next segment"]);
 
     // The server has left enough disk space to restart.
@@ -96,7 +96,8 @@ async fn cluster_stays_available_when_a_followers_disk_is_full() {
     cluster.wait_ready_of(1).await;
     witness.wait_for_progress(&[1, 2, 3]).await;
 
-    // An unfinished spare segment is removed when the disk fills up, which frees space again.
+    // Wait for the preallocated spare journal segment: an unfinished one is removed when the disk fills up, which
+    // would free space again.
     eventually("the spare segment is written", async || {
         match folder.join("spare").metadata().map(|it| it.blocks() * 512) {
             Ok(bytes) if bytes >= 16 << 20 => Ok(()),
@@ -105,7 +106,7 @@ async fn cluster_stays_available_when_a_followers_disk_is_full() {
     })
     .await;
     disk.fill(64);
-    // The witness's writes alone would fill the remaining space too slowly.
+    // The background workload's writes alone would fill the remaining disk space too slowly.
     let writer = Load::new(LARGE).start(cluster.endpoints());
     let log = cluster.wait_for_failure(1).await;
     assert_contains(&log, &[&folder.display().to_string(), "No space left", "free disk space"]);
@@ -131,7 +132,8 @@ async fn wait_for_exit(server: &mut Server) {
     }
 }
 
-/// A disk size in MiB that fits one 16 MiB segment and the reserve for a restart, but no additional small segment.
+/// A disk size in MiB that fits one 16 MiB journal segment and the space reserved for a restart, but no additional
+/// small segment.
 const ONE_SEGMENT: u64 = 21;
 /// The size of a large write, in bytes.
 const LARGE: usize = 900;

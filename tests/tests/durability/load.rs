@@ -39,7 +39,7 @@ struct UserProgress {
     acknowledged: u64,
 }
 
-/// A handle to a load that runs in the background.
+/// A handle to a client that writes continuously in the background.
 pub(crate) struct RunningLoad {
     stop_flag: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
@@ -130,7 +130,8 @@ impl Load {
         self.check_values(place).await;
     }
 
-    /// The read-only check of [`Self::assert_nothing_lost`].
+    /// Checks that every user has its last acknowledged value or a later one. Unlike [`Self::assert_nothing_lost`],
+    /// it retries no writes.
     pub(crate) async fn check_values(&self, place: ServerEndpoint) {
         let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
@@ -188,7 +189,7 @@ impl Load {
         Ok(link)
     }
 
-    /// Whether the window allows another write in flight.
+    /// Whether another write can start without exceeding the limit on writes in flight.
     fn may_begin(&self) -> bool {
         let oldest = self.pending.keys().next();
         oldest.is_none_or(|oldest| self.session.last_id - oldest < WINDOW)
@@ -255,7 +256,7 @@ impl RunningLoad {
         }
     }
 
-    /// Stops the load after its current step and returns the client.
+    /// Stops the background writer after its current iteration and returns its client.
     pub(crate) async fn end(self) -> Load {
         self.stop_flag.store(true, Ordering::Relaxed);
         self.task.await.expect("it finds no fault")

@@ -52,7 +52,7 @@ async fn both_quorum_servers_sync_before_the_response() {
     cluster.kill9(2);
     let mut seen = BTreeSet::new();
     for attempt in 0..ATTEMPTS {
-        // Leadership may alternate between attempts, so switch the slow server with a different period.
+        // Leadership may alternate on every attempt, so switch the slow server every second attempt.
         let slow = if attempt % 4 < 2 { 1 } else { 3 };
         for id in [1, 3] {
             let held_up = if id == slow { LONG_SYNC_DELAY } else { SYNC_DELAY };
@@ -80,8 +80,8 @@ async fn both_quorum_servers_sync_before_the_response() {
             let calls = read(&record(id));
             let synced = synced(&calls);
             for (requested, answered) in &spans {
-                // A premature response is early by a whole sync, and an earlier sync belongs to the previous write.
-                // Both errors exceed the clock tolerance.
+                // A premature response is early by a whole disk sync, and an earlier sync belongs to the previous
+                // write. Both differences exceed the tolerated clock drift.
                 let (from, to) = (*requested - CLOCK_TOLERANCE_US, *answered + CLOCK_TOLERANCE_US);
                 let within = |sync: &Synced| sync.written.us >= from && sync.done.us <= to;
                 let about = |call: &&Call| call.done.us > from && call.begun.us < to;
@@ -120,7 +120,7 @@ struct Call {
     done: Moment,
 }
 
-/// The position of an event in the trace: its line number and Unix time in microseconds.
+/// The position of an event in the `strace` output: its line number and Unix time in microseconds.
 #[derive(Clone, Copy, Debug)]
 struct Moment {
     line: usize,
@@ -130,19 +130,19 @@ struct Moment {
 /// A group of journal records that was written and synced.
 #[derive(Clone, Copy, Debug)]
 struct Synced {
-    /// When the write began.
+    /// When the write to the journal began.
     written: Moment,
-    /// When the following sync returned.
+    /// When the disk sync that followed the journal write returned.
     done: Moment,
 }
 
 impl Call {
-    /// The path of the file descriptor in the call's first argument.
+    /// The path of the file descriptor in the system call's first argument.
     fn file(&self) -> &str {
         self.text.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |it| it.0)
     }
 
-    /// Whether the call writes journal records, as opposed to an empty frame that only marks earlier ones as
+    /// Whether the system call writes journal records, as opposed to an empty frame that only marks earlier ones as
     /// durable.
     fn writes_records(&self) -> bool {
         let count = self.text.rsplit_once(" = ").and_then(|(_, count)| count.trim().parse().ok());
@@ -150,7 +150,7 @@ impl Call {
         self.name == "pwrite64" && self.file().contains("/journal-") && more_than_a_mark
     }
 
-    /// Whether the call sends a write's response to the client on this port.
+    /// Whether the system call sends a write's response to the client on this port.
     fn is_reply_to(&self, port: u16) -> bool {
         let to_client = self.text.contains(&format!("->127.0.0.1:{port}]>"));
         let outcome = ["Connected", "SequenceNumber"];
@@ -193,12 +193,12 @@ fn parse(record: &str) -> Vec<Call> {
 }
 
 impl Call {
-    /// Strips the duration from the end of the call's text. The call's end time becomes its start plus that
-    /// duration, or the time of its last line if later.
+    /// Strips the duration from the end of a system call's `strace` text. The call's end time becomes its start
+    /// plus that duration, or the time of its last line if later.
     fn timed(mut self) -> Self {
         if let Some((text, took)) = self.text.rsplit_once(" <")
             && let Some(took) = took.strip_suffix('>')
-            // A call that was interrupted by the kill ends in `<unavailable>` or the like.
+            // `strace` ends a system call that the kill interrupted with `<unavailable>` or the like.
             && let Ok(took) = took.replace('.', "").parse::<u64>()
         {
             self.done.us = self.done.us.max(self.begun.us + took);
@@ -210,7 +210,7 @@ impl Call {
     }
 }
 
-/// Pairs each group of journal records with the sync that made it durable.
+/// Pairs each group of journal records with the disk sync that made it durable.
 fn synced(calls: &[Call]) -> Vec<Synced> {
     let writes = calls.iter().filter(|call| call.writes_records());
     let sync_of = |write: &Call| {
@@ -294,18 +294,18 @@ fn trace_checker_detects_a_response_before_its_sync() {
     let early: String =
         good.replace("Pong", "Connected").lines().take(5).map(|line| format!("{line}\n")).collect();
     assert!(check(&early).is_err());
-    // The synced write was only a durability marker.
+    // A trace in which the synced write held no journal records, only a durability marker, must be rejected.
     assert!(check(&good.replace("40, 96) = 40", "24, 96) = 24")).is_err());
-    // The sync was for another file.
+    // A trace in which the disk sync was for another file must be rejected.
     assert!(
         check(&good.replace("fdatasync(13</d/journal-0000000001>", "fdatasync(14</d/spare>"))
             .is_err()
     );
-    // The sync failed.
+    // A trace in which the disk sync failed must be rejected.
     assert!(
         check(&good.replace("= 0 (DELAYED)", "= -1 EIO (Input/output error) (INJECTED)")).is_err()
     );
-    // The server was killed during the sync.
+    // A trace in which the server was killed during the disk sync must be rejected.
     for end in [") = ? <unavailable>", " <unfinished ...>) = ?", " <detached ...>"] {
         assert!(check(&good.replace(") = 0 (DELAYED) <0.015002>", end)).is_err(), "{end}");
     }

@@ -19,7 +19,7 @@ async fn console_is_accessible_in_every_view() {
     console.leave("bea").await;
     page.click("#people [data-user='general/ann']").await;
     assert_accessible(page, "with the drawer and details").await;
-    // Buttons have this state while their request is in flight.
+    // The console's buttons are `aria-disabled` while their request is in flight.
     page.value(&all_buttons("setAttribute('aria-disabled', 'true')")).await;
     assert_accessible(page, "with busy buttons").await;
     page.value(&all_buttons("removeAttribute('aria-disabled')")).await;

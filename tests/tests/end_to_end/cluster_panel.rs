@@ -77,7 +77,7 @@ async fn top_bar_shows_a_disconnect_and_the_new_cluster_id() {
 async fn panel_shows_a_card_for_each_kind_of_member() {
     let server = Server::start();
     let console = Console::open("cards", &server).await;
-    // Render a fake status in a separate panel, to show more kinds of card than a real cluster has at once.
+    // Render a fake status in a separate panel, to show more kinds of server card than a real cluster has at once.
     let script = format!("{SHOW_SIX} {MEMBERS}");
     let card = |node: &str, role: &str, up: &str, title: &str, figures: &str| {
         let url = format!("127.0.0.1:710{node}");

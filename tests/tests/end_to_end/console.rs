@@ -86,7 +86,7 @@ impl Console {
         self.page.wait_equal("the number of people", users, online).await;
     }
 
-    /// Waits until a line of the event feed starts with this text.
+    /// Waits until a line of the console's event feed starts with this text.
     pub(crate) async fn wait_for_feed_line(&self, words: &str) {
         self.page
             .wait(&format!("\"{words}\" in the feed"), FEED, |lines| {
@@ -98,20 +98,20 @@ impl Console {
             .await;
     }
 
-    /// Asserts that no line of the event feed contains this text.
+    /// Asserts that no line of the console's event feed contains this text.
     pub(crate) async fn assert_not_in_feed(&self, words: &str) {
         let lines = self.page.value(FEED).await;
         let has_words = lines.to_string().contains(words);
         self.page.assert_equal(&format!("\"{words}\" in {lines}"), has_words, false).await;
     }
 
-    /// Opens the "Try it" drawer.
+    /// Opens the console's "Try it" drawer.
     pub(crate) async fn try_it(&self) {
         self.page.click("#tryit-toggle").await;
         self.page.wait_true("the drawer", "return !document.getElementById('tryit').hidden").await;
     }
 
-    /// Registers a user through the drawer's form.
+    /// Registers a user through the form in the console's "Try it" drawer.
     pub(crate) async fn join(&self, username: &str, device: &str, ip: &str, port: u16) {
         self.page.fill("#join-form [name=username]", username).await;
         self.page.fill("#join-form [name=device]", device).await;
@@ -127,7 +127,8 @@ impl Console {
         self.wait_for_success("join-result", &format!("{username} left")).await;
     }
 
-    /// Looks up usernames in the drawer, and returns the found names, the unknown names and the displayed text.
+    /// Looks up usernames in the console's "Try it" drawer. Returns the found names, the unknown names and the
+    /// displayed text.
     pub(crate) async fn look_up(&self, usernames: &str) -> (Value, Value, String) {
         self.page.fill("#lookup-form [name=usernames]", usernames).await;
         self.page.click("#lookup-form [type=submit]").await;
@@ -141,7 +142,7 @@ impl Console {
         (found[0].clone(), found[1].clone(), words)
     }
 
-    /// Requests a sequence number in the drawer.
+    /// Requests a sequence number in the console's "Try it" drawer.
     pub(crate) async fn take_number(&self) -> u64 {
         self.page.click("#sequence-button").await;
         let script = "const button = document.getElementById('sequence-button'); \
@@ -153,7 +154,7 @@ impl Console {
             .await
     }
 
-    /// Waits until the drawer's protocol trace shows messages of these types.
+    /// Waits until the protocol trace in the console's "Try it" drawer shows messages of these types.
     pub(crate) async fn traces(&self, types: &[&str]) {
         let script = "return [...document.querySelectorAll('#trace li')] \
                       .map(line => line.dataset.type)";
@@ -171,7 +172,8 @@ impl Console {
             .await;
     }
 
-    /// Waits until a drawer output reports success with a text that starts with `words`.
+    /// Waits until a result field in the console's "Try it" drawer reports success with a text that starts with
+    /// `words`.
     async fn wait_for_success(&self, output: &str, words: &str) {
         let script = format!(
             "const output = document.getElementById('{output}'); \
@@ -191,13 +193,13 @@ impl Console {
     }
 }
 
-/// A script that returns the page's connection state and view.
+/// A script that returns the console's connection state and which view it shows.
 const VIEW: &str = "return [document.body.dataset.state, document.body.dataset.view]";
 
 /// A script that returns the console's registrations. The JSON round trip removes undefined fields.
 const PEOPLE: &str = "return JSON.parse(JSON.stringify(rollcallConsole.people()))";
 
-/// A script that returns the lines of the event feed.
+/// A script that returns the lines of the console's event feed.
 const FEED: &str = "return [...document.querySelectorAll('#feed li .words')] \
     .map(words => words.textContent)";
 

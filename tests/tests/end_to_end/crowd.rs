@@ -64,7 +64,7 @@ async fn changes_within_one_frame_are_rendered_once() {
     let total = seen["total"].as_u64().expect("a count");
     assert!(total < 200, "2,000 changes made {total} changes of the DOM: {seen}");
 
-    // Among 100,000 users, changes and scrolling read only the visible entries and those of a binary search.
+    // Among 100,000 users, updates and scrolling read only the visible list entries and those of a binary search.
     page.click("[data-sort=newest]").await;
     page.fill("#filter", "e").await;
     page.value(LOAD_100_000).await;
@@ -91,14 +91,14 @@ async fn rows_never_move_under_the_pointer() {
         send(&mut actor, "DisconnectUser", name, 0).await;
     }
     actor.reply(actor.last_id()).await;
-    // The count updates at once, but the rows are held back until the pointer rests.
+    // The user count updates at once, but the list defers its row changes until the mouse pointer rests.
     page.wait_equal("the new count", COUNT, 88).await;
     page.wait_true("everything merged around the row", ALL_MERGED).await;
     let seen = page.value("return finish()").await;
     page.assert_equal("who stood under the pointer", &seen["under"], &place[2]).await;
     page.assert_equal("what waits", page.value(HELD).await, json!(null)).await;
 
-    // Once the pointer leaves the list, nothing is held back and the new users are at the top.
+    // Once the mouse pointer leaves the user list, no change is deferred and the new users are at the top.
     page.point_at(5.0, 5.0).await;
     page.value("document.getElementById('people').scrollTop = 0").await;
     page.wait_equal("the first row", FIRST_ROW, "above-0").await;
@@ -118,7 +118,7 @@ async fn rows_held_back_by_the_pointer_are_counted_and_shown_on_click() {
     actor.unregister("person-0000").await;
     page.wait_equal("what waits", HELD, "1 new, 1 left").await;
     page.wait_equal("the first row, which has left", FIRST_ROW, json!(null)).await;
-    // The button that shows held-back rows stays visible while the pointer moves.
+    // The button that applies the user list's deferred changes stays visible while the mouse pointer moves.
     page.click("#held").await;
     page.value("clearInterval(pointing); return true").await;
     page.wait_equal("the first row", FIRST_ROW, "above").await;
@@ -164,7 +164,7 @@ async fn crowd(people: u64) -> (Server, Client) {
     (server, client)
 }
 
-/// Sends a write, and waits for every 32nd response to stay within the request window.
+/// Sends a write, and waits for every 32nd response to stay within the limit on requests in flight.
 async fn send(client: &mut Client, kind: &str, username: &str, port: u16) {
     let payload = json!({ "username": username, "ip": "203.0.113.7", "port": port });
     let id = client.submit(kind, payload).await;
@@ -199,7 +199,7 @@ const PEOPLE: u64 = 5000;
 const BURST: u64 = 900;
 /// The maximum number of rows in the DOM, for a list of any length.
 const MAX_ROWS: u64 = 100;
-/// The maximum number of DOM mutations in one frame: a few per row, plus the feed.
+/// The maximum number of DOM mutations in one animation frame: a few per row, plus the event feed.
 const MAX_MUTATIONS_PER_FRAME: u64 = 500;
 
 const COUNT: &str = "return Number(document.getElementById('people-count').dataset.value)";
@@ -210,7 +210,7 @@ const DRAWN: &str = "const { top, bottom } = document.getElementById('people').g
     return [...document.querySelectorAll('#people [data-user]')].filter(row => { \
       const place = row.getBoundingClientRect(); \
       return place.top > top && place.bottom < bottom; }).length >= 5";
-/// A script that returns whether the DOM has stopped changing for 20 frames.
+/// A script that returns whether the DOM has stopped changing for 20 animation frames.
 const SETTLED: &str = "const before = watched().total; \
     for (let i = 0; i < 20; i += 1) await new Promise(requestAnimationFrame); \
     return watched().total - before < 3";
@@ -229,7 +229,7 @@ const ACTIVE: &str = "const id = document.getElementById('people').getAttribute(
     return (id && document.getElementById(id)?.dataset.user) ?? null";
 const DETAIL: &str = "const detail = document.getElementById('detail'); \
     return detail.checkVisibility() ? detail.querySelector('h3').textContent : null";
-/// Loads 100,000 users and waits for the store's background pass that builds their search text.
+/// Loads 100,000 users into the console and waits for the background pass that builds their search text.
 const LOAD_100_000: &str = "const users = Array.from({ length: 100_000 }, (_, i) => ({ username: `guest-${i * 7919 % 100_003}`, \
       addresses: [{ device: 'default', ip: '203.0.113.7', port: 1 + i % 60_000, revision: 1 + i * 104_729 % 100_003 }] })); \
     rollcallConsole.store.reset(users); \

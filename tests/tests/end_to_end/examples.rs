@@ -187,7 +187,7 @@ async fn cursors_follow_the_pointer_and_stay_out_of_history() {
     ann.point_at(100.0, 50.0).await;
     bob.wait_equal("ann's cursor", cursors, "100").await;
     kill_the_leader(&mut cluster).await;
-    // Positions sent during the election may be dropped, so the pointer keeps moving.
+    // Cursor positions sent during the leader election may be dropped, so keep moving the mouse pointer.
     ann.value(
         "setInterval(() => dispatchEvent(new PointerEvent('pointermove', { clientX: 300 })), 50)",
     )

@@ -22,7 +22,8 @@ async fn every_cluster_state_has_the_expected_health_text() {
     }
 }
 
-/// A connection and cluster state, with the expected tone, health text, hint, banner title and banner text.
+/// A connection and cluster state, with the console's expected severity, health text, hint, banner title and banner
+/// text.
 type Case = (Value, [&'static str; 5]);
 
 /// The status of three servers, given the state or role of each.
@@ -35,7 +36,7 @@ fn of_three(states: [&str; 3], leader: Value) -> Value {
     json!({ "node": 1, "cluster": "c", "leader": leader, "members": members })
 }
 
-/// Cases that depend on the members' states and the leader.
+/// Test cases whose health text depends on the servers' states and the leader.
 fn members() -> [Case; 7] {
     let healthy = of_three(["up", "up", "up"], json!(3));
     let leaderless = of_three(["up", "up", "up"], Value::Null);
@@ -87,7 +88,7 @@ fn members() -> [Case; 7] {
     ]
 }
 
-/// Cases with blank servers, which lost their state or never had any.
+/// Test cases with servers that have no state, because they lost it or never had any.
 fn blank_servers() -> [Case; 5] {
     let starting = |states| {
         let mut status = of_three(states, Value::Null);
@@ -143,7 +144,7 @@ fn blank_servers() -> [Case; 5] {
     ]
 }
 
-/// Cases in which the page's own connection determines the text.
+/// Test cases in which the console's own connection determines its health text.
 fn links() -> [Case; 6] {
     let status = of_three(["up", "up", "up"], json!(1));
     [
@@ -227,7 +228,7 @@ fn lost_links() -> [Case; 9] {
     ]
 }
 
-/// The current time in all cases, in milliseconds.
+/// The fixed current time of all test cases, in milliseconds.
 const NOW: u64 = 1_000_000;
 
 const TOO_FEW: &str = "Too few servers can reach each other. Until 2 of 3 are connected, reads and \

@@ -57,7 +57,8 @@ async fn console_shows_a_killed_leader_its_successor_and_its_return() {
     console.assert_presence_events(&["joined ann", "joined bob"]).await;
     console.rows(&[("ann", "default"), ("bob", "default")]).await;
 
-    // Each new leader's card is animated once. A server that leads again after a leaderless period is not animated.
+    // The console animates each new leader's card once, but not when a server leads again after a leaderless
+    // period.
     let (crowned, led) = (animated_cards(&console).await, announced_leaders(&console).await);
     assert!(led.len() > 1 && led.contains(&second), "server {second} is not among {led:?}");
     console.page.assert_equal("signs", &crowned[..], &led[1..]).await;
@@ -182,7 +183,7 @@ async fn announced_leaders(console: &Console) -> Vec<u64> {
     nodes
 }
 
-/// The servers whose cards were animated as a new leader, in order.
+/// The servers whose cards the console animated as a new leader, in order.
 async fn animated_cards(console: &Console) -> Vec<u64> {
     let found = console.page.value("return window.crowned").await;
     serde_json::from_value(found).expect("numbers")

@@ -115,7 +115,8 @@ async fn next_page_of_a_site_takes_over_the_previous_pages_session() {
     let client = "return life.rollcall.welcome.client";
     let before = tab.page.value(client).await;
     tab.page.value("window.life = undefined").await;
-    // The previous page is cached and holds the lock on the client id until the next page requests it.
+    // The previous page is in the back/forward cache and holds the Web Lock on the client id until the next page
+    // requests it.
     tab.navigate_within_site().await;
     tab.assert_same_registration().await;
     let after = tab.page.value(client).await;

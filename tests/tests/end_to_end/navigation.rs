@@ -48,7 +48,8 @@ async fn a_quick_back_rejoins_unless_the_name_was_taken() {
 async fn the_next_page_releases_rooms_of_a_cached_page_until_back() {
     let server = Server::with(&SHORT_GRACE);
     let mut observer = Observer::new(&server).await;
-    // Without a lock to contend for, the first page stays cached while the second uses its session.
+    // Without a Web Lock to contend for, the first page stays in the back/forward cache while the second uses its
+    // session.
     let (site, page) = open("next-page", &server, "?plain").await;
     let join_both = "await tab.join('both', { keepOnReload: true })";
     page.value(join_both).await;
@@ -165,7 +166,7 @@ impl Observer {
         pushes.iter().map(describe).collect()
     }
 
-    /// Waits for the next events and compares them in alphabetical order.
+    /// Waits for the next events and asserts that, sorted alphabetically, they equal `expected`.
     async fn expect(&mut self, expected: &[&str]) {
         let mut found = Vec::new();
         for _ in expected {
@@ -209,5 +210,6 @@ async fn open(name: &str, server: &Server, query: &str) -> (Site, Browser) {
     (site, page)
 }
 
-/// Long enough for a page load on a busy machine. The observer's idle connections outlast the test.
+/// Flags for a grace period long enough for a page load on a busy machine, and for heartbeats so rare that the
+/// observing client's idle connections outlast the test.
 const SHORT_GRACE: [&str; 4] = ["--session-grace-ms", "5000", "--heartbeat-ms", "60000"];

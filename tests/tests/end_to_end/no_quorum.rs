@@ -163,7 +163,7 @@ async fn assert_fits_phone(console: &Console) {
     console.page.resize(1440, 900).await;
 }
 
-/// Asserts that a lookup in the drawer shows the `no_quorum` error.
+/// Asserts that a lookup in the console's "Try it" drawer shows the `no_quorum` error.
 async fn assert_lookup_refused(console: &Console) {
     console.try_it().await;
     console.page.fill("#lookup-form [name=usernames]", "ann").await;

@@ -33,7 +33,7 @@ async fn the_served_module_agrees_with_the_rust_implementation() {
     page.assert_no_console_errors().await;
 }
 
-/// Time, operation, sender, previous number and number.
+/// One input to the reordering buffer: time, operation, sender, previous sequence number and sequence number.
 type Step = (u64, &'static str, &'static str, u64, u64);
 
 struct Scenario {
@@ -53,7 +53,7 @@ impl Scenario {
             let kinds = ["push", "push", "push", "push", "note", "note", "join", "leave", "quiet"];
             let kind = if random.below(80) == 0 { "end" } else { kinds[random.below(9)] };
             let number = random.below(24) as u64;
-            // The previous number sometimes equals `number`, which is invalid.
+            // A message's previous sequence number sometimes equals its own `number`, which is invalid.
             let previous = number.saturating_sub(random.below(5) as u64);
             (time, kind, ["a", "b", "c"][random.below(3)], previous, number)
         });
@@ -68,7 +68,7 @@ impl Scenario {
         json!({ "options": options, "steps": self.steps })
     }
 
-    /// The events and gaps of the Rust implementation after each step.
+    /// The events and gaps that the Rust reordering buffer reports after each operation of the scenario.
     fn run(&self) -> Vec<Value> {
         let mut order = Order::new(self.config.clone());
         let step = |&(time, kind, from, previous, number): &Step| {
@@ -121,7 +121,8 @@ impl Random {
     }
 }
 
-/// Iterates past a gap, leaves the loop, and checks that the iterator has ended.
+/// A script that iterates an `order.js` reordering buffer past a missing sequence number, leaves the loop, and
+/// checks that the iterator has ended.
 const LOOP: &str = "const { Order } = await import(location.origin + '/client/order.js'); \
     const order = new Order({ begin: 1, patience: 50 }); \
     order.push({ number: 2 }); \

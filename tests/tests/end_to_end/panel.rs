@@ -8,23 +8,23 @@ use serde_json::{Value, json};
 
 use crate::console::Console;
 
-/// The contents of the top bar and the server cards.
+/// The contents of the console's top bar and server cards.
 #[derive(Clone, Debug)]
 pub(crate) struct Panel {
     /// The cluster health text.
     pub(crate) health: String,
-    /// The text that describes the page's connection.
+    /// The console's text that describes its own connection to a server.
     pub(crate) page: String,
     pub(crate) cards: BTreeMap<u64, Card>,
 }
 
-/// The contents of a server's card.
+/// The contents of a server's status card in the console.
 #[derive(Clone, Debug)]
 pub(crate) struct Card {
     pub(crate) role: String,
     pub(crate) up: bool,
     pub(crate) figures: String,
-    /// Whether the card is marked as the page's own server.
+    /// Whether the console marks this server's card as the one that the page is connected to.
     pub(crate) here: bool,
 }
 
@@ -40,13 +40,13 @@ impl Panel {
         Self { health: text(&found["health"]), page: text(&found["page"]), cards }
     }
 
-    /// The servers whose cards have this role.
+    /// The servers whose cards in the console show this role.
     pub(crate) fn with_role(&self, role: &str) -> Vec<u64> {
         let those = self.cards.iter().filter(|(_, card)| card.role == role);
         those.map(|(node, _)| *node).collect()
     }
 
-    /// The only server whose card shows it as leader, provided the top bar agrees.
+    /// The only server whose card in the console shows it as leader, provided the top bar agrees.
     pub(crate) fn leader(&self) -> Result<u64, String> {
         match self.with_role("leader")[..] {
             [leader] if self.health.ends_with(&format!(", server {leader} leads")) => Ok(leader),
@@ -59,7 +59,7 @@ impl Panel {
         let leader = self.leader()?;
         let epoch = self.cards[&leader].figures.split(" · ").next().unwrap_or_default();
         let in_place = |(node, card): (&u64, &Card)| {
-            // The number of clients varies; `cluster_panel` checks it.
+            // The number of clients on a server's card varies; the `cluster_panel` tests check it.
             let figures: Vec<_> =
                 card.figures.split(" · ").filter(|part| !part.contains(" client")).collect();
             let leads = card.role == "leader" && *node == leader && figures == [epoch];
@@ -75,7 +75,7 @@ impl Panel {
         }
     }
 
-    /// The page's own server, provided its card and the top bar agree.
+    /// The server that the console page is connected to, provided its server card and the top bar agree.
     pub(crate) fn own(&self) -> Result<u64, String> {
         let mut here = self.cards.iter().filter(|(_, card)| card.here);
         match (here.next(), here.next()) {
@@ -93,7 +93,7 @@ impl Console {
         console
     }
 
-    /// Waits until `check` accepts the panel.
+    /// Waits until `check` accepts the contents of the console's top bar and server cards.
     pub(crate) async fn panel<T>(
         &self,
         what: &str,

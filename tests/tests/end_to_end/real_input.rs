@@ -53,7 +53,7 @@ async fn console_matches_the_model_after_churn_of_200_clients() {
     console.page.assert_no_console_errors().await;
 }
 
-/// One client that executes its steps of the trace.
+/// One test client that executes its generated actions.
 struct ScriptedClient {
     url: String,
     start: Instant,
@@ -162,7 +162,7 @@ fn standing(here: &Registration, revision: u64) -> ((String, String), Address) {
     ((username, device), Address { ip: ip.to_string(), port, meta, revision })
 }
 
-/// The users that the trace leaves online, without revisions.
+/// The users that remain online after all generated client actions, without revisions.
 fn expected(trace: &Trace) -> People {
     trace.final_registrations().values().map(|here| standing(here, 0)).collect()
 }
@@ -201,7 +201,7 @@ async fn lookup_agrees(server: &Server, model: &People) {
     .await;
 }
 
-/// Asserts that the trace has enough of each kind of action for the test to be meaningful.
+/// Asserts that the generated client actions include enough of each kind for the test to be meaningful.
 fn assert_trace_coverage(trace: &Trace) {
     let least = [
         ("connects", trace.count(|action| matches!(action, Action::Connect(..))), 2 * CLIENTS),
@@ -218,7 +218,8 @@ fn assert_trace_coverage(trace: &Trace) {
     }
 }
 
-/// Asserts that the page's event counts match the trace and that it never needed a new snapshot.
+/// Asserts that the page's event counts match the clients' generated actions and that it never needed a new
+/// snapshot.
 async fn assert_event_counts(console: &Console, trace: &Trace, online: usize) {
     let seen = console.page.value("return window.seen").await;
     eprintln!("the page saw {seen}");
@@ -245,10 +246,10 @@ fn seed() -> u64 {
 const CLIENTS: usize = 200;
 const LENGTH: Duration = Duration::from_secs(20);
 
-/// The environment variable that selects the trace's seed. Without it the seed is random.
+/// The environment variable with the seed for the clients' generated actions. Without it the seed is random.
 const SEED: &str = "REAL_INPUT_SEED";
 
-/// A script that counts the changes applied to the console's store.
+/// A script that counts the changes applied to the console's list of users.
 const COUNT_CHANGES: &str = "const seen = window.seen = \
         { joined: 0, updated: 0, left: 0, expired: 0, resets: 0 }; \
     rollcallConsole.store.onChange(({ kind, reason }) => { \

@@ -36,7 +36,7 @@ async fn a_page_recovers_from_a_killed_server() {
     let carl = connect(&server).await;
     carl.connect_user("carl", place(3)).await.expect("carl is free");
     console.wait_for_feed_line("carl joined").await;
-    // Renewed registrations differ only in their revision, which the feed must not report as a change.
+    // Renewed registrations differ only in their revision, which the console's event feed must not report.
     console.assert_not_in_feed("changed").await;
     agrees_with_lookup(&console, &server, &["ann", "bob", "carl"]).await;
     assert_eq!(console.take_number().await, 1, "this life of the cluster counts anew");

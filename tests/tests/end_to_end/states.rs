@@ -119,7 +119,7 @@ async fn burst_of_joins_is_collapsed_into_one_feed_line() {
     page.wait_equal("lines of the feed", lines, 1).await;
     page.wait_equal("some of the names", NAMES, "guest-0, guest-1, guest-2 and 297 more").await;
 
-    // Repeat with real registrations. The counts in the feed must add up to all of them.
+    // Repeat the burst with real registrations. The join counts in the event feed must add up to all of them.
     page.reload().await;
     console.wait_until_live().await;
     let mut client = Client::new(&server).await;
@@ -175,7 +175,7 @@ const APPLY_300: &str = "const now = Date.now(); \
 
 const NAMES: &str = "return document.querySelector('#feed .storm small').textContent";
 
-/// A script that sums the joins reported in the feed.
+/// A script that sums the joins reported in the console's event feed.
 const JOINS_IN_FEED: &str = "return [...document.querySelectorAll('#feed li .words')].map(line => line.textContent) \
     .map(line => /^([0-9,]+) (people )?joined/.exec(line)?.[1].replace(',', '') ?? (/ joined/.test(line) ? 1 : 0)) \
     .reduce((sum, n) => sum + Number(n), 0)";

@@ -75,7 +75,7 @@ impl TestPage {
         windows
     }
 
-    /// Makes a guest join, update and leave on a server.
+    /// Makes a new guest user join, update its address and leave on a server.
     pub(crate) async fn cycle_guest(&mut self, server: &Server) {
         self.guests += 1;
         let name = format!("guest-{}", self.guests);

@@ -112,7 +112,7 @@ impl Pages {
     async fn wait_for_progress(&self) {
         for page in &self.pages {
             let before = page.value("return served()").await.as_u64().expect("a count");
-            // Require two, because the first may already have been in flight.
+            // Require two more completed requests, because the first may already have been in flight.
             let more = format!("return served() > {}", before + 1);
             page.wait_true("calls that are answered", &more).await;
         }
@@ -124,8 +124,8 @@ impl Pages {
         }
     }
 
-    /// Checks each page's view against the final directory, and adds its sequence numbers and latencies to the
-    /// outcome.
+    /// Checks each page's user list against the final registrations, and adds the page's sequence numbers and
+    /// latencies to `outcome`.
     async fn verify(&self, outcome: &mut Outcome) {
         for page in &self.pages {
             page.wait_equal("the last change", "return revision()", outcome.revision).await;
@@ -169,7 +169,7 @@ fn violations(seen: &Value) -> Vec<String> {
     faults
 }
 
-/// The directory that results from applying all events that a page received.
+/// The online users that result from applying all events that a page received.
 fn by_changes(here: &Value) -> Directory {
     let mut directory = Directory::new();
     for entry in here.as_array().expect(AS_REPORTED) {
@@ -180,23 +180,23 @@ fn by_changes(here: &Value) -> Directory {
     directory
 }
 
-/// The directory according to the client's own user list.
+/// The online users according to the browser client's own user list.
 fn by_watch(users: &Value) -> Directory {
     directory(&from_value::<Vec<User>>(users.clone()).expect(AS_REPORTED))
 }
 
-/// A page's calls, with start times relative to the start of the Rust clients.
+/// The requests that a page made, with start times relative to the start of the Rust clients.
 fn calls(calls: &Value, start_of_day: SystemTime) -> Vec<Call> {
     let start = start_of_day.duration_since(UNIX_EPOCH).expect("it is after 1970");
     let millis = |ms: f64| Duration::from_secs_f64(ms / 1000.0);
     let call =
         |(at, took)| Some(Call { began: millis(at).checked_sub(start)?, took: millis(took) });
     let calls = from_value::<Vec<(f64, f64)>>(calls.clone()).expect(AS_REPORTED);
-    // Calls that began before the start are dropped.
+    // Drop the page's requests that began before the Rust clients started.
     calls.into_iter().filter_map(call).collect()
 }
 
-/// A site of another origin whose page is seeded with server `id`.
+/// A test site on another origin, whose page initially knows only the URL of server `id`.
 async fn site(cluster: &Cluster, id: u64) -> Site {
     let host = cluster.address(id).to_string();
     let page = include_str!("pages/page.html").replace("MODULE", "./crowd.js");

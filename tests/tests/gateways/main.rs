@@ -30,7 +30,7 @@ mod webhooks;
 
 const ALL: [u64; 3] = [1, 2, 3];
 
-/// Starts three gateways that share one directory in the log store.
+/// Starts three gateways that share one replicated log in the log store.
 async fn gateways(log_store: &impl LogStore, storage: StorageMode) -> Cluster {
     Cluster::of_gateways(&vec![log_store.address("it"); 3], storage).await
 }
@@ -243,7 +243,7 @@ async fn state_is_recovered_after_all_gateways_are_killed(log_store: &impl LogSt
     let mut witness = Witness::start(cluster.endpoints()).await;
     witness.wait_for_progress(&ALL).await;
     ALL.into_iter().for_each(|id| cluster.kill9(id));
-    // Each gateway also recovers its node id, which the witness relies on.
+    // Each gateway also recovers its node id, which the workload's clients rely on.
     for id in ALL {
         cluster.restart(id).await;
     }

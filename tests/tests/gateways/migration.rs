@@ -29,7 +29,7 @@ async fn released_postgres(format: &str) -> Postgres {
     let postgres = Postgres::start().await;
     let dump = unpack(&data(format).join("gateway/postgres/store.sql.gz"));
     postgres.execute(str::from_utf8(&dump).unwrap());
-    // The recorded gateway's port may belong to another process here.
+    // Clear the gateway's address from the dump, because its port may belong to another process on this machine.
     postgres.execute("UPDATE rollcall.gateway SET about = ''");
     postgres
 }

@@ -1,5 +1,5 @@
-//! Moving a directory between the built-in cluster and etcd by backup and restore, and snapshot transfer between
-//! gateways.
+//! Moving the replicated state between the built-in cluster and etcd by backup and restore, and snapshot transfer
+//! between gateways.
 
 use std::path::Path;
 
@@ -114,7 +114,7 @@ async fn gateway_persists_a_snapshot_received_from_another_gateway() {
     next_number(other.server(1)).await;
 }
 
-/// A backup that is newer than the restored store can be used instead of `rollcall resume`.
+/// After the log store is rolled back, restoring a newer Rollcall backup can replace `rollcall resume`.
 #[tokio::test]
 async fn backup_recovers_a_directory_after_an_etcd_rollback() {
     let folder = new_directory();

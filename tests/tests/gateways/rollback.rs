@@ -1,4 +1,4 @@
-//! A store that loses committed entries: no gateway serves from it until `rollcall resume`.
+//! A log store that loses committed entries: no gateway serves from it until `rollcall resume`.
 
 use std::fs;
 
@@ -33,7 +33,7 @@ async fn halts(gateway: &Server) {
     }
 }
 
-/// Starts a gateway and checks that it is fenced without ever having served.
+/// Starts a gateway and checks that it halts on the rolled-back log without ever having served.
 async fn is_refused(store: &str, keeps: StorageMode) -> Server {
     let gateway = spawn(store, keeps, &[]);
     assert!(!gateway.wait_for_log(FENCED).await.contains("gateway is up to date"));
@@ -220,7 +220,7 @@ async fn a_planned_restore_needs_no_evidence() {
     drop(gateway);
     etcd.restore(&copy).await;
     etcd.leader().await;
-    // The second run starts from the snapshot that the first one wrote.
+    // The second `rollcall resume` starts from the snapshot that the first one wrote.
     for _ in 0..2 {
         resume(&store, &["--force"]).await;
     }

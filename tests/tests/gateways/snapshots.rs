@@ -41,7 +41,7 @@ async fn empty_gateways_recover_after_a_trim_and_after_a_kill_in_mid_snapshot(
 
     let second = start(&store, StorageMode::Memory, &[]).await;
     has_everything(&second, 2).await;
-    // Enough log to make another snapshot worthwhile.
+    // Write enough log entries that the gateway takes another snapshot.
     let mut client = Client::new(&second).await;
     call(&mut client, "ConnectUser", json!({ "username": "room/ann" })).await;
     for _ in 0..50 {
@@ -98,7 +98,7 @@ fn padded(user: usize) -> String {
     format!("{user:01000}")
 }
 
-/// The number of snapshots that have chunks in the store, and the number that are complete.
+/// The number of snapshots that have chunks in the log store, and the number that are complete.
 async fn uploads(store: &str) -> (usize, usize) {
     let mut records = open(store).await.records();
     let chunks = records.list("chunk/").await.unwrap();
@@ -106,8 +106,8 @@ async fn uploads(store: &str) -> (usize, usize) {
     (names.len(), records.list("manifest/").await.unwrap().len())
 }
 
-/// Enough users for a trim, which removes at least 1,000 entries. With the messages, the state exceeds etcd's
-/// request size limit.
+/// Enough users to trigger a log trim, which removes at least 1,000 entries. With the messages, the state exceeds
+/// etcd's request size limit.
 const USERS: usize = 1_010;
 /// The bytes uploaded before the stall: more than one chunk, and far less than the snapshot.
 const PART_BYTES: u64 = 500_000;

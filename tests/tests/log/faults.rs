@@ -99,7 +99,7 @@ async fn log_stays_consistent_while_etcd_members_are_paused_and_killed() {
     .await;
 }
 
-/// Appends batches until `is_over` is set. Returns the read point after each batch.
+/// Appends batches to the log until `is_over` is set. Returns the read point (newest log position) after each.
 async fn write(
     gateway: &mut Gateway,
     writer: usize,
@@ -158,11 +158,11 @@ async fn under_load(
     check(&entries, &[first, second]);
 }
 
-/// Asserts that positions increase, that each writer's batches are present and in order, and that no read point
-/// precedes a batch appended before it.
+/// Asserts that log positions increase, that each writer's batches are present and in order, and that no read point
+/// (read index) precedes a batch appended before it.
 fn check(entries: &[(u64, Entry)], points: &[Vec<u64>]) {
     assert!(entries.is_sorted_by(|(a, _), (b, _)| a < b), "positions do not grow");
-    // A batch may be duplicated, so only its first occurrence must be in order.
+    // A batch may be appended to the log twice, so only its first occurrence must be in order.
     let mut positions = BTreeMap::new();
     for (at, entry) in entries {
         if let Entry::Batch { bytes } = entry {
@@ -187,7 +187,7 @@ fn check(entries: &[(u64, Entry)], points: &[Vec<u64>]) {
 #[tokio::test]
 async fn the_postgresql_fixture_waits_for_a_slow_recovery() {
     let primary = Postgres::start().await;
-    // The standby inherits this command, and runs it before it accepts logins.
+    // The PostgreSQL standby inherits this slow `restore_command`, and runs it before it accepts logins.
     primary.configure("restore_command", "sleep 0.3; false").await;
     let mut standby = primary.start_standby().await;
     assert_eq!(primary.execute("SELECT sync_state FROM pg_stat_replication"), "sync\n");

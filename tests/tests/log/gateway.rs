@@ -26,7 +26,7 @@ impl Gateway {
         gateway
     }
 
-    /// Follows a log and acquires a node id with its lease.
+    /// Starts a test gateway that follows the replicated log and acquires a node id with its lease.
     pub(crate) async fn join(settings: Settings, about: &str) -> (Self, NodeId) {
         let mut gateway = Self::follow(settings).await;
         let node = gateway.acquire_lease(about).await;
@@ -35,7 +35,7 @@ impl Gateway {
 
     pub(crate) fn run(log: Log) -> Self {
         let (requests, request_receiver) = mpsc::channel(16);
-        // The channel is small, so that the log store experiences backpressure.
+        // The event channel is small, so that the log store client experiences backpressure.
         let (events, mut event_receiver) = mpsc::channel(4);
         let (write, received) = watch::channel(Vec::new());
         let (started, runtime) = std::sync::mpsc::channel();
@@ -92,7 +92,7 @@ impl Gateway {
         node
     }
 
-    /// Appends a batch and waits for the acknowledgement.
+    /// Appends a batch to the replicated log and waits for the acknowledgement.
     pub(crate) async fn append(&mut self, batch: impl Into<Vec<u8>>) {
         self.appended += 1;
         let number = self.appended;
@@ -101,7 +101,7 @@ impl Gateway {
             .await;
     }
 
-    /// Requests a read point: the position of the log's newest entry.
+    /// Requests a read point (read index): the position of the log's newest entry.
     pub(crate) async fn read_point(&mut self, ticket: u64) -> u64 {
         self.send(Request::ReadPoint { ticket }).await;
         let predicate =
@@ -140,7 +140,7 @@ impl Gateway {
     }
 }
 
-/// Returns a predicate that matches the log entry of the batch with this text.
+/// Returns a predicate that matches the log entry whose appended bytes are this text.
 pub(crate) fn is_batch(text: &str) -> impl Fn(&Event) -> bool {
     let batch = Entry::Batch { bytes: text.to_owned().into() };
     move |event| matches!(event, Event::Entry { entry, .. } if *entry == batch)

@@ -1,4 +1,5 @@
-//! Entry identity: every kind of request detects a log that was rolled back and refilled.
+//! Log entry identity: every kind of log store request detects a log that was rolled back and then refilled with
+//! new entries.
 
 use rollcall_log_store::{Entry, Event, Evidence, Log, Request, Settings, open};
 use rollcall_tests::{etcd::Etcd, for_both, log_store::LogStore, postgres::Postgres, wire::within};
@@ -13,7 +14,8 @@ async fn log_of(log_store: &impl LogStore) -> Log {
     open(settings(log_store, "it"), b"base".to_vec()).await.expect("the store is running")
 }
 
-/// Appends a batch. Returns its position, and the evidence of a process that has only read it.
+/// Appends a batch to the log. Returns its log position, and the rollback evidence (what was seen of the log) of a
+/// gateway that has only read it.
 async fn append(log_store: &impl LogStore, text: &str) -> (u64, Evidence) {
     let mut writer = Gateway::run(log_of(log_store).await);
     writer.append(text).await;
@@ -24,7 +26,8 @@ async fn append(log_store: &impl LogStore, text: &str) -> (u64, Evidence) {
     (at, log.evidence())
 }
 
-/// Checks that every kind of request halts a log that holds this evidence, with no result and no effect.
+/// Checks that every kind of request halts a gateway whose evidence (what it has seen of the log) reveals a
+/// rollback, with no result and no effect.
 async fn every_request_halts(log_store: &impl LogStore, (after, evidence): &(u64, Evidence)) {
     let mut observer = Gateway::run(log_of(log_store).await);
     let length = observer.read_point(1).await;
@@ -47,7 +50,8 @@ async fn every_request_halts(log_store: &impl LogStore, (after, evidence): &(u64
     assert_eq!(observer.read_point(2).await, length);
 }
 
-/// Refills the lost position with identical bytes, as a retry does, and checks that the rollback is still detected.
+/// Refills the lost log position with identical bytes, as a retry does, and checks that the rollback is still
+/// detected.
 async fn refilling_is_detected(
     log_store: &impl LogStore,
     retained: &Evidence,
@@ -116,7 +120,7 @@ async fn pruned_writer_keys_are_not_taken_for_a_rollback() {
         Gateway::run(log.clone()).append("from a new writer").await;
     }
     log.records().trim(append(&etcd, "last").await.0).await.unwrap();
-    // The range of all keys below `/rollcall/it/id/`, in Base64.
+    // The range of all etcd keys below `/rollcall/it/id/`, in Base64.
     let writers = json!({ "key": "L3JvbGxjYWxsL2l0L2lkLw==", "range_end": "L3JvbGxjYWxsL2l0L2lkMA==", "count_only": true });
     assert_eq!(etcd.request(0, "kv/range", &writers).await["count"], "128");
     assert!(log.records().contains(&old).await.unwrap());
@@ -153,7 +157,7 @@ async fn postgresql_may_deny_the_wal_functions() {
     }
 }
 
-/// An open transaction keeps old versions of the directory's row from being pruned, as a long query does.
+/// An open transaction keeps PostgreSQL from pruning old versions of the log's row, as a long query does.
 #[tokio::test]
 async fn a_lookup_does_not_read_old_row_versions() {
     let postgres = Postgres::start().await;

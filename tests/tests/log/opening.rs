@@ -1,4 +1,4 @@
-//! Opening a log: authentication, TLS, and the errors for failed attempts.
+//! Opening the replicated log in etcd or PostgreSQL: authentication, TLS, and the errors for failed attempts.
 
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -28,7 +28,7 @@ async fn opening_an_unreachable_store_fails_with_the_cause() {
     assert!(text.contains("refused"), "{text}");
 }
 
-/// Creates the users `root`, `rollcall` (with access to the directory's keys) and `stranger`.
+/// Creates the etcd users `root`, `rollcall` (with access to Rollcall's keys) and `stranger`.
 pub(crate) async fn enable_authentication(etcd: &Etcd) {
     for (request, body) in [
         ("auth/user/add", json!({ "name": "root", "password": PASSWORD })),

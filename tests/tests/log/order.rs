@@ -26,7 +26,7 @@ async fn all_gateways_receive_the_same_entries_in_the_same_order(log_store: &imp
     let (mut ann, first) = Gateway::join(settings(log_store, "a"), "ann").await;
     let (mut bob, second) = Gateway::join(settings(log_store, "a"), "bob").await;
     assert_eq!((first, second), (NodeId(1), NodeId(2)));
-    // A second directory in the same log store is independent.
+    // A second replicated log in the same log store is independent.
     let (mut other, first) = Gateway::join(settings(log_store, "b"), "other").await;
     assert_eq!(first, NodeId(1));
     other.append("of another directory").await;
@@ -90,7 +90,7 @@ async fn lease_ends_with_its_gateway_and_frees_the_node_id(log_store: &impl LogS
     bob.wait_for_event("it is gone itself", is_gone).await;
     assert_eq!(bob.acquire_lease("bob again").await, NodeId(3));
 
-    // On shutdown, bob releases his second lease.
+    // On shutdown, the gateway `bob` releases its second lease.
     bob.leave();
     let is_gone = |event: &Event| {
         matches!(event, Event::Entry { entry: Entry::Gone { node: NodeId(3) }, .. })
@@ -119,12 +119,12 @@ async fn following_from_a_trimmed_position_reports_trimmed(log_store: &impl LogS
         }
     })
     .await;
-    // Following from the trim point misses nothing.
+    // A gateway that follows the log from the last trimmed position misses no entry.
     late.send(Request::Follow { after: through }).await;
     ann.append("four").await;
     late.wait_for_event("what comes next", is_batch("four")).await;
 
-    // A trim does not affect a follower that is up to date.
+    // Trimming the log does not affect a gateway that is up to date.
     let through = ann.read_point(2).await;
     ann.send(Request::Trim { through }).await;
     ann.append("five").await;

@@ -80,7 +80,7 @@ async fn works_in(runtime: &str) {
     assert!(status.success(), "{runtime} ended with {status}");
 }
 
-/// The command that runs the test program in this runtime.
+/// The command that runs the test program in this JavaScript runtime.
 fn command(runtime: &str) -> Command {
     let file = packaged::folder().join("runtimes.json");
     let text = fs::read_to_string(&file).unwrap_or_else(|error| packaged::missing(&file, &error));

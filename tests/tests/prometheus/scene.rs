@@ -22,14 +22,14 @@ use rollcall_tests::{
 use serde_json::json;
 use tempfile::TempDir;
 
-/// The monitored servers: a cluster, a single server, a TLS server and gateways.
+/// The monitored servers: a cluster, a standalone server, a TLS server and gateways.
 pub(crate) struct Scene {
     pub(crate) cluster: Cluster,
     single: Server,
     disk: SmallDisk,
-    /// A dead webhook endpoint of the single server.
+    /// The standalone server's webhook endpoint, which is down.
     _receiver: Receiver,
-    /// Client connections to the single server.
+    /// Client connections to the standalone server.
     links: Vec<Client>,
     tls: Server,
     certificate: TempDir,
@@ -83,7 +83,7 @@ impl Scene {
         ]
     }
 
-    /// Brings the single server to its connection limit and shrinks its disk.
+    /// Brings the standalone server to its connection limit and shrinks its disk.
     pub(crate) async fn fill_single_server(&mut self) {
         self.disk.resize(TOO_FEW_MIB);
         // Send an invalid frame, so that the server counts a closed connection.
@@ -105,7 +105,7 @@ impl Scene {
         assert_eq!(http::upgrade(&self.single, "").await.status, 503);
     }
 
-    /// Delays the single server's disk syncs enough to trigger the latency alert.
+    /// Delays the standalone server's disk syncs enough to trigger the latency alert.
     pub(crate) async fn slow_down_disk(&mut self, prometheus: &Prometheus) -> Injection {
         let client = self.links.first_mut().expect("there are links");
         client.register("ann", 1).await;
@@ -171,8 +171,8 @@ fn write_certificate(folder: &TempDir, days: u64) {
     }
 }
 
-/// The connection limit of the single server.
+/// The connection limit of the standalone server.
 const LINKS: usize = 10;
-/// The single server's disk size in MiB: enough at first, and later less than its data directory may need.
+/// The standalone server's disk size in MiB: enough at first, and later less than its data directory may need.
 const ENOUGH_MIB: u64 = 512;
 const TOO_FEW_MIB: u64 = 200;

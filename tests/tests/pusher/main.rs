@@ -23,7 +23,7 @@ use script::{Script, tool};
 async fn pusher_js_and_the_node_sdk_support_every_feature() {
     let (server, settings) = start(&[]);
     Script::node("features.mjs", &settings).succeeds().await;
-    // Both apps triggered an event on this channel, but only one has `history` enabled.
+    // Both Pusher apps triggered an event on this channel, but only one has `history` enabled.
     for (app, stored) in [(1, Value::Null), (10, json!("own app"))] {
         let path = format!("/v1/messages?room=$pusher/{app}/news0");
         let response = request(&server, "GET", &path, "Authorization: Bearer reader\r\n").await;
@@ -94,7 +94,7 @@ async fn echo_and_pusher_js_run_in_chromium_with_the_credentials_of_dev() {
     assert_eq!(dev.finished().await.code, Some(0));
 }
 
-/// Starts a server with [`apps`], and returns it with the settings for a script.
+/// Starts a server with the Pusher [`apps`], and returns it with the settings for a test script.
 fn start(flags: &[&str]) -> (Server, Value) {
     let webhook_port = free_port();
     let reader = "{ sub = 'reader', rights = { watch = ['$pusher/*'] } }";
@@ -104,7 +104,7 @@ fn start(flags: &[&str]) -> (Server, Value) {
     (server, settings)
 }
 
-/// Two apps with different options. `support.mjs` derives their credentials from the id.
+/// Two Pusher apps with different options. `support.mjs` derives their credentials from the app id.
 fn apps(webhook_port: u16) -> String {
     let url = format!("http://127.0.0.1:{webhook_port}");
     format!(

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 /// Flags that keep the stored sessions from expiring during a test.
 const LONG_GRACE: &[&str] = &["--session-grace-ms", "3600000"];
 
-/// Starts three servers on copies of a format's data directories.
+/// Starts three servers on copies of the data directories recorded in a storage format.
 async fn cluster_of(format: &str, home: &Path, flags: &[&str]) -> Cluster {
     for id in 1..=3 {
         lay_out(&data(format).join(format!("server-{id}")), &home.join(id.to_string()));
@@ -27,7 +27,7 @@ async fn cluster_of(format: &str, home: &Path, flags: &[&str]) -> Cluster {
     .await
 }
 
-/// Restores a format's backup of this many users and starts a server on it.
+/// Restores the backup of this many users that was recorded in a storage format, and starts a server on it.
 async fn restored(format: &str, users: u32, home: &Path, flags: &[&str]) -> Server {
     let (backup, folder) = (home.join("backup"), home.join("data"));
     fs::write(&backup, unpack(&data(format).join("backup.gz"))).expect("the folder is ours");
@@ -61,7 +61,7 @@ async fn check_directories(format: &str) {
     for id in 1..=3 {
         assert_state(cluster.server(id), format, "servers.json.gz").await;
     }
-    // The directories now also hold entries of this build.
+    // The data directories now also hold log entries written by this build.
     (1..=3).for_each(|id| cluster.kill9(id));
     cluster.restart_all(&[1, 2, 3]).await;
     cluster.wait_ready().await;
@@ -85,7 +85,7 @@ async fn data_directories_of_format_4_open_whole() {
     for id in 1..=3 {
         recording.assert_state(cluster.server(id)).await;
     }
-    // The directories now also hold entries of this build.
+    // The data directories now also hold log entries written by this build.
     (1..=3).for_each(|id| cluster.kill9(id));
     cluster.restart_all(&[1, 2, 3]).await;
     cluster.wait_ready().await;

@@ -19,7 +19,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
 }
 
-/// Reads the frozen file `name` of each release.
+/// Reads each past release's copy of the test input `name`.
 fn frozen(name: &str) -> [String; 2] {
     RELEASES.map(|release| read(&format!("releases/{release}/{name}")))
 }
@@ -103,7 +103,8 @@ async fn every_metric_keeps_its_name_and_type() {
     }
 }
 
-/// Covers the metrics that only gateways, webhooks or TLS produce. The page is generated from the registry.
+/// Covers the metrics that only gateways, webhooks or TLS produce, using `docs/reference/metrics.md`, which is
+/// generated from the metrics registry.
 #[test]
 fn every_metric_keeps_its_labels() {
     let page = read("../docs/reference/metrics.md");

@@ -35,7 +35,7 @@ use tokio::{
 
 use crate::launch::Language;
 
-/// A running driver. Dropping it kills the process.
+/// A running driver program, which runs one client on the test's commands. Dropping it kills the process.
 pub(crate) struct Driver {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
@@ -65,7 +65,7 @@ impl Driver {
         driver
     }
 
-    /// Starts a command and returns its id.
+    /// Sends a command to the driver program without waiting for its result, and returns the command's id.
     pub(crate) async fn start(&mut self, op: &str, mut fields: Value) -> u64 {
         self.last_id += 1;
         fields["id"] = json!(self.last_id);
@@ -115,7 +115,7 @@ impl Driver {
         self.call("status", json!({})).await["node"].as_u64().expect("a node id")
     }
 
-    /// Returns the next event of a handle, which must have these fields.
+    /// Returns the next event of the named room or subscription handle. The event must have these fields.
     pub(crate) async fn expect(&mut self, handle: &str, fields: Value) -> Value {
         let event = self.find(&format!("event {fields}"), |line| line["from"] == handle).await;
         assert_fields(&event, &fields);

@@ -44,8 +44,7 @@ async fn survives_drain(language: Language, advertise: Advertise) {
         Running::start(&["drain", "--json", "--over", "60s", "--server", &setup.cluster.url(node)]);
     drain.line().await;
     setup.chat().await;
-    // The only client would be disconnected last. SIGTERM disconnects it now, still with a `retry_after_ms` of 60
-    // s.
+    // The drain would disconnect its only client last. SIGTERM does so now, still with a `retry_after_ms` of 60 s.
     setup.cluster.terminate(node);
     setup.chat_until_moved_from(node).await;
 }

@@ -1,4 +1,4 @@
-//! Granting and revoking rooms, public rooms, and the causes of refused tokens.
+//! Granting and revoking access to rooms, public rooms, and the reasons why tokens are refused.
 
 use std::fs;
 

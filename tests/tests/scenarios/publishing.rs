@@ -152,7 +152,7 @@ async fn deletions_reach_handlers_and_leave_the_history(language: Language) {
         client.expect(handle, deletion.clone()).await;
         client.expect(handle, json!({ "data": 2 })).await;
     }
-    // The Rust driver reads `Room::events`. The item type of `Room` itself has no variant for deletions.
+    // The Rust test program reads `Room::events`, because the stream of `Room` itself has no item for deletions.
     let next = if language == Language::Rust { deletion } else { json!({ "data": 2 }) };
     client.expect("iterator", next).await;
     assert_eq!(data(&client.call("history", json!({ "handle": "room" })).await), json!([2]));

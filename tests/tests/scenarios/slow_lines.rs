@@ -43,7 +43,7 @@ async fn frequent_updates_end_with_the_last_value(language: Language) {
     let mut client = Driver::connect_with(language, json!({ "servers": [setup.url] })).await;
     client.join("room", json!({ "read": "none" })).await;
     let mut observer = observer(setup.cluster.server(1)).await;
-    // At one update per round trip, these would take 24 s and most would time out.
+    // At one update per round trip, these 300 updates would take 24 s and most would time out.
     let mut pace = tokio::time::interval(Duration::from_millis(10));
     let mut calls = Vec::new();
     for i in 0..300 {

@@ -1,10 +1,10 @@
 //! Checks that new public types can grow without breaking programs, and that the server and the client session do
-//! not use the frozen released types.
+//! not use the types frozen by a release.
 
 use crate::project::{File, project_files};
 use crate::{check, words};
 
-/// The exhaustive types outside `compat` that have been released. Never add to this list.
+/// The released public types outside `compat` that lack `#[non_exhaustive]`. Never add to this list.
 const RELEASED: [(&str, &str); 3] = [
     (
         "shared/src",
@@ -25,7 +25,7 @@ fn new_public_types_are_non_exhaustive() {
     let files = project_files();
     let mut faults = Vec::new();
     for (directory, released) in RELEASED {
-        // Each entry exempts one type, so a new type cannot reuse the name of a released one.
+        // Each listed name exempts only one type from `#[non_exhaustive]`, so a new type cannot reuse the name.
         let mut released: Vec<_> = released.split_whitespace().collect();
         for file in files.iter().filter(|it| it.within(&[directory]) && is_current(it)) {
             for name in exhaustive_types(&file.text) {
@@ -43,7 +43,7 @@ fn new_public_types_are_non_exhaustive() {
 #[test]
 fn the_server_and_the_session_do_not_use_released_types() {
     let directories = ["server/src", "crates", "shared/src", "client-wasm/src"];
-    // These files re-export the released types at their public paths.
+    // These files re-export the types frozen by a release at their public paths.
     let exports = ["shared/src/lib.rs", "shared/src/codec.rs", "server/src/health.rs"];
     check("uses a released type; use `wire` or `client_session`", |file| {
         if !(file.within(&directories) && is_current(file)) {
@@ -87,7 +87,7 @@ fn exhaustive_types(code: &str) -> Vec<&str> {
     names
 }
 
-/// The lines at which a path below `root` leads to a released type, also inside a grouped import.
+/// The source lines where a path below `root` names a type frozen by a release, also inside a grouped import.
 fn released_paths(code: &str, root: &str) -> Vec<usize> {
     let is_released = |path: &str| {
         let words: Vec<_> = words(path).collect();

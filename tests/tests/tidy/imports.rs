@@ -52,7 +52,8 @@ fn cycles_through_submodules_and_inline_paths_are_found() {
     assert_eq!(check(&[parent, siblings[0], siblings[1]]), ["auth::jwks", "auth::jwt"]);
 }
 
-/// The modules in a cycle that either leaves a module's subtree, or passes through no parent or child.
+/// The modules in a forbidden import cycle: one that leaves a module's subtree, or has no import between a parent
+/// and its submodule.
 fn in_cycles(files: &BTreeMap<Module, String>) -> Vec<String> {
     let all: Graph<'_> = files.keys().map(|module| (module, imported(module, files))).collect();
     let mut lateral = all.clone();

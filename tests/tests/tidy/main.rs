@@ -93,7 +93,7 @@ fn source_files_stay_short() {
 
 #[test]
 fn no_unfinished_work_is_left() {
-    // Build the markers from parts, so that this file does not contain them.
+    // Build the forbidden markers from parts, so that this file does not fail its own check.
     let calls = ["todo", "unimplemented"].map(|name| format!("{name}!("));
     let markers =
         [["TO", "DO"], ["FIX", "ME"], ["XX", "X"], ["HA", "CK"]].map(|word| word.concat());
@@ -240,7 +240,7 @@ fn console_uses_no_eval_or_inner_html() {
 
 #[test]
 fn files_contain_no_machine_paths_or_registry_hosts() {
-    // Split each path in two, so that this file does not contain them.
+    // Write each forbidden path in two halves, so that this file does not fail its own check.
     let folders = [["/ro", "ot/"], ["/ho", "me/"], ["/Us", "ers/"], ["/wo", "rk/"], ["/tm", "p/"]]
         .map(|halves| halves.concat());
     let hosts = ["registry.", "index.", "mirror", "artifactory", "nexus", "static.crates"];

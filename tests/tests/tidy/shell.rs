@@ -3,8 +3,8 @@
 
 use crate::project::{File, project_files};
 
-/// The consensus items that the server may refer to: its configuration, and values that it only passes on. Frames
-/// and records stay opaque.
+/// The consensus crate's items that server code may name: its configuration, and values that the server only passes
+/// on. Peer frames and journal records stay opaque.
 const ALLOWED_CONSENSUS_ITEMS: [&str; 9] = [
     "RoleKind",
     "StopReason",
@@ -79,13 +79,13 @@ fn a_write_that_bypasses_admission_is_found() {
     assert!(forbidden_writes("server/src/service/ops/caller.rs", trigger).is_empty());
 }
 
-/// The backend write calls that the file at `path` contains but is not allowed to use.
+/// The calls that submit writes to the backend which the source file at `path` contains but may not use.
 fn forbidden_writes(path: &str, code: &str) -> Vec<&'static str> {
     let writes = ["Call::", ".calls()", "ClientInput::Write", "backend.change_members("];
     let is_within =
         |places: &[&str]| places.iter().any(|it| path.starts_with(&format!("server/src/{it}")));
-    // `reserved.rs` and `admission.rs` write on the server's own behalf: they reserve a prefix and enforce a
-    // revocation.
+    // `reserved.rs` and `admission.rs` write on the server's own behalf: they reserve a username prefix and enforce
+    // a token revocation.
     let may_write = ["service/ops", "service/reserved.rs", "service/shard/admission.rs"];
     if !is_within(&["transport", "protocol", "service"]) || is_within(&may_write) {
         return Vec::new();

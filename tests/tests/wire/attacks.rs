@@ -150,7 +150,8 @@ async fn a_ping_flood_pauses_reading_at_any_address() {
                 break;
             }
         }
-        // 300 pings exceed the burst. Each pause earns 20 more; without pauses all 300 would count.
+        // 300 pings exceed the burst limit. Each pause in reading allows 20 more; if the server did not pause, all
+        // 300 would count as limit hits.
         let pauses = Metrics::of(&server).await.value(&limited("control_frames"));
         assert!((1.0..=16.0).contains(&pauses), "{address}: {pauses} pauses");
     }
@@ -162,7 +163,7 @@ fn blocked_send_queue(server: &Server) -> Option<u64> {
     let port = format!(":{:04X}", server.address().port());
     let table = std::fs::read_to_string("/proc/net/tcp").expect("Linux lists its sockets");
     let mut rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    // Timer 4 probes a receive window that is closed.
+    // In `/proc/net/tcp`, timer 4 is the zero-window probe: the peer has stopped reading.
     let row = rows.find(|row| row[1].ends_with(&port) && row[5].starts_with("04"))?;
     u64::from_str_radix(row[4].split_once(':')?.0, 16).ok()
 }
@@ -197,7 +198,7 @@ async fn unread_responses_take_little_kernel_memory() {
 
 #[tokio::test]
 async fn incomplete_messages_over_the_buffer_limit_close_a_connection() {
-    // One address may use a quarter of the buffer limit, slightly more than the largest message.
+    // One IP address may use a quarter of `--buffer-bytes`, slightly more than the largest message.
     let server = Server::with(&["--trust-proxy=127.0.0.0/8", "--buffer-bytes=1048576"]);
     let begin = || send_incomplete_message(&server);
     let (mut one, mut other) = (begin().await, begin().await);

@@ -11,15 +11,15 @@ use rollcall_tests::{
 };
 use serde_json::json;
 
-/// The number of batches that the node has handled, and the number of socket writes.
+/// The number of input batches that the consensus thread has handled, and the number of socket writes.
 async fn work(server: &Server) -> (u64, u64) {
     let metrics = Metrics::of(server).await;
     let count = |name| metrics.value(name) as u64;
     (count("rollcall_node_batch_size_count"), count("rollcall_socket_writes_total"))
 }
 
-/// The increase in both counters since `before`. Waits for `writes` socket writes, because a client can receive
-/// data before its write is counted.
+/// The increase in the batch and socket write counters since `before`. Waits for `writes` socket writes, because a
+/// client can receive data before its write is counted.
 async fn work_since(server: &Server, before: (u64, u64), writes: u64) -> (u64, u64) {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {

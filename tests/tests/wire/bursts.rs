@@ -23,7 +23,7 @@ async fn register_many(client: &mut Client, count: usize) -> u64 {
 
 #[tokio::test]
 async fn expiry_of_a_large_session_does_not_close_readers_as_slow() {
-    // Together these events exceed a connection's send queue.
+    // Together the expiry events of these users exceed a connection's send queue.
     const USERS: usize = 500;
     const SUBSCRIPTIONS: usize = 24;
     let server = Server::with(&["--session-grace-ms", "100"]);

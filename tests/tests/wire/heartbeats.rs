@@ -12,7 +12,7 @@ async fn request(link: &mut RawLink, message: Value) -> Value {
     serde_json::from_str(&link.text().await.expect("a response")).expect("JSON")
 }
 
-/// Connects as an active or standby connection, once the cluster supports standby.
+/// Opens a client's primary or standby connection, waiting until the cluster supports standby connections.
 async fn connect(server: &Server, client: &str, standby: bool) -> RawLink {
     let mut link = RawLink::upgrade(server).await;
     let hello = json!({ "type": "Hello", "id": 1, "origin": format!("client/{client}") });
@@ -62,7 +62,7 @@ async fn standby_connections_close_early_when_the_active_one_is_silent_or_closed
     let cluster = Cluster::strict(3, &["--heartbeat-ms", "500"]).await;
     let _silent = connect(cluster.server(1), "silent", false).await;
     let closed = connect(cluster.server(2), "closed", false).await;
-    // This standby is older than the others, so it would time out first unless they are probed early.
+    // This standby connection is the oldest, so it would time out first unless the server probes the others early.
     let mut unchecked = connect(cluster.server(3), "unchecked", true).await;
     let mut standbys = Vec::new();
     for (id, client) in [(2, "silent"), (3, "silent"), (1, "closed"), (3, "closed")] {

@@ -23,7 +23,7 @@ fn connect(n: usize, port: u16) -> Value {
     json!({ "username": username(n), "ip": "192.0.2.1", "port": port, "meta": meta })
 }
 
-/// Fills the directory, and returns the registering client and a model of its registrations.
+/// Registers many users, and returns the registering client and a model of its registrations.
 async fn fill(server: &Server) -> (Client, Directory) {
     let mut client = Client::new(server).await;
     let mut model = Directory::default();

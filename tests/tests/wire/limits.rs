@@ -67,7 +67,7 @@ async fn subscribed_usernames_per_connection_are_limited() {
     }
     client.refused("Subscribe", names(5), "overloaded").await;
     assert_limit_hit_once(&server, "names").await;
-    // A prefix filter uses no names, and unsubscribing frees a subscription's names.
+    // A prefix filter does not count towards the limit on subscribed usernames, and unsubscribing frees quota.
     client.call("Subscribe", json!({ "prefix": "5-" })).await;
     client.call("Unsubscribe", json!({ "subscription": 1 })).await;
     let last = client.call("Subscribe", names(5)).await;

@@ -122,14 +122,14 @@ async fn ordinary_subscriptions_exhaust_no_budget() {
         Server::with(&[LIMITED[0], LIMITED[1], FLAGS[0], FLAGS[1], "--buffer-bytes=1048576"]);
     let watch =
         |count| json!({ "usernames": (0..count).map(|n| format!("user-{n}")).collect::<Vec<_>>() });
-    // Together these take more than the whole budget, and over four times the share of their address.
+    // If counted, these small subscriptions would exceed `--buffer-bytes`, and four times one IP address's share.
     let mut sockets = Vec::new();
     for _ in 0..50 {
         let mut socket = open_remote(&server, dial(&server).await).await;
         call(&mut socket, 2, "Subscribe", watch(50)).await;
         sockets.push(socket);
     }
-    // The budgets still have room for a large subscription, which counts.
+    // The buffer limits still have room for a large subscription, which does count against them.
     call(&mut sockets[0], 3, "Subscribe", watch(100)).await;
     buffered_reaches(&server, |bytes| bytes == 65_536.0).await;
     for socket in &mut sockets {
@@ -211,7 +211,7 @@ async fn bytes_per_member<S: AsyncRead + AsyncWrite + Unpin>(
         }
         sockets
     };
-    // The first members load the code and allocate the buffers that all connections share.
+    // Warm up: the first room members make the server load its code and allocate its shared buffers.
     drop(join(10).await);
     let before = server.resident_kib();
     let _members = join(MEMBERS).await;

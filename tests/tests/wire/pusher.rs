@@ -32,12 +32,12 @@ fn tokens() -> String {
     format!("[auth]\npublic_rooms = ['*', '$pusher/1/news']\n[auth.tokens]\n{}", lines.concat())
 }
 
-/// A configuration in which app 1 has client events and these settings, and app 2 has the defaults.
+/// A configuration in which Pusher app 1 has client events and these settings, and app 2 has the defaults.
 fn config(settings: &str) -> String {
     tokens() + &app(1, &format!("client_events = true\n{settings}")) + &app(2, "")
 }
 
-/// Starts a server, and returns it with a Pusher socket of app 1 and the native client `backend`.
+/// Starts a server, and returns it with a socket of Pusher app 1 and the native (non-Pusher) client `backend`.
 async fn start(settings: &str, flags: &[&str]) -> (Server, Socket, Client) {
     let server = Server::with_auth(&config(settings), &[], &[&PATIENT, flags].concat());
     let (socket, backend) = (Socket::open(&server).await, log_in(&server, "backend").await);
@@ -50,7 +50,7 @@ async fn log_in(server: &Server, token: &str) -> Client {
     client
 }
 
-/// Publishes the event `message` to a channel of app 1.
+/// Publishes the event `message` to a channel of the Pusher app with id 1.
 async fn publish(backend: &mut Client, channel: &str, data: Value) {
     backend.call("Publish", json!({ "room": format!("$pusher/1/{channel}"), "data": data })).await;
 }

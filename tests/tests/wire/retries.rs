@@ -154,7 +154,7 @@ async fn an_applied_id_with_another_type_is_an_invalid_argument() {
     let reply = client.request_as(1, "DisconnectUser", json!({ "username": "ann" })).await;
     failed("invalid_argument", &reply);
     assert!(!client.is_online("ann").await);
-    // The original result is still stored.
+    // The result of the first request with this id is still stored for retries.
     let numbers = client.call_as(1, "GetSequenceNumber", json!({})).await;
     assert_eq!(numbers["first"], 1);
 }
@@ -171,7 +171,8 @@ async fn the_last_64_writes_are_remembered_and_older_ones_are_stale() {
     client.call_as(650, "GetSequenceNumber", json!({})).await;
     let reply = client.request_as(10, "GetSequenceNumber", json!({})).await;
     failed("stale_request", &reply);
-    // An unused id below the window is also stale, since the server cannot tell it from an evicted one.
+    // An unused request id older than the 64 remembered writes is also stale, since the server cannot tell it from
+    // an evicted one.
     let reply = client.request_as(5, "ConnectUser", connect("ann", 1)).await;
     failed("stale_request", &reply);
     assert!(!client.is_online("ann").await);

@@ -20,7 +20,7 @@ fn claims() -> Value {
     json!({ "sub": "ann", "exp": now() + 60, "iss": "app", "aud": "rollcall" })
 }
 
-/// The valid claims with these changes applied; a null value removes a claim.
+/// A valid token's claims with these changes applied; a null value removes a claim.
 fn with(changes: Value) -> Value {
     let mut claims = claims();
     for (name, value) in changes.as_object().expect("an object") {

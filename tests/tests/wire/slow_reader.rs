@@ -61,7 +61,7 @@ async fn slow_reader_is_closed_without_affecting_other_clients() {
         assert_eq!(revision(&push["payload"]), written[next[number - 1]], "a gap");
         next[number - 1] += 1;
     }
-    // The metrics report the close.
+    // The metrics count the slow client's closed connection.
     let metrics = Metrics::of(&server).await;
     assert_eq!(metrics.value("rollcall_links_closed_total{code=\"4000\"}"), 1.0);
     assert!(metrics.value("rollcall_queue_drops_total") > 0.0);

@@ -47,7 +47,7 @@ async fn each_filter_selects_the_same_users_in_snapshot_and_events() {
         }
         watcher.pushes_until_marker(&all["subscription"], &mut actor).await;
         let mut seen = Vec::new();
-        // The matching events arrived before the marker.
+        // The events that match the filter arrived before the marker user's join.
         let matching: Vec<&str> = ["nobody", "team-new", "Team-new", "team-a"]
             .into_iter()
             .filter(|name| matches(&filter, name))

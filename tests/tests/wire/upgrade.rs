@@ -245,7 +245,7 @@ async fn connections_over_the_limit_are_refused_while_operators_are_served() {
     assert_eq!(http::get(&server, "/healthz").await.status, 200);
     assert_eq!(http::get_as_operator(&server, "/metrics").await.status, 200);
     first.leave(1000).await;
-    // The slot is freed only once the server has noticed the closed connection.
+    // The connection limit frees a slot only once the server has noticed the closed connection.
     let deadline = Instant::now() + Duration::from_secs(10);
     while http::upgrade(&server, "").await.status != 101 {
         assert!(Instant::now() < deadline, "the room of a link that left is not given back");

@@ -12,7 +12,7 @@ use crate::{
 };
 use Group::{Browser, Clients, Lint, Package, Quick, Search, Storage};
 
-/// A set of steps that can run as one CI job.
+/// A set of `cargo xtask test` steps that can run as one CI job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Group {
     /// Unit, protocol, CLI and cluster tests, and a short simulation
@@ -31,16 +31,16 @@ pub(super) enum Group {
     Browser,
 }
 
-/// One check, test or preparation.
+/// One step of `cargo xtask test`: a check, a test or a preparation.
 pub(super) struct Step {
     pub(super) name: String,
-    /// Without a group, the step runs only when another one needs it.
+    /// The step's test group. Without one, the step runs only as a prerequisite of another step.
     pub(super) group: Option<Group>,
     /// Earlier steps without which this one cannot run or would test something stale.
     pub(super) needs: Vec<&'static str>,
     /// What the step installs if it is missing, for the notice before a run.
     pub(super) installs: Option<&'static str>,
-    /// The nice value with which the step runs beside the later ones.
+    /// If set, the test step runs in the background, alongside later steps, at this nice value (CPU priority).
     pub(super) background: Option<u8>,
     pub(super) action: Box<dyn Fn(&Workspace) -> Result + Sync>,
 }
@@ -57,12 +57,12 @@ impl Step {
     }
 }
 
-/// Nice value of background steps that would otherwise finish last, on one core.
+/// Nice value (CPU priority) of background test steps that would otherwise finish last, on one core.
 const LOW: u8 = 10;
 /// Nice value of background steps that can use all cores whenever they are free.
 const LOWEST: u8 = 19;
 
-/// [`PACKAGES`] and the benchmarks.
+/// The cargo flags that select the packages of [`PACKAGES`] and also the benchmarks.
 const WITH_BENCH: &str = "--workspace --exclude xtask --exclude rollcall-client-wasm \
     --no-default-features --features test-support";
 
@@ -82,7 +82,7 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
     steps.extend(tests);
     steps.extend(with_gateways(workspace));
     steps.push(call(Clients, "dev smoke", &["web"], smoke::run));
-    // Linters lock the `dev` build directory, so they start late, while the release build ends on one core.
+    // Linters lock the `dev` build directory, so they start late, when the release build needs only one core.
     steps.extend(lints().into_iter().map(|step| step.in_background(LOW)));
     // The release build is the only one with jemalloc, on which the memory limits depend.
     steps.push(call(Package, "wire on release", &["build"], |workspace| {
@@ -176,7 +176,7 @@ fn lints() -> Vec<Step> {
     let clippy = |what: &str| cargo(&format!("clippy --locked {what} -- -D warnings"));
     let wasm = web::cargo("clippy --package rollcall-shared").args(["--", "-D", "warnings"]);
     let docs = |task: Task| task.arg("--no-deps").env("RUSTDOCFLAGS", "-D warnings");
-    // The step `macos` lints the product without fault injection.
+    // Lint with fault injection here; the test step `macos` lints the product without it.
     let packages = format!("{WITH_BENCH} --features faults");
     vec![
         task(Lint, "clippy", &["make"], clippy(&format!("{packages} --all-targets"))),

@@ -7,8 +7,8 @@ use crate::{
     table::{Measured, format_value},
 };
 
-/// Draws the chart, with one block of bars per row, stacked vertically. `label` returns a suffix for a block's
-/// heading.
+/// Draws the chart, with one block of bars per benchmark, stacked vertically. `label` returns a suffix for a
+/// block's heading.
 pub(crate) fn draw(
     title: &str,
     rows: &[(&Row, Measured)],

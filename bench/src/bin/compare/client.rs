@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use crate::{payload, plan::Plan};
 
-/// One user. A client numbers its own connections.
+/// The protocol client of one simulated user. It assigns the ids of its own connections.
 pub(crate) trait Client {
     fn handle(&mut self, context: &mut Context, input: Input<'_>);
 }
@@ -33,7 +33,7 @@ pub(crate) enum Action {
     },
     Send(u64, String),
     Close(u64),
-    /// Replaces the user's timer.
+    /// Sets the simulated user's only timer, replacing any earlier one.
     Timer(Duration),
     Connected,
     Joined,
@@ -89,7 +89,7 @@ impl Context {
         }
     }
 
-    /// Reports the members that a message names.
+    /// Reports the room members whose names occur in a received message.
     pub(crate) fn members(&mut self, message: &[u8]) {
         if self.plan.needs_presence() {
             self.actions.extend(payload::names(message).map(Action::Member));

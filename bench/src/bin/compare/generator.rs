@@ -26,7 +26,7 @@ pub(crate) struct Generator {
     pub(crate) connected: usize,
     pub(crate) joined: usize,
     pub(crate) leader: Option<usize>,
-    /// The senders of the messages that reached their last recipient during the last [`Self::step`].
+    /// The senders of the messages that reached their last recipient during the last call of [`Self::step`].
     pub(crate) completed: Vec<usize>,
     /// The only server whose connections may close without failing the measurement.
     pub(crate) killed: Option<usize>,

@@ -8,7 +8,7 @@ use rustix::process::getpgrp;
 pub(crate) struct CpuTicks {
     at: Instant,
     all: u64,
-    /// The ticks used by this process group and the children that it has reaped.
+    /// The CPU ticks used by this process group and the children that it has reaped.
     ours: u64,
 }
 

@@ -12,7 +12,7 @@ pub(crate) struct Ledger {
     /// Expected deliveries that have not arrived.
     pub(crate) outstanding: usize,
     pub(crate) duplicates: usize,
-    /// One entry per delivery since [`Self::start_window`].
+    /// The latency of each delivery since [`Self::start_window`], in microseconds.
     latencies_us: Vec<u32>,
     pauses: Vec<Pause>,
     /// For each user and each member of its room, whether the user has learned of that member.
@@ -23,7 +23,7 @@ pub(crate) struct Ledger {
 struct Message {
     sender: usize,
     sent: Duration,
-    /// One bit per member that has not received the message.
+    /// One bit per room member that has not received the message.
     waiting: u32,
 }
 
@@ -96,7 +96,7 @@ impl Ledger {
         self.unknown_members -= usize::from(!std::mem::replace(known, true));
     }
 
-    /// Discards the timings of the warm-up. Its losses and duplicates still count.
+    /// Discards the latencies measured during the warm-up. Its lost and duplicate messages still count.
     pub(crate) fn start_window(&mut self, now: Duration) {
         self.latencies_us.clear();
         self.pauses.fill(Pause { since: now, longest: Duration::ZERO });

@@ -192,7 +192,7 @@ fn measure(rows: &[&Row], about: &str, options: &mut Options) -> Result<Vec<Meas
     Ok(results)
 }
 
-/// Runs the plans, repeating them while other processes disturb the measurement. Also returns the share of the CPUs
+/// Runs these measurements, repeating them while other processes disturb them. Also returns the share of the CPUs
 /// that other processes used.
 fn measure_undisturbed(plans: &[Plan], options: &mut Options) -> Result<(Vec<Outcome>, f64)> {
     loop {

@@ -36,8 +36,8 @@ impl Page {
     }
 }
 
-/// Returns the generated section and its chart. If the rows come from several runs, each table and chart block names its
-/// run, so that a partial update cannot pass off old results as new.
+/// Returns the generated section of the benchmarks page and its chart. If the results come from several runs, each
+/// table and chart block names its run, so that a partial update cannot pass off old results as new.
 fn render(mut rows: Vec<(&Row, Measured)>) -> (String, String) {
     let mut runs = Vec::new();
     for (_, measured) in &rows {

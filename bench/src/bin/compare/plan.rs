@@ -122,7 +122,7 @@ impl System {
     }
 }
 
-/// A table column. Columns appear in this order, after the row's main metric.
+/// A benchmark metric, which is also a table column. Columns appear in this order, after the main metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Metric {
     Deliveries,

@@ -7,7 +7,7 @@ use crate::plan::System;
 /// The variable that names the `node_modules` directory with Socket.IO, as an absolute path.
 pub(crate) const PACKAGES: &str = "BENCH_PACKAGES";
 
-/// The executable that the system's variable names, or else the one on `PATH`.
+/// The benchmarked system's executable: the one that its environment variable names, or else the one on `PATH`.
 pub(crate) fn find(system: System) -> Result<PathBuf, String> {
     let (variable, name) = match system {
         System::Rollcall | System::RollcallDisk | System::RollcallPusher | System::Baseline => {

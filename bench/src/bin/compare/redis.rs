@@ -13,11 +13,11 @@ const VALUE: &str = r#"{"ip":"203.0.113.7","port":4711}"#;
 pub(crate) struct Redis {
     operation: Operation,
     replicas: usize,
-    /// The remaining requests. Any [`KEYS`] consecutive ones use every key once.
+    /// The numbers of the requests still to send. Any [`KEYS`] consecutive ones use every Redis key once.
     turns: Range<u64>,
-    /// Writes since the last `WAIT`.
+    /// The number of writes since the last Redis `WAIT` command.
     written: usize,
-    /// The number of writes that each unanswered `WAIT` confirms.
+    /// The number of writes that each unanswered Redis `WAIT` command confirms.
     waits: VecDeque<usize>,
 }
 

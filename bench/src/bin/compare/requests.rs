@@ -33,7 +33,7 @@ pub(crate) fn measure(
         Operation::Lookup => "lookup",
         Operation::FanOut => "fanout",
     };
-    // A single client could be connected to any server, so the result is the mean over all of them.
+    // A lone client's result depends on its server, so measure it on each server and take the mean.
     let turns = if plan.users == 1 { plan.servers } else { 1 };
     let seconds = plan.duration.as_secs().div_ceil(turns as u64);
     let (mut urls, mut sample) = (servers.urls(), Sample::new());
@@ -44,7 +44,7 @@ pub(crate) fn measure(
             plan.users,
             urls.join(",")
         );
-        // A baseline server gets its load from the current binary too.
+        // The current binary generates the load, even when the server is an older version for comparison.
         let output = command(&programs::find(System::Rollcall)?, &arguments).output()?;
         if !output.status.success() {
             return Err(

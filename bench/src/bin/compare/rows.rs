@@ -1,4 +1,4 @@
-//! The list of benchmark rows, with the systems and aims of each.
+//! The list of comparison benchmarks ("rows"), with the systems and performance targets of each.
 
 use crate::plan::{
     Metric, Operation,
@@ -9,22 +9,22 @@ use crate::plan::{
 };
 
 pub(crate) struct Row {
-    /// The name on the command line.
+    /// The benchmark's name on the command line.
     pub(crate) name: &'static str,
     pub(crate) description: &'static str,
     pub(crate) workload: Workload,
     pub(crate) servers: usize,
     pub(crate) users: usize,
-    /// The default duration. Joins and resumes run to completion instead.
+    /// The default duration. The join and resume workloads run to completion instead.
     pub(crate) seconds: u16,
-    /// The first system is compared with the others.
+    /// The systems to benchmark. The first is compared with the others.
     pub(crate) systems: &'static [System],
-    /// The metric that the ratio refers to.
+    /// The main metric, for which the ratio between the systems is reported.
     pub(crate) metric: Metric,
     pub(crate) aims: &'static [Aim],
 }
 
-/// A bound on a metric of the row's first system: absolute, or as a multiple of another system's value.
+/// A target for a metric of the benchmark's first system: absolute, or as a multiple of another system's value.
 pub(crate) struct Aim(pub(crate) Metric, pub(crate) f64, pub(crate) Option<System>);
 
 impl Row {
@@ -37,7 +37,7 @@ impl Row {
         )
     }
 
-    /// The columns of the row's table in the manual. The terminal shows every metric.
+    /// The metrics that the manual shows for this benchmark. The terminal shows every metric.
     pub(crate) const fn published_metrics(&self) -> &'static [Metric] {
         match self.workload {
             Workload::Saturated { .. } => &[Metric::Deliveries, Metric::P99, Metric::Memory],
@@ -52,7 +52,8 @@ impl Row {
         }
     }
 
-    /// Rows that mostly wait are measured concurrently with others of their kind, and so are their systems.
+    /// Whether two benchmarks may run concurrently. Those that mostly wait run with others of their kind, and all
+    /// their systems run at once.
     pub(crate) const fn runs_with(&self, other: &Self) -> bool {
         matches!(
             (self.workload, other.workload),
@@ -90,7 +91,7 @@ const CURSORS: Row = Row {
     description: "Cursors at 30 Hz in 3 rooms of 20",
     workload: Workload::Cursors,
     users: 60,
-    // Cursor positions are not stored, so JetStream does not apply.
+    // Mouse cursor positions are not stored, so this benchmark omits NATS JetStream.
     systems: &[Rollcall, SocketIo, Nats],
     metric: Metric::DeliveryCpu,
     aims: &[Aim(Metric::DeliveryCpu, 0.8, Some(Nats))],

@@ -89,7 +89,8 @@ impl Servers {
                 format!("serve --config rollcall.toml --id {id} --listen 127.0.0.1:{port}");
             let mut command = command(&plan.program, &arguments);
             command.args((plan.system != System::RollcallDisk).then_some("--in-memory"));
-            // Variables instead of flags, because an older baseline binary ignores those that it does not know.
+            // Environment variables instead of flags, because an older binary ignores variables that it does not
+            // know.
             command.env("ROLLCALL_SESSION_MESSAGES_S", UNLIMITED);
             command.env("ROLLCALL_SESSION_TRANSIENT_S", UNLIMITED);
             self.spawn(port, &mut command)?;
@@ -293,7 +294,7 @@ fn create_certificate(directory: &Path) -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     roots.add(certified.cert.der().clone())?;
     let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    // Different users share no TLS sessions.
+    // Disable TLS session resumption, because real users would not share TLS sessions.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }

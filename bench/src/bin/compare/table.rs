@@ -9,17 +9,17 @@ use crate::{
     rows::{Aim, Row},
 };
 
-/// The results of one row.
+/// The results of one benchmark, for all compared systems.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Measured {
-    /// The command, date, hardware and versions.
+    /// The benchmark run's command line, date, hardware and software versions.
     pub(crate) about: String,
     pub(crate) cells: Vec<Cell>,
     /// The largest share of the CPUs that other processes used.
     pub(crate) others: f64,
 }
 
-/// The results of one system in a row.
+/// The results of one system in one benchmark.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Cell {
     system: System,
@@ -63,14 +63,14 @@ impl Cell {
 }
 
 impl Measured {
-    /// Each system's label and main metric.
+    /// Each benchmarked system's label and the median of its main metric.
     pub(crate) fn medians(&self, row: &Row) -> impl Iterator<Item = (&'static str, f64)> {
         self.cells
             .iter()
             .filter_map(|cell| Some((cell.system.label(row.servers), cell.value(row.metric)?)))
     }
 
-    /// The value of the row's first system, divided by that of `other` if there is one.
+    /// A metric of the benchmark's first system, divided by that of the system `other` if there is one.
     fn compare(&self, row: &Row, metric: Metric, other: Option<System>) -> Option<f64> {
         let value = |system| self.cells.iter().find(|cell| cell.system == system)?.value(metric);
         Some(value(row.systems[0])? / other.map_or(Some(1.0), value).filter(|it| *it > 0.0)?)
@@ -112,7 +112,7 @@ impl Measured {
     }
 }
 
-/// Formats one table for rows that differ only in their number of servers. Nonzero error counts always get a
+/// Formats one table for benchmarks that differ only in their number of servers. Nonzero error counts always get a
 /// column.
 pub(crate) fn published(rows: &[(&Row, Measured)]) -> String {
     let mut metrics = rows[0].0.published_metrics().to_vec();
@@ -142,7 +142,7 @@ pub(crate) fn published(rows: &[(&Row, Measured)]) -> String {
     aligned(&lines, 1) + &notes
 }
 
-/// The table of these rows' aims, or nothing if they have none.
+/// Formats a table of these benchmarks' performance targets, or nothing if they have none.
 pub(crate) fn aims(results: &[(&Row, Measured)]) -> String {
     let mut lines = vec![
         ["Row", "Metric", "Relative to", "Result", "Aim", "Status"].map(str::to_owned).to_vec(),

@@ -27,7 +27,7 @@ pub(crate) type Outcome = std::result::Result<Sample, String>;
 /// A line on a worker's standard output.
 #[derive(Serialize, Deserialize)]
 enum Report {
-    /// The worker waits for a line on its standard input.
+    /// The worker process has finished a phase, and waits for a line on its standard input before the next.
     Barrier,
     Done(Outcome),
 }
@@ -46,7 +46,7 @@ pub(crate) fn run(plans: &[Plan], directory: &Path) -> Result<Vec<Outcome>> {
             }
         }
         for worker in &mut workers {
-            // Release the barrier. The write fails for workers that have finished.
+            // Let each worker process start its next phase. The write fails for workers that have finished.
             let _ = writeln!(worker.input);
         }
     }

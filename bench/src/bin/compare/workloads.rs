@@ -138,7 +138,8 @@ impl Run<'_> {
         Ok(totals.map(|(metric, total)| (metric, total / users as f64)).into())
     }
 
-    /// The first half of the users resume after the second half has sent 1 message per user, or 100.
+    /// Measures how fast half of the users resume their subscriptions after the other half has sent 1 message per
+    /// user, and after 100.
     fn resume(&mut self) -> Result<Sample> {
         self.connect()?;
         self.fill_rooms()?;
@@ -147,7 +148,7 @@ impl Run<'_> {
         let mut medians = |messages_per_user, repeats| -> Result<[f64; 2]> {
             let (mut cpu, mut time) = (Vec::new(), Vec::new());
             for _ in 0..repeats {
-                // Bursts of 10 per user share socket writes, which shortens this phase.
+                // Bursts of 10 messages per user share socket writes, which shortens the sending phase.
                 let bursts = (half..2 * half).cycle().flat_map(|user| [user; 10]);
                 self.send_from(bursts.take(half * messages_per_user))?;
                 self.load.run_for(SETTLE)?;
@@ -213,14 +214,14 @@ impl Run<'_> {
             self.wait(LOSS_TIMEOUT, |load| load.ledger.outstanding)?;
             self.send_for(2 * SETTLE)?;
         }
-        // The cursor workload has too few connections for their pings to matter.
+        // The mouse cursor workload has too few connections for their initial pings to matter.
         if self.plan.workload != Workload::Cursors {
             self.send_for(steady.saturating_sub(self.load.now()))?;
         }
         Ok(())
     }
 
-    /// Sends one message per item, and waits for all deliveries.
+    /// Sends one message from each user in `senders`, and waits for all deliveries.
     fn send_from(&mut self, senders: impl Iterator<Item = usize>) -> Result {
         for (count, user) in (1..).zip(senders) {
             self.load.publish(user)?;
@@ -314,7 +315,7 @@ impl Run<'_> {
     }
 }
 
-/// The user that sends in this turn. Rooms take turns, and so do the members of each room.
+/// The user that sends message number `turn`. Rooms take turns, and so do the members of each room.
 const fn sender(plan: &Plan, turn: usize) -> usize {
     turn % plan.rooms() * plan.room_size() + turn / plan.rooms() % plan.room_size()
 }
@@ -324,7 +325,8 @@ const CONCURRENT_USERS: usize = 100;
 /// Rollcall and NATS exchange extra pings for this long after a connection opens.
 const INITIAL_PINGS: Duration = Duration::from_secs(5);
 const WARM_UP: Duration = Duration::from_secs(2);
-/// Allows for steps without an acknowledgement: NATS propagating subscriptions, and Rollcall clients picking a primary.
+/// A pause for setup that is not acknowledged: NATS propagating subscriptions, and Rollcall clients picking a
+/// server.
 const SETTLE: Duration = Duration::from_millis(250);
 /// Idle users arrive over two Socket.IO ping intervals, so a window of any length contains its share of pings.
 const ARRIVALS: Duration = Duration::from_secs(50);

@@ -33,7 +33,7 @@ pub(crate) struct Row {
     pub(crate) aim: Aim,
 }
 
-/// The target for a row's median, if it has one.
+/// The target for the median of a benchmark result, if it has one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Aim {
     None,
@@ -321,7 +321,7 @@ const LEADER_KILLED: Outage =
     Outage { signal: Signal::KILL, to: Role::Leader, writers: 1, at: Role::Follower };
 const SHUTDOWN: Outage = Outage { signal: Signal::TERM, ..LEADER_KILLED };
 
-/// The rows of [`outage::measure`]: two for writers, if there are any, and two for readers.
+/// The values that [`outage::measure`] reports: two for writing clients, if there are any, and two for readers.
 const NEXT_WRITE: Row = row("time to the next write", "ms");
 const NO_WRITE: Row = row("longest gap between writes", "ms");
 const NEXT_READ: Row = row("time to the next read", "ms");

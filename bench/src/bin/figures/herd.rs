@@ -119,7 +119,7 @@ fn judge(arrivals: &[(Instant, u64)], size: u64) -> [f64; 2] {
     for (at, (from, before)) in arrivals.iter().enumerate() {
         for (to, count) in &arrivals[at..] {
             let took = (*to - *from).as_secs_f64() / SPREAD.as_secs_f64();
-            // The count can fall, because connections may also close.
+            // The number of connections can fall, because connections may also close.
             let came = share(count.saturating_sub(*before));
             assert!(
                 came <= 0.34 + 2.0 * took,

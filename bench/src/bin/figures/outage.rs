@@ -19,7 +19,7 @@ use crate::client::Client;
 /// A failure scenario and the writers that run during it. Each surviving server also has one reading client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outage {
-    /// The signal to send to the server in the role `to`.
+    /// The Unix signal to send to the server (leader or follower) that `to` selects.
     pub(crate) signal: Signal,
     pub(crate) to: Role,
     /// The number of writing clients. Each is connected to all servers.
@@ -31,11 +31,11 @@ pub(crate) struct Outage {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
     Leader,
-    /// Alternates between the two followers, so that it is the next leader in half of the runs.
+    /// One of the two followers, alternating between runs, so that it is the next leader in half of them.
     Follower,
 }
 
-/// When the signal was sent, and when the process had exited or stopped.
+/// When the server process was sent the signal, and when it had exited or stopped.
 #[derive(Clone, Copy, Debug)]
 struct FaultTimes {
     began: Instant,
@@ -131,7 +131,7 @@ pub(crate) async fn etcd_failover(signal: Signal) -> Vec<f64> {
     vec![millis(written.time_to_recover()), millis(read.longest_wait())]
 }
 
-/// Sends the signal after a warm-up, at a different phase of the heartbeat interval in each run.
+/// Kills, pauses or stops a server after a warm-up, at a different point between heartbeats in each run.
 async fn inject_fault(
     signal: Signal,
     id: u64,
@@ -178,20 +178,20 @@ async fn record_requests(
 }
 
 impl Timeline {
-    /// The time from the signal to the response to the first request sent after the signal took effect.
+    /// The time from the injected failure to the response to the first request sent after it took effect.
     fn time_to_recover(&self) -> Duration {
         let next = self.requests.iter().find(|(sent, _)| *sent >= self.fault.done);
         next.expect("clients continue past the fault").1 - self.fault.began
     }
 
-    /// The longest latency among requests that were in flight at the signal or sent after it.
+    /// The longest latency among requests that were in flight at the injected failure or sent after it.
     fn longest_wait(&self) -> Duration {
         let late = self.requests.iter().filter(|(_, answered)| *answered > self.fault.began);
         late.map(|(sent, answered)| *answered - *sent).max().unwrap_or_default()
     }
 
-    /// The longest gap between consecutive responses, from the signal until the failed server's leases have
-    /// expired. Later gaps are noise from the machine.
+    /// The longest gap between consecutive responses, from the injected failure until the failed server's read
+    /// leases have expired. Later gaps are noise from the machine.
     fn longest_gap(&self) -> Duration {
         let over = self.fault.done + LEASE_EXPIRY;
         let ends = self.requests.windows(2).map(|pair| (pair[0].1, pair[1].1));
@@ -202,7 +202,7 @@ impl Timeline {
 
 /// The warm-up before the failure, long enough for leases to be granted.
 const WARM_UP: Duration = Duration::from_millis(400);
-/// How long clients keep running after the signal.
+/// How long clients keep running after a server is killed, paused or shut down.
 const OBSERVATION_TIME: Duration = Duration::from_millis(800);
 /// An upper bound on the time until a failed server's leases have expired.
 const LEASE_EXPIRY: Duration = Duration::from_millis(200);

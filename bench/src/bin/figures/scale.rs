@@ -123,5 +123,5 @@ async fn pin_to_cpus(pid: u32, cpus: &str) {
 
 const LOOKUPS: u64 = 4;
 const INITIAL_USERS: u64 = 100_000;
-/// Small enough for the ephemeral ports of one source address.
+/// The number of sessions, small enough for the ephemeral ports of one source address.
 const SESSIONS: u64 = 10_000;

@@ -132,7 +132,7 @@ impl Protocol for UserRequests {
 const LINKS: u64 = 64;
 const IN_FLIGHT: usize = 16;
 const TIME: Duration = Duration::from_millis(500);
-/// The round number that is hashed into the names of users that stay registered.
+/// The benchmark round number that is reserved for generating the names of users that stay registered.
 const PERMANENT_ROUND: u64 = u64::MAX;
 /// Users per connection: half of a session's registration limit.
 pub(crate) const USERS_PER_SESSION: u64 = 5_000;

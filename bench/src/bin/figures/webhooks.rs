@@ -74,7 +74,7 @@ async fn dead() -> Vec<f64> {
     vec![without, with, (with - without) / limit_mib as f64, hooked_writes / plain_writes]
 }
 
-/// A cluster without webhooks, and one with this table.
+/// Starts two clusters: one without webhooks, and one with this TOML table of webhooks.
 async fn clusters(table: &str) -> [Cluster; 2] {
     let directory = new_directory();
     let file = directory.path().join("webhooks.toml");
@@ -89,7 +89,7 @@ async fn clusters(table: &str) -> [Cluster; 2] {
     [Cluster::direct(3, StorageMode::OnDisk).await, hooked]
 }
 
-/// Writes per second during one turn.
+/// Runs a presence workload for two seconds and returns the writes per second.
 async fn load(cluster: &Cluster) -> f64 {
     bench(&urls(cluster), &format!("{PRESENCE_LOAD} --seconds 2")).await.per_second
 }

@@ -70,7 +70,7 @@ enum Mode {
 }
 
 impl Source {
-    /// A generator that produces the plan's workload indefinitely.
+    /// A request generator that produces the configured workload indefinitely.
     pub(super) fn new(plan: &Plan, link: usize) -> Self {
         Self {
             mode: Mode::Load(plan.workload),

@@ -8,7 +8,7 @@ use super::uptime;
 use crate::output::counted;
 use crate::output::escape::Escaped;
 
-/// Whether events are waiting and only another server knows why.
+/// Whether a webhook has a backlog, and only the other server that delivers it knows why.
 pub(super) fn needs_sender(extras: &StatusExtras) -> bool {
     extras.webhooks.iter().flatten().any(|webhook| is_behind(webhook) && !webhook.sender)
 }

@@ -59,7 +59,7 @@ fn split(pair: &str) -> Option<(&'static str, &str)> {
     all().find(|(keyword, _)| *keyword == name).map(|(keyword, _)| (keyword, value))
 }
 
-/// Every recognized keyword with its variable, which is empty if there is none.
+/// Every recognized libpq keyword with its environment variable, which is empty if there is none.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
     SUPPORTED.into_iter().chain(UNSUPPORTED)
 }
@@ -92,7 +92,8 @@ pub(super) const SUPPORTED: [(&str, &str); 25] = [
     ("tcp_user_timeout", ""),
 ];
 
-/// Refused by name: ignoring one would skip a security check or connect to the wrong server.
+/// Unsupported libpq parameters, which are refused: ignoring one would skip a security check or connect to the
+/// wrong server.
 pub(crate) const UNSUPPORTED: [(&str, &str); 6] = [
     ("service", "PGSERVICE"),
     ("sslcrldir", "PGSSLCRLDIR"),

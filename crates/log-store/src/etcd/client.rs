@@ -58,7 +58,7 @@ pub(crate) struct Client {
     /// The numbers of failures and of timeouts since the last successful request.
     failures: usize,
     timeouts: usize,
-    /// How many of the failures were refused credentials or permissions.
+    /// How many of the failed requests were due to rejected credentials or missing permissions.
     refusals: usize,
     /// The request timeout, which adapts to the observed latency.
     pub(crate) timeout: Duration,
@@ -260,7 +260,7 @@ async fn send<A: Rpc>(
     if let Some(token) = token {
         metadata.insert("token", token);
     }
-    // Makes a partitioned member fail at once instead of timing out.
+    // This header makes a partitioned etcd member fail at once instead of timing out.
     metadata.insert("hasleader", AsciiMetadataValue::from_static("true"));
     let path = Uri::from_static(A::PATH).path_and_query().cloned().expect("it is a path");
     Ok(connection.streaming(request, path, ProstCodec::default()).await?.into_inner())

@@ -77,7 +77,7 @@ async fn watch(
     let create = Create { key, end, from, in_parts: true };
     let mut answers = worker.client.open(Watch { create: Some(create) }).await?;
     let mut seen = Seen { versions: worker.versions_at(from).await?, last: None };
-    // An open watch stays within one history, so verifying once, after opening it, covers all its entries.
+    // An open etcd watch cannot span a rollback, so one check after opening it covers all its entries.
     if !worker.satisfies(&worker.access.verifier.guard()).await? {
         return Err(worker.access.verifier.halt().into());
     }
@@ -86,9 +86,10 @@ async fn watch(
     loop {
         let answer = match timeout(worker.client.timeout, answers.message()).await {
             Ok(answer) => answer?.ok_or_else(|| Status::unavailable("etcd closed the watch"))?,
-            // The watch had another full timeout to deliver an entry that is known to exist.
+            // The etcd watch timed out again without delivering an entry that is known to exist, so it is stuck.
             Err(_) if newest > progress.at => return Err(timed_out()),
-            // An idle watch looks the same as one on a partitioned member, so check whether the log has advanced.
+            // An idle watch looks the same as one on a partitioned etcd member, so check whether the log has
+            // advanced.
             Err(_) => {
                 newest = position(worker.newest_batch().await?);
                 continue;
@@ -145,16 +146,16 @@ impl Seen {
 /// How far the log has been delivered.
 #[derive(Debug)]
 struct Progress {
-    /// The position of the last delivered change.
+    /// The log position (etcd revision) of the last delivered change.
     at: u64,
-    /// The number of changes at that position that were delivered.
+    /// The number of changes delivered at log position `at`, which several changes may share.
     delivered: usize,
     /// The number of delivered changes that a reopened watch will repeat, and that must be skipped.
     to_skip: usize,
 }
 
 impl Progress {
-    /// Starts as if all changes at position `at` had been delivered.
+    /// Starts as if all etcd changes at log position `at` had been delivered.
     const fn after(at: u64) -> Self {
         Self { at, delivered: usize::MAX, to_skip: 0 }
     }
@@ -209,9 +210,9 @@ mod tests {
     fn a_reopened_watch_skips_delivered_changes() {
         let mut progress = Progress::after(7);
         assert_eq!(delivered(&mut progress, &[(1, 7), (2, 7), (3, 8), (4, 9)]), [(8, 3), (9, 4)]);
-        // The previous watch ended in the middle of a position.
+        // The previous etcd watch delivered only some of the changes at one revision.
         assert_eq!(delivered(&mut progress, &[(4, 9), (5, 9), (6, 10)]), [(9, 5), (10, 6)]);
-        // The last position is not repeated, because its keys were deleted and it was compacted.
+        // The new watch does not repeat the last revision, because its keys were deleted and it was compacted.
         assert_eq!(delivered(&mut progress, &[(7, 11), (8, 11)]), [(11, 7), (11, 8)]);
         assert_eq!(delivered(&mut progress, &[(7, 11), (8, 11)]), []);
     }

@@ -1,8 +1,9 @@
-//! Entry identity in etcd: transactions that succeed only in the history that this process has seen.
+//! Rollback detection in etcd: transactions that succeed only if the store has the entries that this process has
+//! seen.
 //!
 //! Every append and join also writes the key `id/WRITER`. A writer id is random, and is abandoned after the first
-//! request with an unknown outcome, so all its entries lie in one history. The store contains the writer's entry at
-//! revision R exactly if that key was last modified at R or later. The key survives compaction.
+//! request with an unknown outcome, so no rollback lies between its entries. The store contains the writer's entry
+//! at revision R exactly if that key was last modified at R or later. The key survives compaction.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +20,7 @@ use super::{
 use crate::{evidence::Mark, history_verifier::Guard};
 
 impl Worker {
-    /// Runs a transaction if the store satisfies the guard.
+    /// Runs a transaction only if etcd passes the rollback checks in `guard`.
     async fn guarded(&mut self, guard: &Guard, txn: Txn) -> Result<Outcome, Status> {
         loop {
             let mut txn = txn.clone();
@@ -37,7 +38,7 @@ impl Worker {
         }
     }
 
-    /// Runs a transaction under this process's guard, and halts the log if the guard fails.
+    /// Runs a transaction with this process's rollback checks, and halts the log if they fail.
     pub(super) async fn transact(&mut self, txn: Txn) -> Result<Outcome, Status> {
         let (guard, is_plain) = (self.access.verifier.guard(), txn.conditions.is_empty());
         let outcome = self.guarded(&guard, txn).await?;
@@ -48,7 +49,7 @@ impl Worker {
         Ok(outcome)
     }
 
-    /// Runs a transaction that adds an entry, and gives the entry an identity.
+    /// Runs a transaction that adds a log entry, tagged with a writer id so that its loss can be detected.
     pub(super) async fn add_entry(&mut self, mut txn: Txn) -> Result<Outcome, Status> {
         let id = self.writer.take().unwrap_or_else(|| RandomState::new().hash_one(0).cast_signed());
         txn.steps.insert(0, Step::write(Put::new(self.keys.writer(id), Vec::new())));
@@ -60,13 +61,14 @@ impl Worker {
         Ok(outcome)
     }
 
-    /// The position of the newest batch, or 0.
+    /// The log position of the newest batch of writes, or 0.
     pub(super) async fn newest_batch(&mut self) -> Result<i64, Status> {
         let outcome = self.transact(Txn::of(Step::read(self.keys.newest_batch()))).await?;
         Ok(outcome.pairs().first().map_or(0, |pair| pair.changed_at))
     }
 
-    /// Checks all parts of a guard, including the digest, which a transaction cannot compare.
+    /// Whether etcd passes all rollback checks in `guard`, including the key digest, which a transaction cannot
+    /// compare.
     pub(crate) async fn satisfies(&mut self, guard: &Guard) -> Result<bool, Status> {
         // etcd treats a transaction without a read as serializable.
         let outcome = self.guarded(guard, Txn::of(Step::read(self.keys.newest_batch()))).await?;
@@ -77,7 +79,7 @@ impl Worker {
         Ok(self.versions_at(at).await?.is_none_or(|versions| versions.digest() == id))
     }
 
-    /// The log's keys as of a revision, unless it is compacted.
+    /// When each of the log's etcd keys was last modified, as of revision `at`. `None` if `at` is compacted.
     pub(super) async fn versions_at(&mut self, at: i64) -> Result<Option<Versions>, Status> {
         let found = match self.client.request(Range { at, ..self.keys.entries().keys_only() }).await
         {
@@ -89,7 +91,8 @@ impl Worker {
         Ok(Some(Versions(versions.collect())))
     }
 
-    /// Deletes the oldest writer keys from before a revision. The horizon tells other processes that they were not lost.
+    /// Deletes the oldest per-writer etcd keys from before a revision. The `horizon` key records how far, so that
+    /// other processes do not mistake the deletion for a rollback.
     pub(super) async fn prune_writers(&mut self, before: i64) -> Result<(), Status> {
         let mut writers = self.client.request(self.keys.writers()).await?.pairs;
         writers.sort_by_key(|pair| pair.changed_at);
@@ -105,7 +108,7 @@ impl Worker {
     }
 }
 
-/// The revisions at which the log key and each gateway's key were last modified.
+/// The etcd revisions at which the key of the newest batch and each gateway's key were last modified.
 #[derive(Debug)]
 pub(super) struct Versions(pub(super) BTreeMap<Key, i64>);
 
@@ -120,5 +123,6 @@ impl Versions {
     }
 }
 
-/// Trimming keeps this many writer keys, so that old data directories can still be verified.
+/// Log trimming keeps this many per-writer etcd keys, so that old data directories can still be checked for a
+/// rollback of the store.
 const WRITERS_RETAINED: usize = 128;

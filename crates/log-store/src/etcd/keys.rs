@@ -1,10 +1,10 @@
-//! The layout of a directory's keys in etcd.
+//! The layout of the etcd keys that hold one replicated log.
 
 use rollcall_shared::id::NodeId;
 
 use super::messages::Range;
 
-/// Builds the keys of one directory from their common prefix.
+/// Builds the etcd keys of one replicated log from their common prefix.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys(String);
 
@@ -13,7 +13,7 @@ impl Keys {
         Self(format!("/rollcall/{name}/"))
     }
 
-    /// The keys from `base` to `log`. Records sort after them, so that watches do not receive snapshots.
+    /// The etcd key range from `base` to `log`. Stored snapshots sort after it, so watches do not receive them.
     pub(crate) fn entries(&self) -> Range {
         Range { end: format!("{}m", self.0).into(), ..Range::one(self.base()) }
     }
@@ -26,7 +26,7 @@ impl Keys {
         Range { end: self.record(to), ..Range::one(self.record(from)) }
     }
 
-    /// The key that changes with every entry of a writer.
+    /// The etcd key that is rewritten with every log entry that the writer `id` appends.
     pub(crate) fn writer(&self, id: i64) -> Vec<u8> {
         format!("{}id/{id}", self.0).into()
     }
@@ -35,17 +35,17 @@ impl Keys {
         Range::below(&format!("{}id/", self.0))
     }
 
-    /// The id in a writer's key.
+    /// Parses the writer id from an etcd key of the form `id/WRITER`.
     pub(crate) fn writer_id(&self, key: &[u8]) -> Option<i64> {
         str::from_utf8(key).ok()?.strip_prefix(&self.0)?.strip_prefix("id/")?.parse().ok()
     }
 
-    /// Holds the revision up to which writer keys have been deleted.
+    /// The etcd key that holds the revision up to which the `id/WRITER` keys have been deleted.
     pub(crate) fn horizon(&self) -> Vec<u8> {
         format!("{}horizon", self.0).into()
     }
 
-    /// The key of the log's base, whose creation marks the start of the log.
+    /// The etcd key of the log's initial value, whose creation marks the start of the log.
     pub(crate) fn base(&self) -> Vec<u8> {
         format!("{}base", self.0).into()
     }
@@ -70,7 +70,7 @@ impl Keys {
         Range::below(&format!("{}gateway/", self.0))
     }
 
-    /// Parses a key. Returns `None` unless it is this directory's log key or a gateway key.
+    /// Parses an etcd key. Returns `None` unless it holds this log's newest batch or a gateway's metadata.
     pub(crate) fn read(&self, key: &[u8]) -> Option<Key> {
         let name = std::str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
         match name.strip_prefix("gateway/") {

@@ -94,15 +94,15 @@ messages! {
         otherwise: Vec<Step> = (message, repeated, tag = "3"),
     }
     Compare {
-        /// 0: equal; 1: greater.
+        /// The comparison operator of an etcd transaction condition: 0 for equal, 1 for greater.
         operator: i32 = (int32, tag = "1"),
-        /// 2: the revision of the last change, which is 0 for a missing key; 3: the value.
+        /// What an etcd condition compares: 2 for the key's last revision (0 if it is missing), 3 for its value.
         target: i32 = (int32, tag = "2"),
         key: Vec<u8> = (bytes = "vec", tag = "3"),
         revision: Option<i64> = (int64, optional, tag = "6"),
         value: Option<Vec<u8>> = (bytes = "vec", optional, tag = "7"),
     }
-    /// Exactly one field is set.
+    /// One operation of an etcd transaction. Exactly one field is set.
     Step {
         range: Option<Range> = (message, optional, tag = "1"),
         put: Option<Put> = (message, optional, tag = "2"),
@@ -110,7 +110,7 @@ messages! {
     }
     Outcome {
         header: Option<Header> = (message, optional, tag = "1"),
-        /// Whether the conditions held.
+        /// Whether the conditions of the etcd transaction held.
         is_done: bool = (bool, tag = "2"),
         results: Vec<StepResult> = (message, repeated, tag = "3"),
     }
@@ -143,12 +143,12 @@ messages! {
         /// The compaction revision, if the watch asked for revisions before it.
         trimmed_to: i64 = (int64, tag = "5"),
         why: String = (string, tag = "6"),
-        /// Whether the next message may continue the last revision of this one.
+        /// Whether this watch response is a fragment: the next one may hold more changes of its last revision.
         is_partial: bool = (bool, tag = "7"),
         changes: Vec<Change> = (message, repeated, tag = "11"),
     }
     Change {
-        /// 0: put; 1: delete.
+        /// The type of the etcd watch event: 0 for a put, 1 for a delete.
         kind: i32 = (int32, tag = "1"),
         pair: Option<Pair> = (message, optional, tag = "2"),
     }
@@ -185,7 +185,7 @@ impl Range {
     /// A request for all keys with this prefix, which must end with a slash.
     pub(crate) fn below(prefix: &str) -> Self {
         let before = prefix.strip_suffix('/').expect("folders end with a slash");
-        // `0` follows `/` in ASCII.
+        // `0` follows `/` in ASCII, so the range ends right after the last key with this prefix.
         Self { key: prefix.into(), end: format!("{before}0").into(), at: 0, keys_only: false }
     }
 
@@ -201,7 +201,7 @@ impl Put {
 }
 
 impl Txn {
-    /// A transaction with one step and no conditions.
+    /// An etcd transaction with one operation and no conditions.
     pub(crate) fn of(step: Step) -> Self {
         Self { steps: vec![step], ..Self::default() }
     }
@@ -221,7 +221,7 @@ impl Compare {
         Self::changed_at(key, 0)
     }
 
-    /// The key was last changed at this revision or later.
+    /// A transaction condition: the key was last changed at this etcd revision or later.
     pub(crate) fn since(key: Vec<u8>, revision: i64) -> Self {
         Self { operator: 1, ..Self::changed_at(key, revision - 1) }
     }
@@ -250,7 +250,7 @@ impl Outcome {
         self.header.as_ref().map_or(0, |header| header.revision)
     }
 
-    /// The result of the first step, if that was a read.
+    /// The key-value pairs returned by the transaction's first operation, if that was a read.
     pub(crate) fn pairs(&self) -> &[Pair] {
         let found = self.results.first().and_then(|result| result.found.as_ref());
         found.map_or(&[], |found| &found.pairs)

@@ -1,4 +1,4 @@
-//! Records and trimming in etcd. Each method makes one attempt.
+//! Named records and log trimming in etcd. Each method makes one attempt.
 
 use bytes::Bytes;
 use tonic::{Code, Status};
@@ -29,7 +29,8 @@ impl Worker {
         Ok(self.versions_at(after).await?.is_some() || self.newest_batch().await? <= after)
     }
 
-    /// Returns whether the conditions of the write held.
+    /// Applies a write only if its conditions hold, such as that the record `required` exists. Returns whether they
+    /// held.
     pub(crate) async fn write(
         &mut self,
         write: Write<'_>,
@@ -62,7 +63,7 @@ impl Worker {
                         "compaction denied: {COMPACTION_ADVICE}"
                     )));
                 }
-                // `OutOfRange` means that it is compacted already.
+                // `OutOfRange` means that etcd has already compacted this revision.
                 Err(error) if error.code() != Code::OutOfRange => return Err(error),
                 _ => self.prune_writers(through).await?,
             }

@@ -28,7 +28,7 @@ pub(super) struct Crl {
 }
 
 impl Crl {
-    /// Reads all lists of a PEM file.
+    /// Reads all certificate revocation lists of a PEM file.
     pub(super) fn read(file: &Path) -> io::Result<Vec<Self>> {
         let lists = pem::revocation_lists(file)?;
         let lists: der::Result<_> = lists.iter().map(|list| Self::parse(list)).collect();

@@ -80,7 +80,7 @@ impl Access {
     async fn connect(&self, host: usize, notify: &Arc<Notify>) -> Result<Open, RequestError> {
         let (client, driver) = self.dial(host, notify).await?;
         if !self.checked[host].load(Ordering::Relaxed) {
-            // One check at a time, so that a gateway needs only one spare connection.
+            // One connection pooler check at a time, so that a gateway needs only one spare connection.
             let _turn = self.checking.lock().await;
             if !self.checked[host].load(Ordering::Relaxed) {
                 self.check(host, &client).await?;
@@ -90,7 +90,7 @@ impl Access {
         let timeline = self.timeline_of(&client).await?;
         if self.timeline.fetch_max(timeline, Ordering::Relaxed) > timeline {
             if self.dialer.host_count() == 1 {
-                // No other host can have the newer timeline, so this database went back in time.
+                // No other host can have the newer PostgreSQL timeline, so this database was rolled back.
                 return Err(self.verifier.halt().into());
             }
             return Err(RequestError::replaced());
@@ -99,7 +99,7 @@ impl Access {
         Ok(Open { client, timeline, _driver: driver })
     }
 
-    /// The server's timeline, or the newest known one if the server does not reveal it.
+    /// The PostgreSQL server's timeline id, or the newest known one if the server does not reveal it.
     async fn timeline_of(&self, client: &Connected) -> Result<u32, Error> {
         for (index, query) in
             TIMELINE_QUERIES.iter().enumerate().skip(self.denied.load(Ordering::Relaxed))
@@ -168,7 +168,7 @@ pub(super) struct Client {
     pub(super) healthy_since: Instant,
     /// The number of failures since the last successful request.
     failures: usize,
-    /// How many consecutive failures need an operator's action, such as a wrong password.
+    /// How many of the consecutive failed requests need an operator's action, such as after a wrong password.
     refusals: usize,
     /// The last error from each host, so that a repeated error is logged once.
     errors: BTreeMap<usize, String>,
@@ -270,7 +270,7 @@ impl Client {
         self.refusals = if why.help.is_some() { self.refusals + 1 } else { 0 };
         let pause = backoff(self.refusals).max(PAUSE);
         let is_new = self.errors.insert(self.host, why.why.clone()).as_ref() != Some(&why.why);
-        // The first error of an outage, reported below, is often only a closed connection.
+        // Log later errors too: the first error of an outage, reported below, is often only a closed connection.
         if why.help.is_some() && (is_new || hosts == 1) || is_new && self.failures > hosts + 1 {
             let (host, retry_ms) =
                 (self.access.dialer.describe(self.host), pause.as_millis() as u64);
@@ -408,7 +408,7 @@ const TIMELINE_QUERIES: [&str; 2] = [
     "SELECT timeline_id FROM pg_control_checkpoint()",
 ];
 
-/// The errors with which a managed service may deny those functions.
+/// The errors with which a managed PostgreSQL service may deny the functions that read the timeline id.
 const UNAVAILABLE: [SqlState; 4] = [
     SqlState::INSUFFICIENT_PRIVILEGE,
     SqlState::FEATURE_NOT_SUPPORTED,

@@ -1,6 +1,8 @@
-//! Entry identity in PostgreSQL: statements that take effect only in the history that this process has seen.
+//! Rollback detection in PostgreSQL: statements that take effect only if the log has the entries this process has
+//! seen.
 //!
-//! Every row of the log has a random `id`, which `rollcall.verified_head` in `schema.sql` compares with the evidence.
+//! Every row of the log has a random `id`, which `rollcall.verified_head` in `schema.sql` compares with the ids
+//! seen.
 
 use tokio_postgres::{
     Client as Connected, Row,
@@ -14,8 +16,8 @@ use crate::{
     history_verifier::{Guard, HistoryVerifier},
 };
 
-/// Runs a statement that continues a `WITH` clause. The relation `verified(head)` has one row if the guard holds, and
-/// none otherwise. `$1` is the directory's name, and `values` start at `$6`.
+/// Runs a statement that continues a `WITH` clause. The relation `verified(head)` has one row if the rollback
+/// checks pass, and none otherwise. `$1` is the log's name, and `values` start at `$6`.
 pub(super) async fn guarded(
     client: &Connected,
     name: &str,
@@ -37,8 +39,8 @@ pub(super) async fn guarded(
     }
 }
 
-/// Runs a statement under this process's guard, and halts the log if it returns no row. Each row starts with the newest
-/// position, followed by the position and id of an entry, which may be null.
+/// Runs a statement under this process's rollback check, and halts the log if it returns no row. Each row starts
+/// with the newest log position, followed by the position and id of an entry, which may be null.
 pub(super) async fn query(
     client: &Connected,
     name: &str,
@@ -56,7 +58,7 @@ pub(super) async fn query(
     Ok((newest, rows))
 }
 
-/// Checks the guard and returns the newest position.
+/// SQL that returns the newest log position, or no row if the rollback checks fail.
 pub(super) const HEAD: &str = "SELECT head, NULL::bigint, NULL::bigint FROM verified";
 
 const VERIFIED: &str = "\

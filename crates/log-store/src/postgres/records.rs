@@ -1,4 +1,4 @@
-//! Records and trimming in PostgreSQL. Each method makes one attempt.
+//! Named records and log trimming in PostgreSQL. Each method makes one attempt.
 
 use bytes::Bytes;
 use tokio_postgres::{
@@ -38,7 +38,8 @@ impl Worker {
         self.returns_row(&self.verifier.guard(), RETAINS, &[(&after, Type::INT8)]).await
     }
 
-    /// Returns whether the conditions of the write held.
+    /// Applies a write only if its conditions hold, such as that the record `required` exists. Returns whether they
+    /// held.
     pub(crate) async fn write(
         &mut self,
         write: Write<'_>,
@@ -56,7 +57,7 @@ impl Worker {
             }
             Write::Trim { through } => {
                 values.push((through, Type::INT8));
-                // Two statements, so that appends do not wait for the directory's row during the deletion.
+                // Two statements, so that the row that appends lock is not held while old entries are deleted.
                 &[RECORD_TRIM, TRIM]
             }
             Write::Base { old, new } => {
@@ -93,7 +94,7 @@ const RETAINS: &str = "\
     SELECT 1 FROM verified \
     WHERE head = $6 OR EXISTS (SELECT FROM rollcall.entry WHERE directory = $1 AND at = $6 + 1)";
 
-/// Has a row if the guard holds and the required record exists.
+/// An SQL subquery that has a row if the rollback checks pass and the record named by `$6`, if any, exists.
 const ALLOWED: &str = "\
     allowed AS (SELECT 1 FROM verified \
         WHERE $6 IS NULL OR EXISTS (SELECT FROM rollcall.record WHERE directory = $1 AND name = $6))";

@@ -1,4 +1,5 @@
-//! Tracks the boot ids that the log has admitted, which determine which disk of each server may vote (R26–R28).
+//! Tracks which disk of each server may vote (R26–R28). A random boot id identifies a disk, and a log entry admits
+//! it.
 //!
 //! The `commit` module uses this table to decide which acknowledgements count.
 
@@ -11,12 +12,13 @@ use super::entry::{Entry, Op};
 use super::ids::{Boot, Index};
 use crate::command::Command;
 
-/// Each server's boot ids in order of admission, with the indexes of the entries that admitted them.
+/// Each server's boot ids (disk identities) in the order that the log admitted them as voters, with the indexes of
+/// the entries that did so.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Admissions(BTreeMap<NodeId, Vec<(Index, Boot)>>);
 
 impl Admissions {
-    /// Records any admissions in the entry at `index`.
+    /// Records the servers that the log entry at `index` admits as voters, if any.
     pub fn apply(&mut self, index: Index, entry: &Entry) {
         match &entry.op {
             Op::Init(init) => {
@@ -34,7 +36,7 @@ impl Admissions {
         }
     }
 
-    /// Removes the admissions made by entries after `last`.
+    /// Forgets the voter admissions made by log entries after `last`.
     pub fn truncate(&mut self, last: Index) {
         for boots in self.0.values_mut() {
             boots.retain(|(index, _)| *index <= last);
@@ -48,20 +50,21 @@ impl Admissions {
         self.0.iter().filter(move |(_, boots)| begins(boots)).map(|(node, _)| *node)
     }
 
-    /// The newest boot id of `node`, and the index of the entry that admitted it.
+    /// The newest boot id (disk identity) of `node`, and the index of the entry that admitted it as a voter.
     #[must_use]
     pub fn newest(&self, node: NodeId) -> Option<(Index, Boot)> {
         self.0.get(&node)?.last().copied()
     }
 
-    /// The last boot id of `node` admitted at or before `index`, and the index of the entry that admitted it.
+    /// The last boot id (disk identity) of `node` admitted as a voter at or before `index`, and the index of the
+    /// entry that admitted it.
     #[must_use]
     pub fn at(&self, node: NodeId, index: Index) -> Option<(Index, Boot)> {
         let boots = self.0.get(&node)?;
         boots.iter().rev().find(|(at, _)| *at <= index).copied()
     }
 
-    /// The indexes of the entries after `index` that admit a server.
+    /// The indexes of the log entries after `index` that admit a server as a voter.
     pub fn after(&self, index: Index) -> impl Iterator<Item = Index> + '_ {
         let newer = move |(at, _): &&(Index, Boot)| *at > index;
         self.0
@@ -70,20 +73,20 @@ impl Admissions {
             .map(|(at, _)| *at)
     }
 
-    /// Whether this boot id of `node` was ever admitted.
+    /// Whether the log ever admitted this boot id (disk identity) of `node` as a voter.
     #[must_use]
     pub fn contains(&self, node: NodeId, boot: Boot) -> bool {
         self.0.get(&node).is_some_and(|boots| boots.iter().any(|(_, b)| *b == boot))
     }
 
-    /// Whether another boot id of `node` was admitted after `boot` (R28). A table that does not contain `boot` is
-    /// merely outdated.
+    /// Whether the log admitted another boot id (disk identity) of `node` after `boot` (R28). False if this table
+    /// does not contain `boot`: the table is then merely outdated.
     #[must_use]
     pub fn supersedes(&self, node: NodeId, boot: Boot) -> bool {
         self.replaced(node, boot, Index(u64::MAX))
     }
 
-    /// Whether `boot` was superseded by another boot id of `node`, considering only admissions up to `index`.
+    /// Whether the log replaced `boot` with a newer boot id (disk identity) of `node`, at or before `index`.
     #[must_use]
     pub fn replaced(&self, node: NodeId, boot: Boot, index: Index) -> bool {
         let Some(boots) = self.0.get(&node) else { return false };

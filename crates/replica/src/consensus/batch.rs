@@ -16,10 +16,10 @@ use crate::command::{Command, Write};
 /// The entries that a leader has appended but neither stored nor sent.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Batch {
-    /// When the previous batch was released.
+    /// When the leader released the previous batch of entries for replication.
     released: Instant,
     entries: usize,
-    /// Whether one of the entries must not wait.
+    /// Whether one of the batched log entries must be replicated without delay.
     is_urgent: bool,
     /// The senders of the last [`MAX_ENTRIES`] messages within [`RECENT`], oldest first.
     senders: VecDeque<(Instant, ClientId)>,
@@ -38,7 +38,7 @@ impl Batch {
             return;
         };
         while self.senders.pop_front_if(|(at, _)| now.since(*at) > RECENT).is_some() {}
-        // A client that sends again so soon may await each response, and a delay would cap its throughput.
+        // A client that sends again so soon may await each response, and a batching delay would cap its throughput.
         self.is_urgent = self.is_urgent
             || self.entries >= MAX_ENTRIES
             || self.senders.len() < BUSY_MESSAGES
@@ -55,7 +55,7 @@ impl Batch {
 }
 
 impl Consensus {
-    /// The time until which this leader holds its newest entries back, if it does.
+    /// The time until which this leader delays replicating its newest entries to batch them, if it does.
     pub(super) fn batch_deadline(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else { return None };
         let Batch { released, entries, is_urgent, .. } = leader.batch;
@@ -63,11 +63,12 @@ impl Consensus {
     }
 }
 
-/// The time between batches under load.
+/// The time between batches of log entries that a leader replicates under load.
 const INTERVAL: Duration = Duration::from_millis(2);
-/// The size at which a batch leaves at once. Clients that await each response either fill it or repeat within it.
+/// The number of entries at which a batch is replicated without delay. Clients that await each response either fill
+/// a batch or send twice within it, which also ends the delay.
 const MAX_ENTRIES: usize = 32;
-/// The period over which load is measured.
+/// The period over which the leader measures the message rate to decide whether to batch.
 const RECENT: Duration = Duration::from_millis(10);
-/// The number of messages within `RECENT` from which waiting is likely to produce a larger batch.
+/// The number of messages within `RECENT` from which delaying replication is likely to produce a larger batch.
 const BUSY_MESSAGES: usize = 4;

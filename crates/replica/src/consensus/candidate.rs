@@ -1,5 +1,5 @@
-//! The candidate's side of an election (R7–R10, R15): sends PREPARE, collects promises, selects the best log and
-//! starts leading.
+//! The candidate's side of an election (R7–R10, R15): sends PREPARE, collects promises (votes), selects the best
+//! log and starts leading.
 //!
 //! The response to PREPARE is in `follower`, and log transfer is in `transfer`.
 
@@ -24,11 +24,11 @@ use super::transfer::Staging;
 use super::{Consensus, Entry, Output, Role};
 use crate::fault::{Fault, planted};
 
-/// The longest wait for voters' disks (R8a). A promise can queue behind one other write, and a server
-/// exits when a write takes 10 s.
+/// The longest wait for voters to persist their votes (R8a). A vote can queue behind one other disk write, and a
+/// server exits when a write takes 10 s.
 const VOTER_DISK_WAIT: Duration = Duration::from_secs(20);
 
-/// The state of a candidate, which collects promises in order to lead an epoch.
+/// The state of a candidate, which collects promises (votes) in order to lead an epoch.
 #[derive(Clone, Debug)]
 pub(super) struct Candidate {
     pub(super) epoch: Epoch,
@@ -36,7 +36,7 @@ pub(super) struct Candidate {
     promises: BTreeMap<NodeId, Reply>,
     /// Servers that disconnected when the candidate needed to fetch their log.
     gone: BTreeSet<NodeId>,
-    /// Servers that restarted after promising this epoch, and now refuse it (R7).
+    /// Servers that restarted after voting in this epoch, and now refuse to vote in it again (R7).
     pub(super) refused: BTreeSet<NodeId>,
     /// When the current election phase began.
     since: Instant,
@@ -47,26 +47,26 @@ pub(super) struct Candidate {
 /// The stage that a candidate has reached.
 #[derive(Clone, Debug)]
 enum Phase {
-    /// The candidate is waiting for its own promise to become durable.
+    /// The candidate is waiting for its vote for itself to become durable.
     Storing,
-    /// The candidate is collecting promises from the other servers.
+    /// The candidate is collecting promises (votes) from the other servers.
     Gathering,
     /// The candidate is fetching the best log from another server.
     Fetching { staging: Box<Staging>, elected: Elected },
-    /// The candidate is waiting for the selected log to become durable.
+    /// The candidate is waiting for the best log among its voters to become durable on its own disk.
     Adopting { elected: Elected },
 }
 
-/// What the new leader takes from the promises that elected it.
+/// The commit index and lease expiry that a new leader learns from the votes that elected it.
 #[derive(Clone, Debug)]
 pub(super) struct Elected {
-    /// The highest commit index among the electors.
+    /// The highest commit index among the servers that voted for the new leader.
     pub(super) commit: Index,
-    /// The time by which every lease supported by the electors' acknowledgements has expired (R15).
+    /// The time by which every read lease that relies on the voters' acknowledgements has expired (R15).
     pub(super) leases_end: Instant,
 }
 
-/// A promise that the candidate has received.
+/// A promise (a vote, with the state of the voter's log) that the candidate has received.
 #[derive(Clone, Debug)]
 struct Reply {
     boot: Boot,
@@ -74,7 +74,7 @@ struct Reply {
     last: Index,
     commit: Index,
     admissions: Admissions,
-    /// The time by which every lease supported by the promising server's acknowledgements has expired.
+    /// The time by which every read lease that relies on this voter's acknowledgements has expired.
     leases_end: Instant,
 }
 
@@ -107,7 +107,7 @@ impl Candidate {
 }
 
 impl Consensus {
-    /// Becomes the candidate for `epoch`: persists its own promise first, then sends PREPARE (R7).
+    /// Becomes the candidate for `epoch`: persists its own vote, then requests votes with PREPARE (R7).
     pub(super) fn prepare(&mut self, epoch: Epoch) {
         self.promise_epoch(epoch);
         self.promised_to = Some(self.config.process);
@@ -125,7 +125,7 @@ impl Consensus {
         self.extend_retry();
     }
 
-    /// Resumes the election once the record that the candidate was waiting for is durable.
+    /// Resumes the election once the candidate's own vote, or the log that it adopted, is durable.
     pub(super) fn candidate_stored(&mut self) {
         let promised = self.is_durable(self.marks.promise);
         let adopted = self.is_durable(self.marks.adopt);
@@ -154,8 +154,8 @@ impl Consensus {
         }
     }
 
-    /// Asks `node` for its promise. Repeated with every heartbeat, which counts as contact, so that
-    /// others do not start a rival election (R3). A stalled candidate stops, so that they can (R8a).
+    /// Asks `node` for its vote. Repeated with every heartbeat, so that others hear from the candidate and do not
+    /// start a rival election (R3). A candidate whose disk has stalled stops, so that they can (R8a).
     pub(super) fn send_prepare(&mut self, node: NodeId) {
         self.announce_candidacy(node);
         if let Role::Candidate(candidate) = &self.role
@@ -167,8 +167,8 @@ impl Consensus {
         }
     }
 
-    /// While PREPARE must wait for the disk, sends an unsolicited DISAGREE, so that the candidate of a lower epoch
-    /// yields (R8a). It uses round 0, because proposals are numbered from 1.
+    /// While PREPARE (the vote request) must wait for the disk, sends an unsolicited pre-vote refusal, so that the
+    /// candidate of a lower epoch yields (R8a). It uses round 0, because pre-votes are numbered from 1.
     pub(super) fn announce_candidacy(&mut self, node: NodeId) {
         if matches!(&self.role, Role::Candidate(Candidate { phase: Phase::Storing, .. })) {
             self.send(node, Message::Opinion(self.opinion(0)));
@@ -186,8 +186,8 @@ impl Consensus {
         }
     }
 
-    /// A connected voter that has not responded, if such voters can complete the quorum. A connection
-    /// loses no message, so that voter is still persisting its promise.
+    /// A connected voter that has not responded, if such voters can complete the quorum. A connection loses no
+    /// message, so that voter is still persisting its vote.
     fn awaited_voter(&self, candidate: &Candidate) -> Option<NodeId> {
         let is_awaited = |node: &NodeId| {
             self.config.members.contains(*node)
@@ -245,8 +245,8 @@ impl Consensus {
         }
     }
 
-    /// The servers whose promises count: neither the candidate's log nor any promiser's log admits a later boot id
-    /// for them (R28).
+    /// The servers whose votes count: neither the candidate's log nor any voter's log admits a later boot id (disk
+    /// identity) for them (R28).
     fn unsuperseded(&self) -> BTreeSet<NodeId> {
         let Role::Candidate(candidate) = &self.role else { return BTreeSet::new() };
         let counts = |(&node, reply): (&NodeId, &Reply)| {
@@ -262,12 +262,13 @@ impl Consensus {
         self.unsuperseded().len() == self.config.members.count()
     }
 
-    /// If the promises form an election quorum, selects the log with the highest (established epoch, last index).
-    /// The epoch of the last entry is irrelevant (R9).
+    /// If the votes form an election quorum, selects the log with the highest (established epoch, last index). A
+    /// log's established epoch is that of the last leader whose initial log it holds; the epoch of its last entry
+    /// is irrelevant (R9).
     fn count_promises(&mut self) {
         let counted = self.unsuperseded();
         let Role::Candidate(candidate) = &self.role else { return };
-        // A superseded server must not lead, even if the other promises form a quorum (R28).
+        // A server whose disk the log lists as replaced must not lead, even if the other votes form a quorum (R28).
         if !matches!(candidate.phase, Phase::Gathering) || !counted.contains(&self.config.me) {
             return;
         }
@@ -345,7 +346,7 @@ impl Consensus {
         }
     }
 
-    /// Adopts `base` plus `entries` as the log of `epoch`, in one atomic record.
+    /// Adopts `base` plus `entries` as the log of `epoch`, in one atomic write to disk.
     pub(super) fn adopt(&mut self, epoch: Epoch, base: Base, entries: Vec<Arc<Entry>>) {
         let first = match &base {
             Base::Keep(last) => {

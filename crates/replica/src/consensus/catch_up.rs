@@ -1,9 +1,9 @@
-//! Catching up without a leader (R44): a member that missed a membership change copies the log from
-//! a voter, because the election may need its vote.
+//! Catching up without a leader (R44): a member that missed a membership change copies the log from a voter,
+//! because the election may need its vote.
 //!
-//! The copy keeps the voter's established epoch. The result is a state that this server could also
-//! have reached by following that epoch's leader, so the election rules apply to it unchanged. The
-//! transfer itself is in `transfer`.
+//! The copy keeps the voter's established epoch (the newest epoch whose initial log the voter holds). The result is
+//! a state that this server could also have reached by following that epoch's leader, so the election rules apply
+//! to it unchanged. The transfer itself is in `transfer`.
 
 use rollcall_shared::id::NodeId;
 
@@ -25,8 +25,8 @@ impl Consensus {
         self.missed_change() && self.contact.is_none() && self.transfers.active.is_none()
     }
 
-    /// Handles a pre-vote request from `voter` on a server that cannot vote yet. The server sends its own PROPOSE,
-    /// whose response reveals the epoch of the voter's log.
+    /// Handles a pre-vote request from `voter` on a server that cannot vote yet. The server sends its own pre-vote
+    /// request, whose response reveals the epoch of the voter's log.
     pub(super) fn seek_vote(&mut self, voter: NodeId) {
         if self.needs_source() {
             self.send(voter, Message::Propose { round: self.election.round });
@@ -41,15 +41,15 @@ impl Consensus {
         let is_source = opinion.agrees && epoch >= self.config.members.first_epoch();
         if is_source && opinion.round == self.election.round && self.needs_source() {
             self.election.round += 1;
-            // Forget any later leader, which is gone. This is safe because it received no promise, and a restart
-            // would forget it too.
+            // Forget the leader of any later epoch, which is gone. This is safe because this server did not vote
+            // for it, and a restart would forget it too.
             self.followed = epoch;
             self.start_transfer(node, epoch, Index(0));
         }
     }
 
-    /// Whether `node` may copy this server's log as that of `epoch`. While `epoch` stays the
-    /// established one the log only grows, so all parts fit together.
+    /// Whether `node` may copy this server's log as that of `epoch`. Until this server adopts a later epoch's log,
+    /// its log only grows, so all copied chunks fit together.
     pub(super) fn serves_catch_up(&self, node: NodeId, epoch: Epoch) -> bool {
         let first = self.config.members.first_epoch();
         let hello = self.peers.get(&node).and_then(|peer| peer.hello.as_ref());
@@ -59,7 +59,7 @@ impl Consensus {
             && self.is_durable(self.marks.adopt)
     }
 
-    /// Abandons a log transfer that its source refuses, so that the next proposal starts another.
+    /// Abandons a log transfer that its source refuses, so that the next pre-vote starts another.
     pub(super) fn handle_refused_transfer(&mut self, node: NodeId, epoch: Epoch) {
         let copy = self.transfers.active.as_ref();
         if self.missed_change() && copy.is_some_and(|it| it.source == node && it.epoch == epoch) {
@@ -67,7 +67,7 @@ impl Consensus {
         }
     }
 
-    /// Proposes an election at once: the voters' own retries may have backed off to seconds.
+    /// Ends a log catch-up by starting a pre-vote at once: the voters' retries may have backed off to seconds.
     pub(super) fn finish_catch_up(&mut self) {
         if self.contact.is_none() {
             self.commit_earlier_lists();
@@ -75,8 +75,8 @@ impl Consensus {
         }
     }
 
-    /// In a log of the current member list, all entries of earlier lists are committed (R40). They
-    /// include the admission of a server that joined with this list.
+    /// Commits the entries made under earlier cluster member lists, which is safe once the log is from an epoch of
+    /// the current list (R40). They include the entry that admits a server that joined with this list.
     fn commit_earlier_lists(&mut self) {
         let first = self.config.members.first_epoch();
         if self.stored.established >= first {

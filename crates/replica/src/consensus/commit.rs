@@ -16,7 +16,7 @@ impl Consensus {
                 self.penalise(node);
             }
         }
-        // Loop, because committing an admission makes that server's acknowledgements count.
+        // Loop, because committing an entry that admits a voter makes that server's acknowledgements count.
         while let Some(index) = self.committable() {
             self.committed(index);
         }
@@ -24,7 +24,7 @@ impl Consensus {
         self.settle();
     }
 
-    /// The highest index above the commit index that satisfies all three conditions of R13.
+    /// The highest index above the commit index that satisfies all three conditions of the commit rule (R13).
     fn committable(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         if self.now < leader.commit_from {
@@ -34,7 +34,7 @@ impl Consensus {
         let mut steps: Vec<_> =
             followers.flat_map(|(received, durable)| [received, durable]).collect();
         steps.push(self.marks.durable);
-        // The set of acknowledgements that count changes at each admission, so also try the index before it.
+        // An entry that admits a voter changes whose acknowledgements count, so also try the index before each.
         steps.extend(self.admissions.after(self.commit).map(Index::previous));
         steps.sort_unstable_by(|a, b| b.cmp(a));
         steps.into_iter().filter(|index| *index > self.commit).find(|&index| {
@@ -74,9 +74,9 @@ impl Consensus {
         })
     }
 
-    /// Whether an acknowledgement from `node` counts for the entry at `index`. Its boot id must be the last one
-    /// admitted up to that entry (R28), and the admission must be committed. A peer that reports being a voter
-    /// proves that commit (R27).
+    /// Whether an acknowledgement from `node` counts for the entry at `index`. Its boot id (disk identity) must be
+    /// the last one that the log admitted as a voter up to that entry (R28), and the admission must be committed. A
+    /// peer that reports being a voter proves that commit (R27).
     pub(super) fn counts_for(&self, node: NodeId, index: Index) -> bool {
         let Some(peer) = self.peers.get(&node) else { return false };
         let Some(hello) = peer.hello.as_ref().filter(|_| self.is_member(node)) else {
@@ -88,8 +88,8 @@ impl Consensus {
         })
     }
 
-    /// Whether this server's boot id is the last one admitted up to `index`. A server that was superseded, and does
-    /// not know it yet, must not count itself (R28).
+    /// Whether this server's boot id (disk identity) is the last one that the log admitted for it up to `index`. A
+    /// server that was replaced, and does not know it yet, must not count itself toward a quorum (R28).
     pub(super) fn is_admitted(&self, index: Index) -> bool {
         let admitted = self.admissions.at(self.config.me, index).map(|(_, boot)| boot);
         admitted.is_some() && admitted == self.stored.boot
@@ -100,7 +100,7 @@ impl Consensus {
         self.counts_for(node, Index(u64::MAX))
     }
 
-    /// If uncommitted entries are waiting for a lease to expire, sets the commit timer to that expiry.
+    /// If uncommitted entries are waiting for a read lease to expire, sets the commit timer to that expiry.
     fn await_leases(&mut self) {
         let now = self.now;
         self.timers.stop(Timer::Commit);

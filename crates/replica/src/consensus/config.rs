@@ -20,7 +20,7 @@ pub struct Config {
     pub bounds: Bounds,
     /// A random id for this process, different on every start.
     pub process: ProcessId,
-    /// A random boot id, used if this server's storage is empty.
+    /// A random boot id (identity of the persistent state), used if this server's storage is empty.
     pub new_boot: Boot,
     /// The initial values to use if this server bootstraps the cluster.
     pub genesis: Genesis,
@@ -32,7 +32,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The default of `piece_bytes`.
+    /// The default of `piece_bytes`, the approximate size of a snapshot chunk.
     pub const PIECE_BYTES: usize = 128 * 1024;
 
     /// An FNV-1a hash of the settings that must be equal on all servers: members and timings.
@@ -66,7 +66,7 @@ impl Config {
     }
 }
 
-/// The initial values of a new cluster incarnation.
+/// The initial values of a cluster that starts for the first time or is restored from a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Genesis {
     /// The cluster's random id.
@@ -101,7 +101,7 @@ mod tests {
         assert_ne!(settings(4, timings, bounds), usual);
         let hold = timings.hold + Duration::from_micros(1);
         assert_ne!(settings(3, Timings { hold, ..timings }, bounds), usual);
-        // The hash that older versions, which also compare grace and bounds, send with default settings.
+        // Older versions also hash the grace period and size limits. This is their hash with default settings.
         assert_eq!(usual, 0x22b9_c369_1e38_775c);
     }
 }

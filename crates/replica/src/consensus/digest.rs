@@ -74,7 +74,7 @@ impl Consensus {
         (stored.boot, stored.promised, stored.established, stored.voter).hash(hasher);
         stored.pending.hash(hasher);
         digest_log(&stored.log, hasher);
-        // Hash which of the emitted records are durable.
+        // Hash which of the journal records passed to storage are already durable.
         let marks = &self.marks;
         let open = |mark| !self.is_durable(mark);
         [marks.boot, marks.promise, marks.adopt, marks.voter, marks.cluster].map(open).hash(hasher);

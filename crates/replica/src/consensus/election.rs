@@ -1,6 +1,6 @@
 //! Failure detection and pre-vote (R3–R6), which choose the next candidate.
 //!
-//! Nothing here is persisted or affects safety: the chosen server must still collect promises (see `candidate`). A
+//! Nothing here is persisted or affects safety: the chosen server must still collect votes (see `candidate`). A
 //! server with a flapping connection or a one-way partition therefore cannot disrupt the leader.
 
 use std::collections::BTreeMap;
@@ -22,30 +22,30 @@ use super::{Consensus, Follower, Role};
 pub(super) struct Contact {
     /// The id of the leader or candidate.
     pub(super) with: NodeId,
-    /// Whether that server is a leader rather than a candidate.
+    /// Whether the server that was heard from is a leader rather than a candidate.
     pub(super) leads: bool,
 }
 
 /// Election state that outlives role changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Election {
-    /// The highest epoch that any server has reported as promised.
+    /// The highest epoch in which any server has reported voting.
     pub(super) seen: Epoch,
     /// The number of consecutive failed election attempts.
     pub(super) failures: u32,
     /// The number of the most recent pre-vote round.
     pub(super) round: u64,
-    /// When this server last passed a promise to its storage.
+    /// When this server last began to persist a promise (its vote in an election).
     pub(super) promised_at: Instant,
-    /// The time allowed for another disk sync: twice as long as the last promise took to persist, or zero until
-    /// that promise is durable.
+    /// The time allowed for another disk sync in an election: twice as long as this server's last vote took to
+    /// persist, or zero until that vote is durable.
     pub(super) sync_allowance: Duration,
-    /// See [`Consensus::election_delays`].
+    /// How often elections were delayed, and the latest cause; see [`Consensus::election_delays`].
     pub(super) delays: Option<(u64, Delay)>,
 }
 
 impl Election {
-    /// Starts timing the disk sync of a promise.
+    /// Starts timing the disk sync of this server's promise (its vote in an election).
     pub(super) const fn begin_sync(&mut self, now: Instant) {
         (self.promised_at, self.sync_allowance) = (now, Duration::ZERO);
     }
@@ -56,7 +56,7 @@ impl Election {
 pub(super) struct Proposer {
     pub(super) round: u64,
     opinions: BTreeMap<NodeId, Opinion>,
-    /// Whether a candidate was chosen in this round.
+    /// Whether a candidate was chosen in this pre-vote round.
     pub(super) decided: bool,
 }
 
@@ -114,7 +114,7 @@ impl Consensus {
     }
 
     pub(super) fn handle_propose(&mut self, node: NodeId, round: u64) {
-        // A server that sends PROPOSE is no longer a leader or candidate (R3).
+        // A server that sends PROPOSE (a pre-vote request) is no longer a leader or candidate (R3).
         if self.contact.is_some_and(|contact| contact.with == node) {
             self.contact = None;
             self.role = Role::Follower(Follower::default());
@@ -170,8 +170,8 @@ impl Consensus {
         self.timers.set(Timer::Suspect, self.now + wait);
     }
 
-    /// Chooses a candidate once all connected servers have responded, or one heartbeat after enough have, so that
-    /// proposers with the same view choose the same one (R6).
+    /// Chooses a candidate once all connected servers have answered the pre-vote, or one heartbeat after enough
+    /// have, so that servers with the same view choose the same one (R6).
     fn weigh_opinions(&mut self) {
         let Role::Proposer(proposer) = &self.role else { return };
         if proposer.decided || self.agreement(proposer).is_none() {
@@ -203,11 +203,11 @@ impl Consensus {
         }
     }
 
-    /// The next epoch and its leader, if the agreeing servers can elect it (R5, R6).
+    /// The next epoch and its leader, if the servers that agreed in the pre-vote can elect it (R5, R6).
     fn agreement(&self, proposer: &Proposer) -> Option<(Epoch, NodeId)> {
         let agreeing = || proposer.opinions.iter().filter(|(_, opinion)| opinion.agrees);
         let highest = agreeing().map(|(_, opinion)| opinion.snapshot).max().unwrap_or(Index(0));
-        // The first attempt skips servers that would have to install a snapshot before they could lead.
+        // The first election attempt skips servers that would have to install a snapshot before they could lead.
         let ready = |opinion: &Opinion| self.election.failures > 0 || opinion.commit >= highest;
         let candidates = agreeing().filter(|(_, opinion)| ready(opinion)).map(|(node, _)| *node);
         let seen = self.election.seen.max(self.stored.promised);
@@ -223,13 +223,14 @@ impl Consensus {
 
     pub(super) fn handle_elect(&mut self, node: NodeId, epoch: Epoch) {
         let mine = self.config.members.leader(epoch) == self.config.me;
-        // The proposer may reach more servers than this one does. A candidate without a reachable quorum would only
-        // delay the election.
+        // The server that ran the pre-vote may reach more servers than this one does. A candidate without a
+        // reachable quorum would only delay the election.
         let too_few = 2 * (self.connected_peers().len() + 1) < self.config.members.count();
         if !self.is_voter() || !mine || epoch <= self.stored.promised || too_few {
             return;
         }
-        // ELECT from the current leader is always accepted, because it is a leadership transfer (R24).
+        // ELECT (a request to run for leader) from the current leader is always accepted, because it is a
+        // leadership transfer (R24).
         let from_leader = self.contact == Some(Contact { with: node, leads: true });
         let busy = matches!(self.role, Role::Candidate(_) | Role::Leader(_));
         if from_leader || (self.contact.is_none() && !busy) {

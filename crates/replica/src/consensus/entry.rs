@@ -11,16 +11,16 @@ use crate::{Format, Since};
 /// The operation that a log entry carries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Op {
-    /// Starts a cluster incarnation (R26). Always entry 1.
+    /// Starts the log of a new or restored cluster (R26). Always entry 1.
     Init(Init),
     /// Makes a server that lost its disk a voter again (R27).
     Admit {
         /// The server being readmitted.
         node: NodeId,
-        /// The boot id of the server's new persistent state.
+        /// The boot id (random identity) of the server's new persistent state.
         boot: Boot,
     },
-    /// Changes the directory.
+    /// Changes the directory, the replicated state of users and sessions.
     Command(Command),
 }
 
@@ -29,7 +29,7 @@ pub enum Op {
 pub struct Init {
     /// The id of the cluster incarnation.
     pub cluster: ClusterId,
-    /// Every server's boot id at bootstrap.
+    /// Every server's boot id (the random id of its persistent state) at bootstrap.
     pub boots: Vec<(NodeId, Boot)>,
     /// The revision before the first change.
     pub first_revision: Revision,

@@ -161,8 +161,8 @@ impl Consensus {
         self.send(to, Message::Promise(promise));
     }
 
-    /// The epoch by which this server's log is ranked in an election: the established epoch, not that of the last
-    /// entry (R9).
+    /// The epoch by which this server's log is ranked in an election: that of the last leader whose log it adopted,
+    /// not that of the last entry (R9).
     pub(super) fn log_epoch(&self) -> Epoch {
         let log = &self.stored.log;
         match log.epoch_at(log.last()).filter(|_| planted(Fault::LogByLastEntry)) {

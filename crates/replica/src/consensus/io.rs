@@ -95,7 +95,7 @@ pub enum Output {
         /// The epoch that this server leads.
         epoch: Epoch,
     },
-    /// The leader is settled: a commit quorum has its initial log.
+    /// The leader is settled: a commit quorum has the log with which it started its epoch.
     Settled {
         /// The epoch that this server leads.
         epoch: Epoch,

@@ -21,7 +21,7 @@ use crate::fault::{Fault, planted};
 /// One atomic change to a server's persistent state.
 #[derive(Clone, Debug)]
 pub enum Record {
-    /// The boot id that identifies this persistent state. Always the first record.
+    /// The random id of this persistent state (its boot id). Always the journal's first record.
     Boot(Boot),
     /// An epoch was promised (R7).
     Promise(Epoch),
@@ -55,11 +55,11 @@ pub struct Adopt {
     pub epoch: Epoch,
     /// The prefix of the old log, or the snapshot, that the new log starts from.
     pub base: Base,
-    /// The entries that follow the base.
+    /// The entries that follow the kept log prefix or the snapshot.
     pub entries: Vec<Arc<Entry>>,
 }
 
-/// The starting point of an adopted log.
+/// What a log adopted from another server starts from: existing entries or a snapshot.
 #[derive(Clone, Debug)]
 pub enum Base {
     /// The existing entries up to and including this index.
@@ -73,13 +73,14 @@ pub enum Base {
 pub struct Stored {
     /// The server that this state belongs to.
     pub node: NodeId,
-    /// The boot id that identifies this state, or `None` before the first record.
+    /// The random id of this persistent state (its boot id), or `None` before the first journal record.
     pub boot: Option<Boot>,
     /// The highest epoch promised (`prom`).
     pub promised: Epoch,
-    /// The newest epoch whose initial log was adopted (`est`). Elections rank the whole log by it.
+    /// The newest epoch whose leader's starting log this server adopted (`est`). Elections rank the whole log by
+    /// it.
     pub established: Epoch,
-    /// All epochs promised since the established one (`pend`).
+    /// All epochs promised since this server last adopted a leader's log (`pend`).
     pub pending: BTreeSet<Epoch>,
     /// Whether this server is a voter.
     pub voter: bool,
@@ -183,7 +184,7 @@ impl Stored {
 
     fn append(&mut self, entries: &[Arc<Entry>]) {
         for entry in entries {
-            // A server becomes a voter by persisting an INIT entry that lists its boot id (R26).
+            // A server becomes a voter by persisting a bootstrap entry (INIT) that lists its disk's boot id (R26).
             if let Op::Init(init) = &entry.op {
                 let named =
                     |&(node, boot): &(NodeId, Boot)| node == self.node && Some(boot) == self.boot;
@@ -193,7 +194,7 @@ impl Stored {
         }
     }
 
-    /// A snapshot whose INIT entry lists this server's boot id also makes it a voter (R26).
+    /// A snapshot whose bootstrap entry (INIT) lists the boot id of this server's disk also makes it a voter (R26).
     fn take_snapshot_admission(&mut self) {
         let Some((snapshot, boot)) = self.log.snapshot().zip(self.boot) else { return };
         self.voter |= snapshot.admissions.at(self.node, Index(1)) == Some((Index(1), boot));

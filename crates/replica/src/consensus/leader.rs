@@ -32,13 +32,13 @@ use crate::fault::{Fault, planted};
 #[derive(Clone, Debug)]
 pub(super) struct Leader {
     pub(super) epoch: Epoch,
-    /// The last index of the leader's initial log.
+    /// The last index of the log with which the leader started its epoch.
     pub(super) init: Index,
-    /// Whether a commit quorum has acknowledged the initial log.
+    /// Whether a commit quorum has acknowledged the log with which this leader started its epoch.
     pub(super) settled: bool,
     /// Whether the leader may serve clients: the cluster was already in use, or all servers have joined (R26).
     pub(super) complete: bool,
-    /// Whether `Output::Settled` has been emitted, which requires both `settled` and `complete`.
+    /// Whether `Output::Settled` has been emitted: a quorum has the leader's log, and the leader may serve clients.
     pub(super) announced: bool,
     /// Nothing is committed before this time, because leases from earlier epochs may still be valid (R15).
     pub(super) commit_from: Instant,
@@ -48,7 +48,7 @@ pub(super) struct Leader {
     pub(super) confirmed: Instant,
     /// When this server became the leader.
     since: Instant,
-    /// The servers that promised this epoch, excluding superseded ones.
+    /// The servers that promised this epoch, excluding those replaced by another server with the same id.
     promised: BTreeSet<NodeId>,
     pub(super) followers: BTreeMap<NodeId, Progress>,
     /// The append times and indexes of recent entries, oldest first (R18).
@@ -75,9 +75,9 @@ pub(super) struct Progress {
     echo: Option<Instant>,
     /// When the follower sent its newest heartbeat acknowledgement, by the follower's clock.
     sent: Option<Instant>,
-    /// The base index of the leader's log when NEWEPOCH was last sent to the follower.
+    /// The index of the leader's last compacted entry when NEWEPOCH was last sent to the follower.
     greeted: Index,
-    /// The follower's pending read point request, which waits until the leader has a lease.
+    /// The follower's pending read point (read index) request, which waits until the leader has a lease.
     pub(super) pending_read: Option<ReadId>,
 }
 
@@ -121,7 +121,7 @@ impl Leader {
 }
 
 impl Consensus {
-    /// Starts leading `epoch`, with the persisted log as its initial log (R10, R15).
+    /// Starts leading `epoch`, with the persisted log as the epoch's starting log (R10, R15).
     pub(super) fn lead(
         &mut self,
         epoch: Epoch,
@@ -295,8 +295,8 @@ impl Consensus {
         let grant = self.grant_to(node);
         let Role::Leader(leader) = &self.role else { return };
         let epoch = leader.epoch;
-        // An echo proves contact with a leader (R34), so it is sent only while a quorum has recently confirmed this
-        // one.
+        // Echoing a follower's timestamp proves contact with a leader (R34), so echo it only while a quorum has
+        // recently confirmed this leader.
         let acked_at = self.quorum_time(self.now).unwrap_or_default();
         let is_confirmed = self.now.since(acked_at) < self.config.timings.echo_window();
         let echo = leader.followers.get(&node).and_then(|follower| follower.sent);
@@ -323,8 +323,8 @@ impl Consensus {
         let due = leader.appended.iter().rev().find(old).map_or(leader.init, |(_, last)| *last);
         let penalised = self.leases.penalties.get(&node).is_some_and(|p| p.until > self.now);
         let keeps_up = received >= self.commit.max(due);
-        // Before `commit_from`, a follower's own read point could be an entry that cannot commit yet. Without a
-        // lease it asks the leader, which returns an earlier one (R15).
+        // While commits wait for earlier leases to expire, a follower's own read index could be an entry that
+        // cannot commit yet. Without a lease it asks the leader, which returns an earlier one (R15).
         let waits = self.now < leader.commit_from;
         let serves = leader.settled && leader.complete && !waits;
         if !serves || penalised || !keeps_up || !self.counts_now(node) {
@@ -360,12 +360,13 @@ impl Consensus {
         Some(times[count - 1])
     }
 
-    /// Whether the leader counts toward quorums: its boot id is the last one that the log admitted for it.
+    /// Whether the leader counts toward quorums: its disk (boot id) is the last one that the log admitted for its
+    /// id.
     pub(super) fn counts_itself(&self) -> bool {
         self.is_admitted(Index(u64::MAX))
     }
 
-    /// Returns the current `quorum_time`, and records when it advances.
+    /// Returns the send time of the newest heartbeat that a quorum acknowledged, and records when it advances.
     fn confirm(&mut self) -> Instant {
         let time = self.quorum_time(self.now).unwrap_or_default();
         if let Role::Leader(leader) = &mut self.role

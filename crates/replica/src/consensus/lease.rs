@@ -22,7 +22,8 @@ use super::timings::Timings;
 pub(super) struct Leases {
     /// Until when this server's acknowledgements may support a lease (R15, R16). Never decreases.
     pub(super) hold_until: Instant,
-    /// The latest `commit_from` that this server had to wait for as the leader of any epoch (R15).
+    /// The latest time until which this server, as the leader of any epoch, had to delay commits for earlier leases
+    /// to expire (R15).
     pub(super) waits_until: Instant,
     /// The read leases that this server granted as the leader of any epoch and that may still be valid.
     pub(super) grants: Vec<Grant>,
@@ -100,7 +101,7 @@ impl Leases {
         }
     }
 
-    /// Removes expired grants. Returns the servers whose grants made a write wait until they expired.
+    /// Removes expired read leases. Returns the servers whose leases made a write wait until they expired.
     pub(super) fn drop_expired(&mut self, now: Instant) -> Vec<NodeId> {
         let mut awaited = Vec::new();
         self.grants.retain(|grant| {

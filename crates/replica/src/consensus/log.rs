@@ -24,7 +24,7 @@ pub struct Snapshot {
     pub epoch: Epoch,
     /// The cluster incarnation that the snapshot belongs to.
     pub cluster: ClusterId,
-    /// The boot ids admitted by the entries that the snapshot includes.
+    /// The servers admitted as voters up to the snapshot, identified by the boot ids of their disks.
     pub admissions: Admissions,
     /// The directory after applying the snapshot's last entry.
     pub directory: Directory,
@@ -35,15 +35,15 @@ pub struct Snapshot {
 pub struct Outline {
     /// The index and epoch of the entry before the first retained one.
     pub base: (Index, Epoch),
-    /// Each epoch that has entries after the base, with its first retained index, in order.
+    /// Each epoch that has retained entries, with the index of the first of them, in order.
     pub runs: Vec<(Epoch, Index)>,
     /// The index of the log's last entry.
     pub last: Index,
 }
 
 impl Outline {
-    /// The last index up to which both logs are equal, if each retains that entry or has it as its base. This
-    /// relies on invariant 5: entries with equal index and epoch have equal prefixes.
+    /// The last index up to which both logs are equal, if each retains that entry or compacted it last. This relies
+    /// on invariant 5: entries with equal index and epoch have equal prefixes.
     #[must_use]
     pub fn common(&self, other: &Self) -> Option<Index> {
         let ours: Vec<_> = self.epoch_ranges().collect();
@@ -60,7 +60,7 @@ impl Outline {
         common
     }
 
-    /// Whether the outline describes a possible log: epochs and indexes increase, and none lies beyond the last
+    /// Whether this summary describes a possible log: epochs and indexes increase, and none lies beyond the last
     /// entry.
     #[must_use]
     pub fn is_valid(&self) -> bool {
@@ -75,7 +75,8 @@ impl Outline {
                 || self.last == self.base.0)
     }
 
-    /// The epoch, first index and last index of each run of entries. The base counts as a run of its own.
+    /// The epoch, first index and last index of each run of entries that share an epoch. The last compacted entry
+    /// counts as a run of its own.
     fn epoch_ranges(&self) -> impl Iterator<Item = (Epoch, Index, Index)> + '_ {
         let ends = self.runs.iter().skip(1).map(|run| run.1.previous());
         let ends = ends.chain(std::iter::once(self.last));
@@ -87,7 +88,7 @@ impl Outline {
 /// The highest index accepted from a peer. No real log reaches it, and it leaves headroom against overflow.
 pub(super) const MAX_INDEX: u64 = 1 << 53;
 
-/// The retained entries after `base`, and the snapshot that replaces the earlier ones.
+/// The replicated log: the retained entries, and the snapshot that replaces the earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct Log {
     /// The newest snapshot. Entries at or below its index may be retained as well.
@@ -173,7 +174,7 @@ impl Log {
         Index(self.first().0 + self.ends.partition_point(|end| *end < before) as u64)
     }
 
-    /// The epoch of the entry at `index`, if that entry is retained or is the log's base.
+    /// The epoch of the entry at `index`, if that entry is retained or is the last compacted one.
     #[must_use]
     pub fn epoch_at(&self, index: Index) -> Option<Epoch> {
         if index == self.base.0 {
@@ -319,7 +320,7 @@ mod tests {
     }
 
     proptest! {
-        /// Checks `common` against a naive entry-by-entry comparison of the retained entries.
+        /// Checks `common`, the last index at which two logs agree, against a naive entry-by-entry comparison.
         #[test]
         fn common_is_the_last_equal_entry(
             shared in proptest::collection::vec(0_u64..3, 0..6),
@@ -327,8 +328,8 @@ mod tests {
             theirs in proptest::collection::vec(0_u64..3, 0..6),
             keep in (1_u64..5, 1_u64..5),
         ) {
-            // Epochs never decrease within a log, and each has one leader: our tail uses even epochs and theirs odd
-            // ones.
+            // Epochs never decrease within a log, and each has one leader: after the shared prefix, one log uses
+            // even epochs and the other odd ones.
             let rising = |mut epochs: Vec<u64>, step: u64, from: u64| {
                 epochs.sort_unstable();
                 epochs.into_iter().map(|e| from + 2 * e + step).collect::<Vec<_>>()

@@ -23,12 +23,12 @@ pub struct Members {
     number: u32,
     /// Each member's id and peer address, highest id first. The address is empty if it is unknown.
     servers: Vec<(NodeId, String)>,
-    /// The leader of this list's first epoch, which is the server that appended the list to the log.
+    /// The leader of this member list's first epoch, which is the server that appended the list to the log.
     first: NodeId,
     /// The epoch in which the list was appended. It makes the list unique, because no entry follows a list in its
     /// epoch.
     named_in: Epoch,
-    /// The server that joins with this list, and its boot id. It is a voter from this list on.
+    /// The server that this member list adds, and the id of its disk (boot id). It is a voter from this list on.
     pub(super) joins: Option<(NodeId, Boot)>,
 }
 

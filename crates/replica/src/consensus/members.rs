@@ -59,7 +59,8 @@ pub enum Unchanged {
     CatchingUp(NodeId, Option<u64>),
     /// The peer address of this member is unknown.
     NoUrl(NodeId),
-    /// Too few of the next members are connected and up to date to form a quorum. Contains those that are.
+    /// Too few servers of the new member list are connected and up to date to form a quorum. Contains those that
+    /// are.
     TooFew(Vec<NodeId>),
 }
 
@@ -153,8 +154,8 @@ impl Consensus {
         let Some(Op::Command(Command::Members(next))) = entry else { return true };
         let Role::Leader(leader) = &self.role else { return false };
         let has = |id: &NodeId| {
-            // A joining server counts only with the boot id that the entry names. If it has lost that disk since,
-            // it has no vote.
+            // A joining server counts only with the disk (boot id) that the membership entry names. If it has lost
+            // that disk since, it has no vote.
             let hello = self.peers.get(id).and_then(|peer| peer.hello.as_ref());
             let joins = hello.is_some_and(|hello| next.joins == Some((*id, hello.boot)));
             let acked = leader.followers.get(id).and_then(|follower| follower.acked);
@@ -331,8 +332,8 @@ impl Consensus {
         let last = self.stored.log.last();
         let named = self.stored.log.entry(last).map(|entry| &entry.op);
         if matches!(named, Some(Op::Command(Command::Members(next))) if next == theirs) {
-            // The entry must be committed, because the peer has switched to its list. This server switches when it
-            // applies the entry.
+            // The membership entry must be committed, because the peer has switched to its member list. This server
+            // switches when it applies the entry.
             self.committed(last);
         } else {
             // A cluster exists, so an empty server has lost its data and must not bootstrap, even as the only

@@ -66,7 +66,8 @@ impl Consensus {
         }
     }
 
-    /// The INIT entry, if the log still retains it and it lists the boot id of the connected server `node`.
+    /// The bootstrap entry (INIT), if the log retains it and it lists the disk (boot id) of the connected server
+    /// `node`.
     fn init_naming(&self, node: NodeId) -> Option<&Arc<Entry>> {
         let boot = self.peers.get(&node)?.hello.as_ref()?.boot;
         let entry = self.stored.log.entry(Index(1))?;
@@ -75,9 +76,9 @@ impl Consensus {
         (init.boots.contains(&(node, boot)) && !withheld).then_some(entry)
     }
 
-    /// Sends INIT to an empty server that it lists, regardless of which server leads (R26). If a restored backup
-    /// follows INIT, the receiver then fetches it. A leader skips that case, because its NEWEPOCH already starts
-    /// the transfer.
+    /// Sends the bootstrap entry (INIT) to an empty server that it lists, regardless of which server leads (R26).
+    /// If a restored backup follows INIT, the receiver then fetches it. A leader skips that case, because its
+    /// NEWEPOCH announcement already starts the transfer.
     pub(super) fn offer_init(&mut self, node: NodeId) {
         let Some(entry) = self.init_naming(node).cloned() else { return };
         let copies = matches!(&entry.op, Op::Init(init) if init.restored);
@@ -106,8 +107,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// A part of the bootstrap entries, for a server that INIT lists. INIT and the commands that load a backup are
-    /// the initial log of epoch 0, so any server that has them can serve them (R26).
+    /// A chunk of the bootstrap entries, for a server that the first entry (INIT) lists. INIT and the commands that
+    /// load a backup are the starting log of epoch 0, so any server that has them can serve them (R26).
     pub(super) fn bootstrap_part(&self, node: NodeId, from: &Position) -> Option<Part> {
         self.init_naming(node)?;
         let first = match from {
@@ -124,7 +125,7 @@ impl Consensus {
         Some(Part::Entries { first, entries, last: Index(last as u64) })
     }
 
-    /// Stores INIT and any commands that load a backup in one record, so that they are atomic.
+    /// Stores the log's first entry (INIT) and any backup-loading commands atomically, in one journal record.
     fn store_bootstrap(&mut self, entries: Vec<Arc<Entry>>) {
         if let Some(init) = entries.first() {
             self.admissions.apply(Index(1), init);
@@ -132,7 +133,7 @@ impl Consensus {
         self.store(Record::Append { first: Index(1), entries });
     }
 
-    /// Appends an admission for a non-voter that has persisted the initial log (R27).
+    /// Appends an entry that makes `node` a voter, once it has persisted this leader's starting log (R27).
     pub(super) fn admit(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get(&node) else { return };
         let Some(boot) = peer.hello.as_ref().map(|hello| hello.boot) else { return };
@@ -150,8 +151,8 @@ impl Consensus {
         }
     }
 
-    /// Acts on this server's committed admissions: becomes a voter if its boot id was admitted, or stops if it was
-    /// superseded.
+    /// Acts on the committed entries that admit this server id as a voter: becomes a voter if they name this disk
+    /// (its boot id), or stops if another disk has replaced it.
     pub(super) fn take_admission(&mut self) {
         let Some(boot) = self.stored.boot else { return };
         let Some((index, newest)) = self.admissions.at(self.config.me, self.commit) else { return };

@@ -77,7 +77,7 @@ pub enum Message {
     Fetch {
         /// The epoch for which the log is fetched.
         epoch: Epoch,
-        /// Where the requested part starts.
+        /// The position at which the requested part of the log starts.
         from: Position,
     },
     /// A part of the log, in response to [`Message::Fetch`].
@@ -91,7 +91,7 @@ pub enum Message {
     NewEpoch {
         /// The leader's epoch.
         epoch: Epoch,
-        /// The last index of the leader's initial log.
+        /// The last index of the log with which the leader started its epoch.
         init: Index,
         /// The first index of each epoch in the leader's log.
         outline: Outline,
@@ -120,17 +120,17 @@ pub enum Message {
     },
     /// The log's first entry, sent to an empty server that it lists (R26).
     Init {
-        /// The INIT entry.
+        /// The log's first entry (INIT), which bootstraps the cluster.
         entry: Arc<Entry>,
     },
     /// Asks the leader for a read point: the index to apply before answering reads (R19).
     Read {
-        /// The id of this read point request.
+        /// The id of this read point (read index) request.
         read: ReadId,
     },
     /// The response to [`Message::Read`]. Only a leader that holds its lease sends it.
     ReadPoint {
-        /// The id of the read point request.
+        /// The id of the read point (read index) request.
         read: ReadId,
         /// The epoch of the leader.
         epoch: Epoch,
@@ -175,7 +175,7 @@ impl Message {
 pub struct Hello {
     /// The sender's server id.
     pub node: NodeId,
-    /// The boot id of the sender's persistent state.
+    /// The random id of the sender's persistent state (its boot id), which changes if the disk is lost.
     pub boot: Boot,
     /// The id of the sender's current process.
     pub process: ProcessId,
@@ -203,7 +203,7 @@ pub struct Heartbeat {
     pub sent: Instant,
     /// The timestamp in the follower's last heartbeat acknowledgement, by the follower's clock.
     pub echo: Option<Instant>,
-    /// The follower's read lease, measured from `echo`. Zero grants no lease.
+    /// The duration of the follower's read lease, measured from its own timestamp in `echo`. Zero grants no lease.
     pub grant: Duration,
 }
 
@@ -216,9 +216,9 @@ pub struct Opinion {
     pub agrees: bool,
     /// The highest epoch that the sender has promised.
     pub promised: Epoch,
-    /// The newest epoch whose initial log the sender has adopted.
+    /// The newest epoch whose leader's starting log the sender has adopted.
     pub established: Epoch,
-    /// All epochs that the sender has promised since its established one.
+    /// All epochs that the sender has promised since it last adopted a leader's log.
     pub pending: BTreeSet<Epoch>,
     /// The sender's commit index.
     pub commit: Index,
@@ -231,15 +231,15 @@ pub struct Opinion {
 pub struct Promise {
     /// The epoch that is promised.
     pub epoch: Epoch,
-    /// The newest epoch whose initial log the sender has adopted.
+    /// The newest epoch whose leader's starting log the sender has adopted.
     pub established: Epoch,
-    /// All epochs that the sender has promised since its established one.
+    /// All epochs that the sender has promised since it last adopted a leader's log.
     pub pending: BTreeSet<Epoch>,
     /// The last index of the sender's log.
     pub last: Index,
     /// The sender's commit index.
     pub commit: Index,
-    /// The boot ids that the sender's log has admitted.
+    /// The servers that the sender's log has admitted as voters, identified by the boot ids of their disks.
     pub admissions: Admissions,
     /// How much longer the sender's acknowledgements may support a lease (R15).
     pub hold: Duration,
@@ -248,7 +248,8 @@ pub struct Promise {
 /// Where a [`Message::Fetch`] starts or resumes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Position {
-    /// Start of a transfer: the outline of the requester's log, from which the source finds where the logs diverge.
+    /// Start of a log transfer: a summary of the requester's log, from which the source finds where the logs
+    /// diverge.
     Outline(Outline),
     /// Continue with the entry at this index.
     Entry(Index),
@@ -276,7 +277,7 @@ pub enum Part {
         epoch: Epoch,
         /// The cluster incarnation that the snapshot belongs to.
         cluster: ClusterId,
-        /// The boot ids admitted by the entries that the snapshot includes.
+        /// The servers admitted as voters up to the snapshot, identified by the boot ids of their disks.
         admissions: Admissions,
         /// The chunk of the snapshot's directory.
         piece: Piece,

@@ -53,8 +53,8 @@ impl Offers {
         self.0.remove(&node);
     }
 
-    /// Limits the offer to `node` after its connection closed while the log ended at `last`. The server may
-    /// reconnect and resume, but entries are not retained for it forever.
+    /// Limits how long the snapshot offered to `node` holds back compaction, after its connection closed while the
+    /// log ended at `last`. The server may reconnect and resume, but entries are not retained for it forever.
     pub(super) fn link_ended(&mut self, node: NodeId, last: Index) {
         if let Some(offer) = self.0.get_mut(&node) {
             let until = Index(last.0.saturating_add(MAX_RETAINED));
@@ -62,7 +62,8 @@ impl Offers {
         }
     }
 
-    /// Expires all offers because their epoch has ended. A server that still needs a snapshot requests it again.
+    /// Expires all snapshots offered to peers, because their epoch has ended. A server that still needs a snapshot
+    /// requests it again.
     pub(super) fn epoch_ended(&mut self) {
         self.0.values_mut().for_each(|offer| offer.until = Some(Index(0)));
     }
@@ -73,7 +74,7 @@ impl Offers {
         self.0.retain(|_, offer| log.first() <= offer.snapshot.index.next());
     }
 
-    /// The first entry to retain for any offer when the log is compacted up to `index`.
+    /// The first entry to retain for any snapshot offered to a peer, when the log is compacted up to `index`.
     fn first_needed(&self, index: Index) -> Option<Index> {
         let waited_for = |offer: &&Offer| offer.until.is_none_or(|until| index <= until);
         let needed = self.0.values().filter(waited_for);

@@ -83,7 +83,7 @@ pub enum Violation {
 }
 
 impl Violation {
-    /// A one-word label for counting violations.
+    /// A one-word label for counting peer protocol violations by kind.
     #[must_use]
     pub const fn kind(self) -> &'static str {
         match self {
@@ -222,7 +222,8 @@ impl Consensus {
         self.peers.get(&node).map_or(0, |peer| peer.received)
     }
 
-    /// Sends HELLO on every connection that was waiting for this server's boot id to become durable.
+    /// Sends HELLO on every connection that was waiting for this server's random disk id (boot id) to become
+    /// durable.
     pub(super) fn send_hello_to_all(&mut self) {
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
             self.send_hello(node);

@@ -17,14 +17,15 @@ use crate::fault::{Fault, planted};
 /// A server's election history: the part of a promise that the quorum test reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ElectionRecord {
-    /// The newest epoch whose initial log the server has adopted.
+    /// The newest epoch whose leader's starting log the server has adopted.
     pub established: Epoch,
-    /// All epochs that the server has promised since its established one.
+    /// All epochs that the server has promised since it last adopted a leader's log.
     pub pending: BTreeSet<Epoch>,
 }
 
 /// Whether the servers in `set` can elect `epoch` (R2). A majority always can. Exactly half can if it includes the
-/// leader of the newest established epoch, and no epoch promised since may have been won by the other half.
+/// leader of the newest epoch whose log one of them holds, and no epoch promised since may have been won by the
+/// other half.
 #[must_use]
 pub fn elects(members: &Members, epoch: Epoch, set: &BTreeMap<NodeId, ElectionRecord>) -> bool {
     if planted(Fault::ElectWithoutQuorum) {
@@ -48,8 +49,9 @@ pub fn elects(members: &Members, epoch: Epoch, set: &BTreeMap<NodeId, ElectionRe
         let known = promised.filter(|promised| *promised < epoch).max().unwrap_or(newest);
         return set.contains_key(&members.leader(known.max(newest)));
     }
-    // An epoch that was promised but not seen established is harmless only if its candidate is in the set. By
-    // promising `epoch`, that candidate either reports a higher established epoch or gives its own up permanently.
+    // An epoch that was promised but is not known to have elected a leader is harmless only if its candidate is
+    // among these voters. By promising `epoch`, that candidate either reports that it holds a later epoch's log or
+    // gives its own epoch up permanently.
     let between = |&&promised: &&Epoch| newest < promised && promised < epoch;
     let open = set.values().flat_map(|elections| &elections.pending).filter(between);
     set.contains_key(&members.leader(newest))
@@ -122,7 +124,8 @@ mod tests {
         let four = members(4);
         assert!(elects(&four, Epoch(1), &set(&[(4, 0, &[]), (1, 0, &[])])));
         assert!(!elects(&four, Epoch(1), &set(&[(3, 0, &[]), (2, 0, &[])])));
-        // Server 3 leads epoch 1, so a set that has established epoch 1 needs server 3 instead of server 4.
+        // Server 3 leads epoch 1, so once a voter holds that epoch's log, winning a tie needs server 3, not server
+        // 4.
         assert!(elects(&four, Epoch(5), &set(&[(3, 1, &[]), (2, 0, &[])])));
         assert!(!elects(&four, Epoch(4), &set(&[(4, 0, &[]), (2, 1, &[])])));
     }
@@ -132,7 +135,8 @@ mod tests {
         let four = members(4);
         assert!(!elects(&four, Epoch(4), &set(&[(4, 0, &[1, 4]), (1, 0, &[4])])));
         assert!(elects(&four, Epoch(4), &set(&[(4, 0, &[1, 4]), (3, 0, &[4])])));
-        // A pending epoch at or below the newest established one is irrelevant.
+        // A promise for an epoch at or below the newest one known to have had a leader does not affect the
+        // election.
         assert!(elects(&four, Epoch(8), &set(&[(4, 4, &[8]), (1, 0, &[1, 4, 8])])));
     }
 

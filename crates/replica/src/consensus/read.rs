@@ -11,16 +11,17 @@ use super::quorum::commits;
 use super::{Consensus, Output, Role};
 use crate::fault::{Fault, planted};
 
-/// The reads that are waiting for a read point.
+/// The reads that are waiting for a read point (read index).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
     waiting: BTreeSet<ReadId>,
     in_flight: Option<ReadPointRequest>,
-    /// The id of the most recent read point request.
+    /// The id of the most recent read point (read index) request.
     number: u64,
 }
 
-/// A read point request in flight to the leader. It covers the reads that were waiting when it was sent.
+/// A read point (read index) request in flight to the leader. It covers the reads that were waiting when it was
+/// sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct ReadPointRequest {
     node: NodeId,
@@ -45,8 +46,8 @@ impl Reads {
 }
 
 impl Consensus {
-    /// Requests a read point for a read that has arrived. [`Output::ReadPoint`] delivers it as soon as possible.
-    /// There is no timeout here: the read waits unless [`Consensus::forget_read`] cancels it.
+    /// Requests a read point (read index) for a read that has arrived. [`Output::ReadPoint`] delivers it as soon as
+    /// possible. There is no timeout here: the read waits unless [`Consensus::forget_read`] cancels it.
     pub fn read(&mut self, now: Instant, read: ReadId) {
         self.now = now;
         match self.read_point(self.now) {
@@ -57,13 +58,13 @@ impl Consensus {
         }
     }
 
-    /// The number of read point requests that this server has sent to a leader.
+    /// The number of read point (read index) requests that this server has sent to a leader.
     #[must_use]
     pub const fn read_point_requests(&self) -> u64 {
         self.reads.number
     }
 
-    /// Cancels a read that no longer needs its read point.
+    /// Cancels a read that no longer needs its read point (read index).
     pub fn forget_read(&mut self, read: ReadId) {
         self.reads.waiting.remove(&read);
         if let Some(request) = &mut self.reads.in_flight {
@@ -71,17 +72,17 @@ impl Consensus {
         }
     }
 
-    /// The read point at `now`, if this server holds a lease.
+    /// The read point (read index) at `now`, if this server holds a lease.
     #[must_use]
     pub fn read_point(&self, now: Instant) -> Option<Index> {
         self.read_lease(now).map(|(point, _)| point)
     }
 
-    /// The read point at `now` under this server's own lease, and when that lease expires unless it is renewed
-    /// (R17, R18).
+    /// The read point (read index) at `now` under this server's own lease, and when that lease expires unless it is
+    /// renewed (R17, R18).
     #[must_use]
     pub fn read_lease(&self, now: Instant) -> Option<(Index, Instant)> {
-        // The next members may already be committing entries (R40).
+        // The servers of the next member list may already be committing entries (R40).
         if self.is_closed() {
             return None;
         }
@@ -105,12 +106,12 @@ impl Consensus {
         (current && now < lease.until).then(|| (self.stored.log.last(), lease.until))
     }
 
-    /// Gives the waiting reads their read point, or sends the leader one request for all of them.
+    /// Gives the waiting reads their read point (read index), or sends the leader one request for all of them.
     pub(super) fn request_read_point(&mut self) {
         self.answer_read_requests();
         let epoch = self.min_epoch();
         let leader = self.contact.filter(|contact| contact.leads).map(|contact| contact.with);
-        // A request to a former leader, or from an earlier epoch, will get no response.
+        // A read index request to a former leader, or from an earlier epoch, will get no response.
         let request = self.reads.in_flight.as_ref();
         if request.is_some_and(|request| Some(request.node) != leader || request.epoch != epoch) {
             self.reads.requeue();
@@ -145,7 +146,7 @@ impl Consensus {
         }
     }
 
-    /// Responds to the followers' read point requests, if this server is a leader with a lease.
+    /// Responds to the followers' read point (read index) requests, if this server is a leader with a lease.
     fn answer_read_requests(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         if leader.followers.values().all(|follower| follower.pending_read.is_none()) {

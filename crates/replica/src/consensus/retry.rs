@@ -83,7 +83,7 @@ impl Consensus {
         }
     }
 
-    /// Abandons the current round and proposes again (R8).
+    /// Abandons the current election round and starts a new pre-vote (R8).
     pub(super) fn retry_election(&mut self, cause: Delay) {
         self.record_delay(cause);
         self.election.failures += 1;

@@ -16,7 +16,8 @@ pub struct Timings {
     pub hold: Duration,
     /// How long a leader or a connection may be silent before it is considered failed.
     pub suspect: Duration,
-    /// The maximum random time added to `suspect`, so that servers do not all propose at once.
+    /// The maximum random time added to the `suspect` timeout, so that servers do not all start an election at
+    /// once.
     pub suspect_jitter: Duration,
     /// The minimum delay before an election is retried. The first delay is random, between one and two times this
     /// value.

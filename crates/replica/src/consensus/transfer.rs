@@ -48,15 +48,15 @@ pub(super) struct Staging {
     pub(super) epoch: Epoch,
     /// The server that sends the log.
     pub(super) source: NodeId,
-    /// The index that the transfer must at least reach.
+    /// The log index that the transfer must at least reach.
     init: Index,
     /// The log prefix or snapshot that the received entries follow, once it is known.
     base: Option<Base>,
-    /// The received entries that follow the base.
+    /// The received entries that follow the kept log prefix or the snapshot.
     entries: Vec<Arc<Entry>>,
-    /// The snapshot that is being received, or that is complete and serves as the base.
+    /// The snapshot that is being received, or that is complete and precedes the received entries.
     incoming: Option<Incoming>,
-    /// The index of the next expected entry, once the base is known.
+    /// The index of the next expected entry, once the transfer's starting point is known.
     next: Index,
 }
 
@@ -136,9 +136,9 @@ impl Incoming {
 
 /// The state of a transfer after a part has been received.
 enum Progress {
-    /// More parts are needed, starting at this position.
+    /// More parts of the log must be fetched, starting at this position.
     Fetch(Position),
-    /// The log is complete.
+    /// The whole log has been received.
     Complete(Base, Vec<Arc<Entry>>),
 }
 
@@ -212,7 +212,8 @@ impl Staging {
         if !builder.is_complete() {
             return Ok(Progress::Fetch(Position::Snapshot(index, builder.next().clone())));
         }
-        // Keep the builder too, because the connection may break before the entries after the snapshot arrive.
+        // Keep the received snapshot chunks too: the connection may break before the entries after the snapshot
+        // arrive.
         let directory = builder.clone().finish().map_err(|_| Violation::Log)?;
         if directory.applied() > index {
             return Err(Violation::Log);
@@ -382,8 +383,8 @@ impl Consensus {
         self.abandon_candidate_source(node);
     }
 
-    /// Ends the incoming and outgoing transfers of an epoch that is over. A server that still needs one requests it
-    /// again.
+    /// Ends the incoming and outgoing log transfers of an epoch that is over. A server that still needs one
+    /// requests it again.
     pub(super) fn end_transfers(&mut self) {
         self.interrupt_transfer();
         self.transfers.offers.epoch_ended();

@@ -1,4 +1,5 @@
-//! The results of the calls that a server may still retry (R45 of docs/internals/replication.md).
+//! The results of calls (writes outside a session) that a server may still retry (R45 of
+//! docs/internals/replication.md).
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -10,21 +11,22 @@ use crate::consensus::ids::Index;
 pub(super) struct CallResults {
     pub(super) origins: OrdMap<u64, Origin>,
     pub(super) results: OrdMap<CallId, Called>,
-    /// The log index of the most recent call of any evicted origin.
+    /// The log index of the newest sessionless write by any server process whose stored results were evicted.
     pub(super) evicted: Index,
 }
 
-/// A server process that has made calls.
+/// A server process that has made calls (writes outside a session).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Origin {
-    /// Calls with a lower number are finished, and their results are dropped.
+    /// This process's calls (sessionless writes) with a lower number are finished, and their results are dropped.
     floor: u64,
-    /// The log index of the origin's last applied call.
+    /// The log index of this server process's last applied call (write outside a session).
     last: Index,
 }
 
 impl CallResults {
-    /// Whether a call without a result may have been applied anyway, given that it was first sent after `since`.
+    /// Whether a call (a write outside a session) that has no stored result may have been applied anyway, given
+    /// that it was first sent after log index `since`.
     pub(super) fn may_have_evicted(&self, id: CallId, since: Index) -> bool {
         since < self.evicted || self.origins.get(&id.origin).is_some_and(|it| id.number < it.floor)
     }
@@ -52,6 +54,7 @@ impl CallResults {
     }
 }
 
-/// The maximum number of origins. Beyond this limit or `RESULTS`, the longest idle origin is evicted.
+/// The maximum number of server processes whose call results are kept for retries. Beyond this limit or `RESULTS`,
+/// the longest idle process is evicted.
 pub(super) const ORIGINS: usize = 4096;
 const RESULTS: usize = 1_000_000;

@@ -14,8 +14,8 @@ use crate::command::{
 use crate::fault::{Fault, planted};
 
 impl Directory {
-    /// Returns the calls that remove a session's registrations that `allows` rejects. Empty unless the subject was
-    /// revoked since the session was opened or last checked (R47).
+    /// Returns the writes that remove those of a session's registrations that `allows` rejects. Empty unless the
+    /// subject's tokens were revoked since the session was opened or last checked (R47).
     pub fn restrictions(
         &self,
         client: &ClientId,
@@ -71,7 +71,7 @@ impl Directory {
         messages.into_iter().chain(due.map(Command::ExpireRecords))
     }
 
-    /// When the next key, revocation or endpoint expires, in Unix milliseconds.
+    /// When the next idempotency key, token revocation or webhook endpoint expires, in Unix milliseconds.
     pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
         let (revocations, webhooks) = (&self.users.revocations, &self.users.webhooks);
         let times =
@@ -88,7 +88,7 @@ impl Directory {
         self.users.webhooks.expire(now_ms);
     }
 
-    /// Applies the first attempt of a call; later attempts get the same result, or none (R45).
+    /// Applies the first attempt of a call (a write outside a session); retries get the same result, or none (R45).
     pub(super) fn call(
         &mut self,
         submitted: Submitted,

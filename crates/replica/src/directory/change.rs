@@ -23,11 +23,11 @@ pub struct Change {
     pub device: Device,
     /// The kind of change and its data.
     pub event: Event,
-    /// The transitions that a join or leave caused for the username and its room.
+    /// Whether a join or leave took the user online or offline, and made the room occupied or empty.
     pub edges: Edges,
 }
 
-/// The transitions that a join or leave caused.
+/// Whether a join or leave took the user online or offline, and made the room occupied or empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Edges {
     /// The device is the username's first to join or its last to leave.

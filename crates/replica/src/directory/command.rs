@@ -294,7 +294,7 @@ pub enum Written {
     NotCurrent,
     /// A directory limit is reached. The write was not applied and its result is not stored.
     Full,
-    /// The request named in `after` has no result yet; not applied and not remembered.
+    /// The write must follow request `after`, which has no result yet. It is not applied and no result is stored.
     Early,
     /// The token was revoked before the write reached the log; not applied and not remembered.
     Revoked,
@@ -323,9 +323,9 @@ pub enum Applied {
     },
     /// Sequence numbers were allocated to the client.
     Numbers {
-        /// The first allocated number.
+        /// The first allocated sequence number.
         first: u64,
-        /// How many numbers were allocated.
+        /// How many sequence numbers were allocated.
         count: u32,
     },
     /// The write was refused, and a retry gets the same refusal.
@@ -335,7 +335,8 @@ pub enum Applied {
         kind: RequestKind,
         /// The reason for the refusal.
         refusal: Refusal,
-        /// The registration of a refused join or leave, which supersedes older requests for it too.
+        /// The username and device of a refused join or leave. Even a refused request makes older ones for them
+        /// stale.
         #[serde(with = "Since::<4>")]
         registration: Option<(Username, Device)>,
     },

@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn vector_and_tree_forms_match_a_reference_set() {
         let (mut held, mut model) = (Held::default(), BTreeSet::new());
-        // Cross the `FEW` threshold in both directions, using each name twice.
+        // Grow and shrink the set past `FEW`, where it switches between vector and tree, using each name twice.
         let steps = (0..24).chain((4..20).rev()).chain(0..24);
         for (step, name) in steps.enumerate() {
             let user_device =

@@ -30,7 +30,7 @@ pub(super) struct KeyRecord {
 }
 
 impl Keys {
-    /// Records a new key. Returns false if the total or per-subject key limit is reached.
+    /// Records a new idempotency key. Returns false if the total or per-subject key limit is reached.
     pub(super) fn insert(&mut self, key: Key, record: KeyRecord) -> bool {
         let count = self.counts.get(&key.subject).copied().unwrap_or(0);
         if count >= SUBJECT_KEYS || self.records.len() >= KEYS {
@@ -47,7 +47,7 @@ impl Keys {
         Some(self.by_expiry.get_min()?.0)
     }
 
-    /// Drops one expired key, and returns whether there was one.
+    /// Drops one expired idempotency key, and returns whether there was one.
     pub(super) fn expire_one(&mut self, now_ms: u64) -> bool {
         let Some(oldest) = self.by_expiry.get_min().filter(|it| it.0 <= now_ms).cloned() else {
             return false;

@@ -72,7 +72,8 @@ pub struct Messages {
     /// The inverse of `last_evicted`: rooms by the revision of their last evicted message.
     rooms_by_eviction: OrdMap<Revision, Arc<str>>,
     bytes: usize,
-    /// A conservative eviction revision for rooms that `last_evicted` does not track, since its size is limited.
+    /// The revision up to which messages may have been evicted from rooms that `last_evicted` does not track, since
+    /// its size is limited.
     eviction_floor: Revision,
     /// The total size in bytes of all messages ever sent.
     total_bytes: u64,
@@ -212,7 +213,7 @@ impl Messages {
         self.in_order.get(&revision)
     }
 
-    /// The revisions after `since` in each history that the scope and the inbox cover.
+    /// The message revisions after `since` in each room history that `scope` or the recipient `inbox` selects.
     pub(crate) fn revisions_by_room(
         &self,
         since: Revision,
@@ -238,8 +239,8 @@ impl Messages {
             .map(|revision| &self.in_order[revision])
     }
 
-    /// The newest `most` messages after `since` that the predicate accepts, oldest first. Only the rooms that the
-    /// filter and inbox cover are searched.
+    /// The newest `most` messages after `since` that the predicate accepts, oldest first. Only the rooms that
+    /// `filter` covers and the room of `inbox` (the recipient of direct messages) are searched.
     pub fn newest<'f>(
         &self,
         filter: impl Into<Scope<'f>>,
@@ -267,7 +268,8 @@ impl Messages {
         found
     }
 
-    /// Whether a message after `since` may have been evicted from a room that the filter or inbox covers.
+    /// Whether a message after `since` may have been evicted from a room that `filter` covers, or from the room of
+    /// `inbox` (the recipient of direct messages).
     #[must_use]
     pub fn has_gap_after<'f>(
         &self,
@@ -290,7 +292,8 @@ impl Messages {
         self.enforce_total_limit();
     }
 
-    /// Restores the eviction floor and the total byte count from a snapshot.
+    /// Restores two counters from a snapshot: the revision up to which any room may have lost messages to eviction,
+    /// and the total bytes ever sent.
     pub(super) const fn restore_counters(&mut self, evicted: Revision, stored: u64) {
         (self.eviction_floor, self.total_bytes) = (evicted, stored);
     }

@@ -22,7 +22,8 @@ impl Users {
         wire::Messages::new(messages, more)
     }
 
-    /// The first `limit` of [`Users::rooms`], without the reserved ones unless `prefix` is reserved too.
+    /// The first `limit` of [`Users::rooms`], omitting rooms under reserved prefixes unless `prefix` is reserved
+    /// too.
     #[must_use]
     pub fn rooms_page(&self, prefix: &str, after: Option<&RoomName>, limit: usize) -> wire::Rooms {
         let rooms = self.visible_rooms(prefix, after);

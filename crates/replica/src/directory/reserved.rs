@@ -9,7 +9,7 @@ use rollcall_shared::id::{RoomName, Username};
 use super::{User, Users};
 
 impl Users {
-    /// [`Users::matching`] without the reserved names.
+    /// Like [`Users::matching`], but omits usernames under prefixes reserved for protocol adapters.
     pub fn visible<'a>(
         &'a self,
         prefix: &'a str,
@@ -27,7 +27,7 @@ impl Users {
         })
     }
 
-    /// [`Users::rooms`] without the rooms whose members have reserved names.
+    /// Like [`Users::rooms`], but omits rooms under prefixes reserved for protocol adapters.
     pub(super) fn visible_rooms<'a>(
         &'a self,
         prefix: &'a str,

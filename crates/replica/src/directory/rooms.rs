@@ -11,7 +11,7 @@ use super::{User, Users};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rooms {
     sizes: OrdMap<RoomName, usize>,
-    /// Sorted by nesting depth first, so that no nested room lies between the members of a room.
+    /// All room members, sorted by nesting depth first, so that no nested room lies between the members of a room.
     members: OrdSet<(usize, Username)>,
 }
 
@@ -76,7 +76,7 @@ impl Users {
         let names = self.rooms.members.range((start, Unbounded)).inspect(count_visit);
         let mut users = self.by_name.range::<_, Username>(..);
         names.take_while(move |(_, name)| room.contains(name)).filter_map(move |(_, name)| {
-            // Members are adjacent by name unless a nested room lies between them.
+            // A room's members are adjacent in username order, unless a nested room's members sort between them.
             users.next().filter(|(next, _)| *next == name).or_else(|| {
                 users = self.by_name.range::<_, Username>(name..);
                 users.next()

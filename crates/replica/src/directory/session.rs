@@ -63,7 +63,7 @@ pub(super) struct Results {
     dropped: RequestId,
 }
 
-/// The result of looking up a request id in a session's result window.
+/// The result of looking up a request id among a session's stored write results.
 pub(super) enum Lookup<'a> {
     /// The request was applied and has this result.
     Known(&'a Applied),
@@ -77,8 +77,8 @@ impl Results {
     pub(super) fn lookup(&self, request: RequestId) -> Lookup<'_> {
         match self.position(request) {
             Ok(at) => Lookup::Known(&self.retained[at].1),
-            // The id is below all of a full window, so its result would be evicted at once, and a retry would be
-            // indistinguishable from a new write.
+            // The session's result cache is full and the request id is below all in it, so the result would be
+            // evicted at once, and a retry would be indistinguishable from a new write.
             Err(0) if self.retained.len() >= limits::WINDOW => Lookup::Dropped,
             Err(_) if request <= self.dropped => Lookup::Dropped,
             Err(_) => Lookup::New,
@@ -87,7 +87,8 @@ impl Results {
 
     /// The refusal of a new write that would break the order of the session's requests.
     ///
-    /// The window is enough to find newer writes: a request older than all of a full window is stale anyway.
+    /// The stored results are enough to find newer writes: once they are at their limit, a request older than all
+    /// of them is stale anyway.
     pub(super) fn out_of_order(&self, request: RequestId, write: &Write) -> Option<Written> {
         match write {
             Write::Connect { username, device, .. } | Write::Disconnect { username, device } => {
@@ -140,7 +141,7 @@ impl Results {
 
     /// The inverse of [`Results::parts`]. Returns `None` if no sequence of writes could produce these parts.
     pub(super) fn from_parts(dropped: RequestId, kept: Vec<(RequestId, Applied)>) -> Option<Self> {
-        // Results are evicted only from a full window.
+        // A session evicts write results only once it holds the maximum number.
         let fits = kept.len() == limits::WINDOW
             || (kept.len() < limits::WINDOW && dropped == RequestId(0));
         let rises = kept.is_sorted_by(|(one, _), (next, _)| one < next);

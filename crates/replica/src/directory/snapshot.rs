@@ -42,13 +42,13 @@ enum Place {
     Room(String),
     Message(Revision),
     Members,
-    /// The position after all items, including records. Released formats fix this variant's index.
+    /// The position after all snapshot items, even `Record` ones. Released formats fix this variant's index.
     End,
     Record(#[serde(with = "OnlySince::<4>")] RecordPlace),
 }
 
 impl Place {
-    /// The bytes by which a cursor at this position exceeds its allowance in [`PIECE_BYTES`].
+    /// The bytes by which a snapshot cursor at this position exceeds the space reserved for it in [`PIECE_BYTES`].
     fn excess_bytes(&self) -> usize {
         encoded_bytes(self).saturating_sub(CURSOR_BYTES)
     }
@@ -77,11 +77,11 @@ pub struct Piece {
 /// end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 enum Item {
-    /// The counters of a state whose grace period is [`INITIAL_GRACE`].
+    /// The counters (such as the revision) of a state whose session grace period is [`INITIAL_GRACE`].
     Counters(CountersItem),
     Session(SessionItem),
     Registration(RegistrationItem),
-    /// The counters of a state with any other grace period.
+    /// The state's counters and its session grace period, if that differs from the initial one.
     CountersAndGrace(CountersItem, Duration),
     /// The message retention limits, eviction floor and total bytes sent. Omitted if the limits are the defaults
     /// and no message was ever sent.
@@ -133,7 +133,7 @@ struct RegistrationItem {
     #[serde(with = "StoredPresence")]
     presence: Presence,
     revision: Revision,
-    /// The client whose session holds the registration. The session's item has the principal.
+    /// The client whose session holds the registration. The owner (principal) is stored with that session.
     holder: ClientId,
 }
 
@@ -321,10 +321,10 @@ impl Item {
         }
     }
 
-    /// Whether the item and a cursor after it fit into `room` bytes.
+    /// Whether this snapshot item and the cursor that points after it fit into `room` bytes.
     fn fits(&self, room: usize) -> bool {
         let bytes = self.bytes();
-        // A cursor is never larger than its item, so it rarely needs measuring.
+        // A snapshot cursor is never larger than the item that it points at, so its size rarely needs computing.
         2 * bytes <= room || bytes + self.place().excess_bytes() <= room
     }
 
@@ -397,7 +397,7 @@ const LENGTH: usize = 2;
 const ADDRESS: usize = TAG + TAG + 16 + TAG + 3;
 /// The maximum encoded size of a chunk without its items: two cursors and the item count.
 const PIECE_BYTES: usize = 2 * CURSOR_BYTES + 2 * TAG + NUMBER;
-/// The maximum encoded size of a cursor that contains no subject or reserved name.
+/// The maximum encoded size of a snapshot cursor that contains no token subject or reserved username prefix.
 const CURSOR_BYTES: usize = 250;
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ fn check(transcript: &str) {
 
 struct Bench {
     directory: Directory,
-    /// Each client's latest generation, the default for commands that name none.
+    /// Each client's latest session generation, the default for test commands that name none.
     generations: BTreeMap<ClientId, Generation>,
     crowd: usize,
 }

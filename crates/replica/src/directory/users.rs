@@ -109,7 +109,7 @@ impl Users {
         }
     }
 
-    /// Whether the log accepts publishing, deletions, message options and calls.
+    /// Whether the log's format supports publishing, deletions, message options and writes outside a session.
     #[must_use]
     pub fn supports_app_api(&self) -> bool {
         self.format >= Format(4)
@@ -140,7 +140,8 @@ impl Users {
         self.reserved.iter().find(|prefix| name.starts_with(prefix.as_str()))
     }
 
-    /// Whether anything that takes no revision has changed since the clone `earlier`, in constant time.
+    /// Whether state that changes without a new revision, such as revocations and webhooks, differs from the clone
+    /// `earlier`. Takes constant time.
     #[must_use]
     pub fn changed_silently(&self, earlier: &Self) -> bool {
         self.messages.len() != earlier.messages.len()
@@ -286,7 +287,8 @@ impl Users {
                 Err(at) => devices.insert(at, (device, registration)),
             }
             self.by_name.insert(username, user);
-            // A takeover keeps the principal, so the counts do not change.
+            // A session that takes over a registration has the same owner, so the registration counts do not
+            // change.
             if position.is_ok() {
                 return edges;
             }

@@ -20,7 +20,7 @@ pub use backlog::{Backlog, Batch};
 pub(super) use event::Recorded;
 pub use event::{EventType, EventTypes, QueuedEvent};
 
-/// The replicated part of an endpoint's configuration.
+/// The replicated part of a webhook endpoint's configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Endpoint {
     /// The endpoint's unique name.
@@ -44,7 +44,7 @@ impl Webhooks {
         self.position(name).ok().map(|at| &self.0[at])
     }
 
-    /// All backlogs, including those of endpoints that are missing from the configuration.
+    /// The backlogs of all webhook endpoints, including those that are missing from the configuration.
     pub fn iter(&self) -> impl Iterator<Item = &Backlog> {
         self.0.iter()
     }
@@ -157,7 +157,7 @@ fn expiry_ms(backlog: &Backlog) -> Option<u64> {
 
 /// Maximum number of configured endpoints.
 pub const MAX_ENDPOINTS: usize = 64;
-/// Maximum number of configured and missing endpoints together.
+/// Maximum number of webhook endpoints, including those no longer configured that still have a backlog.
 const MAX_BACKLOGS: usize = 4 * MAX_ENDPOINTS;
-/// How long an endpoint that is missing from the sender's configuration keeps its backlog.
+/// How long a webhook endpoint keeps its undelivered events once the delivering server no longer configures it.
 const MISSING_MS: u64 = 60 * 60 * 1000;

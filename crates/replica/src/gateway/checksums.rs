@@ -38,5 +38,5 @@ impl Gateway {
 
 /// The number of commands between checksums.
 pub(super) const CHECKSUM_EVERY: u64 = 1_024;
-/// The number of checksums retained, since the coordinator's arrive with a delay.
+/// The number of local state checksums retained for comparison, since the coordinator's arrive with a delay.
 const RETAINED_CHECKSUMS: usize = 64;

@@ -52,7 +52,8 @@ impl Gateway {
     fn await_session(&mut self, link: LinkId, request: Request) {
         let id = request.id();
         let Some(known) = self.links.get_mut(link) else { return };
-        // A `Hello` always attaches again, because its response must reflect all earlier writes.
+        // A `Hello` always requests the session through the log again: its response must reflect all earlier
+        // writes.
         let needs_attach = matches!(request, Request::Open(_))
             || !matches!(known.session, LinkSession::Requested(_));
         if (needs_attach && self.queue.is_full()) || known.push_waiting(request).is_err() {
@@ -95,7 +96,7 @@ impl Gateway {
         if !attach_requested {
             return;
         }
-        // Attach the client's remaining connections, so that the last one to close sends `Detach`.
+        // Report the client's remaining connections to the log, so that the last one to close sends `Detach`.
         for link in self.links.with(&identity, LinkSession::Without) {
             self.attach(link);
         }

@@ -27,7 +27,7 @@ pub struct Config {
     pub trimmed_after_bytes: u64,
     /// How long a deleted or otherwise discarded message may stay in snapshots. The coordinator's value applies.
     pub erase_within: Duration,
-    /// The maximum number of steps applied before other input is handled.
+    /// The maximum number of logged operations applied before other input is handled.
     pub apply_at_once: u64,
 }
 

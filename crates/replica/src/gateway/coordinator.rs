@@ -76,7 +76,7 @@ impl Gateway {
         if is_coordinator != self.coordinator.is_active {
             self.coordinator.set_active(is_coordinator, self.bytes_read);
             self.coordinator.erasure.deadline = Deadline::new(self.config.erase_within);
-            // The previous coordinator may have left an erasure unfinished.
+            // The previous coordinator may not have finished erasing discarded messages from disk.
             if self.state.directory.applied() > Index(0) {
                 self.coordinator.erasure.deadline.arm_soon(self.now);
             }

@@ -25,8 +25,8 @@ pub enum Entry {
     },
     /// An encoded [`Batch`].
     Batch(Vec<u8>),
-    /// The current gateways and their join positions. It replaces compacted joins and departures when no batch was
-    /// lost with them.
+    /// The current gateways and the log positions at which they joined. This entry stands in for compacted join and
+    /// departure entries, provided that no batch of writes was compacted with them.
     Members(Vec<(NodeId, Position, GatewayInfo)>),
 }
 
@@ -41,12 +41,12 @@ pub struct GatewayInfo {
     pub version: String,
 }
 
-/// An ordered list of steps that one gateway appends as a single entry.
+/// An ordered list of operations that one gateway appends as a single log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// The batch's sender and number.
     pub head: Head,
-    /// The steps to apply, in order.
+    /// The batch's operations, such as commands and session expiries, in the order in which they are applied.
     pub steps: Vec<Step>,
 }
 
@@ -61,7 +61,8 @@ pub struct Head {
     pub saved_position: Position,
 }
 
-/// A step of a batch. The variant order is part of the stored format, so add new variants at the end.
+/// One operation in a gateway's log entry (batch). The variant order is part of the stored format, so add new
+/// variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
     /// A directory command, as in the built-in cluster.
@@ -86,8 +87,8 @@ pub enum Step {
         client: ClientId,
         /// The session generation to end. Any other generation is unaffected.
         generation: Generation,
-        /// The index of the session's last attachment that the coordinator had read. A later attachment cancels
-        /// this step, so a client that reconnected briefly gets a full grace period again.
+        /// The index of the last report of a connection of this session that the coordinator had read. A later
+        /// report cancels this expiry, so a client that reconnected briefly gets a full grace period again.
         attached_at: Index,
     },
     /// The checksum of the coordinator's state at this applied index.

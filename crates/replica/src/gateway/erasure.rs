@@ -15,9 +15,9 @@ use crate::erasure::Deadline;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Erasure {
     pub(super) deadline: Deadline,
-    /// Whether the log store's snapshot has yet to be replaced, which is the first step of an erasure.
+    /// Whether the log store's snapshot has yet to be replaced, the first step in erasing discarded messages.
     pub(super) wants_snapshot: bool,
-    /// The log position of the newest erasure marker.
+    /// The log position of the newest marker that tells gateways to erase discarded messages from disk.
     pub(super) marker: Position,
 }
 
@@ -28,7 +28,7 @@ impl Gateway {
         self.saved_position < self.save_point
     }
 
-    /// Starts an erasure if one is due.
+    /// Starts erasing discarded messages from disk, if that is due.
     pub(super) fn start_erasure(&mut self) {
         let erasure = &mut self.coordinator.erasure;
         // A snapshot in progress may predate the messages to erase, so the next erasure waits for it to finish.
@@ -38,15 +38,15 @@ impl Gateway {
         }
     }
 
-    /// Appends the erasure marker once the log store's snapshot is replaced. The marker can be lost only if this
-    /// gateway loses its lease, and with it the coordinator role.
+    /// Once the log store's snapshot is replaced, appends the marker that tells gateways to erase discarded
+    /// messages. The marker can be lost only if this gateway loses its lease, and with it the coordinator role.
     pub(super) fn append_marker(&mut self) {
         if std::mem::take(&mut self.coordinator.erasure.wants_snapshot) {
             self.queue.push(Step::Command(Command::Begin), Waiter::None);
         }
     }
 
-    /// Updates the erasure state for a command of the batch at position `at`, before the command is applied.
+    /// Tracks the erasure of discarded messages, given a command at log position `at` that is about to be applied.
     pub(super) fn observe(&mut self, at: Position, command: &Command) {
         if *command == Command::Begin {
             (self.save_point, self.coordinator.erasure.marker) = (at, at);

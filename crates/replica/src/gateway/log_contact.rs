@@ -36,7 +36,8 @@ impl LogContact {
         self.loading_since = Some(now);
     }
 
-    /// Accounts for `ran` of running time, given the latest time at which the state was known to be current.
+    /// Adds `ran`, the time that the process has run, to the time without log store contact, unless the state was
+    /// confirmed as current meanwhile. Returns the required actions.
     pub(super) fn advance(
         &mut self,
         ran: Duration,

@@ -1,5 +1,5 @@
-//! A gateway's outgoing steps: those waiting for the next batch, and batches sent to the log store but not yet read
-//! back. Each step has a waiter for its result.
+//! A gateway's outgoing log operations (steps): those waiting for the next batch, and batches sent to the log store
+//! but not yet read back. Each step records which request waits for its result.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,30 +13,30 @@ use crate::command::CallId;
 use crate::consensus::ids::Position;
 use crate::{Format, LinkId};
 
-/// The local recipient of a step's result.
+/// The local request that waits for the result of an operation that this gateway queued for the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Waiter {
-    /// The step has no waiter, or its request has timed out.
+    /// No request waits for the result, or the request has timed out.
     #[default]
     None,
     /// A connection that waits for its session.
     Session(LinkId),
     /// A client's write request, with its deadline.
     Write(LinkId, RequestId, Instant),
-    /// A call of this gateway.
+    /// A call (a write outside a session) that this gateway submitted.
     Call(CallId),
 }
 
-/// One gateway's queued and in-flight steps.
+/// One gateway's operations that are queued for the log or in flight to it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
     waiting: VecDeque<(Step, Waiter)>,
-    /// The numbers and waiters of batches that were sent but not yet read back.
+    /// The batches sent to the log store but not yet read back: each one's number and the requests waiting for it.
     sent: VecDeque<(u64, Vec<Waiter>)>,
     last: u64,
-    /// The running time since the last batch was sent, or `None` once the log store has confirmed it.
+    /// How long the process has run since it sent the last batch, or `None` once the log store has confirmed it.
     busy_for: Option<Duration>,
-    /// The saved position that this gateway last reported.
+    /// The log position up to which this gateway last reported having saved its state.
     reported: Position,
 }
 
@@ -63,14 +63,14 @@ impl Queue {
         self.waiting.len() >= MAX_WAITING
     }
 
-    /// Whether the coordinator must hold back its own steps to leave space for clients.
+    /// Whether the outgoing queue is half full, so that the coordinator must leave the rest to client requests.
     pub(super) fn is_half_full(&self) -> bool {
         self.waiting.len() >= MAX_WAITING / 2
     }
 
-    /// Returns the next batch and its number, if the log store has appended the previous batch and either steps are
-    /// waiting or the saved position is far past the last reported one. If a trim is urgent, any newly saved
-    /// position is reported.
+    /// Returns the next batch and its number, if the log store has appended the previous batch and there is
+    /// something to send: queued operations, or a saved-state position far past the last reported one. If a log
+    /// trim is urgent, any newly saved position is reported.
     pub(super) fn poll(
         &mut self,
         format: Format,
@@ -100,7 +100,8 @@ impl Queue {
         }
     }
 
-    /// Adds `ran` of running time, and returns how long the current batch has been unconfirmed.
+    /// Adds `ran`, the time that the process has run, and returns how long the log store has left the last batch
+    /// unconfirmed.
     pub(super) fn advance_wait(&mut self, ran: Duration) -> Duration {
         self.busy_for.as_mut().map_or(Duration::ZERO, |busy_for| {
             *busy_for += ran;
@@ -108,7 +109,7 @@ impl Queue {
         })
     }
 
-    /// Handles a batch read back from the log, and returns the waiters of its steps in order.
+    /// Handles this gateway's batch as read back from the log, and returns the request waiting for each operation.
     pub(super) fn read_back(&mut self, number: u64) -> Vec<Waiter> {
         // The batch is in the log, whether or not the append was confirmed.
         self.appended(number);
@@ -122,8 +123,8 @@ impl Queue {
         self.take(|due| due <= now)
     }
 
-    /// Discards all steps after this gateway has departed, and returns the waiting writes. Batches that were sent
-    /// but not read back will never be applied.
+    /// Empties the outgoing queue after this gateway has left the cluster, and returns the waiting writes. Batches
+    /// that were sent but not read back will never be applied.
     pub(super) fn reset(&mut self) -> Vec<(LinkId, RequestId)> {
         let waiting = self.take(|_| true).concat();
         // Keep the batch counter, because confirmations of earlier batches may still arrive.
@@ -131,8 +132,8 @@ impl Queue {
         waiting
     }
 
-    /// Drops the sent batches up to number `through`, which will not be read back (for example after a snapshot
-    /// install), and returns their waiters.
+    /// Drops the sent batches up to number `through`, which will not be read back from the log (for example after a
+    /// snapshot install), and returns the requests that wait for them.
     pub(super) fn skip_through(&mut self, through: u64) -> Vec<Waiter> {
         let mut waiting = Vec::new();
         while let Some((number, waiters)) = self.sent.pop_front_if(|(first, _)| *first <= through) {
@@ -163,7 +164,7 @@ impl Queue {
     }
 }
 
-/// The maximum number of queued steps.
+/// The maximum number of operations that a gateway queues for the log.
 const MAX_WAITING: usize = 65_536;
 /// The maximum size of a batch in bytes, safely below etcd's default request limit.
 const BATCH_BYTES: usize = 1 << 20;

@@ -13,11 +13,11 @@ use crate::consensus::ids::{Position, ReadId};
 
 #[derive(Clone, Debug)]
 pub(super) struct Reads {
-    /// Reads that no read point request covers yet, each with its deadline.
+    /// Reads that no read point (read index) request covers yet, each with its deadline.
     waiting: Vec<(ReadId, Instant)>,
-    /// The read point request in flight.
+    /// The read point (read index) request in flight.
     in_flight: Option<ReadPointRequest>,
-    /// Answered read point requests, each waiting until its position is applied.
+    /// Answered read point (read index) requests, each waiting until its log position is applied.
     known: VecDeque<(Position, ReadPointRequest)>,
     last: u64,
     /// The latest time at which the state is known to have been current.
@@ -40,11 +40,11 @@ impl Reads {
         self.waiting.push((read, until));
     }
 
-    /// Starts a read point request and returns its ticket, if one is due and none is in flight.
+    /// Starts a read point (read index) request and returns its number, if one is due and none is in flight.
     pub(super) fn poll(&mut self, now: Instant) -> Option<u64> {
         let is_due =
             !self.waiting.is_empty() || now >= self.current_as_of + POLL_INTERVAL || self.last == 0;
-        // Also limit the answered requests that wait for their position, or they would pile up.
+        // Also limit the answered read index requests whose log position is not applied yet, or they would pile up.
         if !is_due || self.in_flight.is_some() || self.known.len() >= MAX_KNOWN {
             return None;
         }
@@ -54,12 +54,12 @@ impl Reads {
         Some(self.last)
     }
 
-    /// Records other evidence that the state was current at `until`.
+    /// Records that the state was up to date at `until`, as learned without a read index request.
     pub(super) fn confirm_current(&mut self, until: Instant) {
         self.current_as_of = self.current_as_of.max(until);
     }
 
-    /// Handles the log store's response to a read point request.
+    /// Handles the log store's response to a read point (read index) request.
     pub(super) fn answered(&mut self, ticket: u64, point: Position) {
         if ticket == self.last
             && let Some(request) = self.in_flight.take()
@@ -93,7 +93,7 @@ impl Reads {
     }
 }
 
-/// How often a read point is requested when there are no reads.
+/// How often a gateway requests the log's latest position when there are no reads.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The maximum number of answered read point requests that wait for their position to be applied.
+/// The maximum number of answered read index requests that wait for their log position to be applied.
 const MAX_KNOWN: usize = 64;

@@ -58,8 +58,8 @@ impl State {
         first.map(|(node, member)| (*node, member))
     }
 
-    /// The position that a gateway starting from this state must save, since the state may include an erasure
-    /// marker (G17).
+    /// The log position that a gateway starting from this state must save, since the state may include a request to
+    /// erase discarded messages (G17).
     pub(super) fn save_point(&self) -> Position {
         if self.directory.applied() > Index(0) { self.position } else { Position(0) }
     }
@@ -69,8 +69,8 @@ impl State {
         self.directory.attached(client).iter().any(|gateway| self.is_member(*gateway))
     }
 
-    /// Whether the entry was already applied. Departures and member lists can share a position, and are safe to
-    /// apply twice.
+    /// Whether the log entry was already applied. Gateway departures and gateway lists can share a log position,
+    /// and are safe to apply twice.
     pub(crate) fn has(&self, at: Position, entry: &Entry) -> bool {
         let is_alone = matches!(entry, Entry::Joined { .. } | Entry::Batch(_));
         at < self.position || at == self.position && is_alone
@@ -85,7 +85,7 @@ impl State {
     ) -> Result<Option<Batch>, Unreadable> {
         match entry {
             Entry::Joined { node, about } => {
-                // The gateway reports its saved position in its first batch.
+                // The gateway's first batch reports the log position up to which it has saved its state.
                 let member = Member { joined: at, about, batch: 0, saved_position: Position(0) };
                 self.gateways.insert(node, member);
             }
@@ -178,7 +178,7 @@ impl State {
         self.directory.apply(next, command, effects)
     }
 
-    /// Ends a session, unless it has had an attachment that the coordinator had not yet read.
+    /// Ends a session, unless a gateway has reported a connection of it that the coordinator had not yet seen.
     pub(crate) fn expire(
         &mut self,
         client: ClientId,

@@ -10,7 +10,8 @@ use super::Gateway;
 use crate::consensus::ids::Position;
 use crate::fault::{Fault, planted};
 
-/// Runs one [`Task`] at a time. Call [`Trimmer::poll`] after draining the gateway's outputs.
+/// Schedules a gateway's snapshots and log trims, one [`Task`] at a time. Call [`Trimmer::poll`] after draining the
+/// gateway's outputs.
 #[derive(Clone, Debug, Default)]
 pub struct Trimmer {
     running: Option<Task>,
@@ -19,7 +20,7 @@ pub struct Trimmer {
     stored: Option<Stored>,
     /// The position through which this gateway last trimmed the log.
     trimmed: Position,
-    /// Whether the running task is the first step of an erasure (G17).
+    /// Whether the running task is the snapshot that starts an erasure of discarded messages (G17).
     is_erasing: bool,
     /// The total log bytes read when the last snapshot began.
     bytes_read_at_snapshot: u64,
@@ -28,7 +29,7 @@ pub struct Trimmer {
     failures: u32,
 }
 
-/// Work for the driver, which reports the result to [`Trimmer::handle`].
+/// A snapshot or log trimming task for the I/O driver, which reports the result to [`Trimmer::handle`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Find the store's snapshot. An older version or an operator may have trimmed the log beyond it.
@@ -39,7 +40,7 @@ pub enum Task {
     Trim(Position),
 }
 
-/// The result of a task.
+/// The result of a snapshot or log trimming task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finished {
     /// The store has this snapshot and all entries after it.
@@ -67,7 +68,7 @@ impl Trimmer {
         self.requested = Some(through);
     }
 
-    /// The next task, if one is due.
+    /// The next snapshot or log trimming task, if one is due.
     pub fn poll(&mut self, gateway: &Gateway) -> Option<Task> {
         let is_current = gateway.now.since(gateway.current_as_of()) < gateway.config.cutoff;
         let is_usable = is_current && gateway.is_between_entries() && !gateway.has_diverged;
@@ -107,7 +108,7 @@ impl Trimmer {
         (gateway.bytes_read - self.bytes_read_at_snapshot >= worthwhile).then_some(Task::Snapshot)
     }
 
-    /// Handles the result of the running task.
+    /// Handles the result of the running snapshot or log trimming task.
     pub fn handle(&mut self, gateway: &mut Gateway, finished: Finished) {
         let Some(task) = self.running.take() else { return };
         let interval = gateway.config.trimmed_after.min(INSPECT_EVERY);
@@ -129,7 +130,7 @@ impl Trimmer {
                     self.requested.take_if(|requested| *requested == through);
                 }
             }
-            // Abandoned chunks take up space until the next trim, so retries slow down.
+            // A failed snapshot's chunks take up space in the log store until the next trim, so retries back off.
             Finished::Failed => {
                 self.retry_at = gateway.now + interval * (1 << self.failures.min(DOUBLINGS_MAX));
             }
@@ -138,5 +139,5 @@ impl Trimmer {
 }
 
 const INSPECT_EVERY: Duration = Duration::from_secs(10);
-/// Retries are at most 160 s apart.
+/// Caps the exponential backoff of snapshot and trim retries, which are then at most 160 s apart.
 const DOUBLINGS_MAX: u32 = 4;

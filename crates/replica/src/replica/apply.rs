@@ -118,7 +118,8 @@ impl Replica {
         kind: RequestKind,
         written: &Written,
     ) {
-        // These results are not stored, so a duplicate later in the log may still be applied.
+        // These refusals are not stored for retries, so a duplicate of the write later in the log may still be
+        // applied.
         let is_temporary = matches!(written, Written::Full | Written::Early | Written::Revoked);
         let is_known = !is_temporary || self.writes.attempts(client, request) <= 1;
         let of_session = is_temporary || *written == Written::NotCurrent;
@@ -176,5 +177,5 @@ impl Replica {
     }
 }
 
-/// The cost of applying one backup chunk, in ordinary entries.
+/// The cost of applying one backup chunk, as the equivalent number of ordinary log entries.
 const LOAD_COST: u64 = 64;

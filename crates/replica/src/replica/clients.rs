@@ -187,8 +187,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Resubmits all pending writes and calls, because the leader changed or may have missed them. Request ids
-    /// deduplicate those already applied (R23).
+    /// Resubmits all pending writes, with or without a session, because the leader changed or may have missed them.
+    /// Request ids deduplicate those already applied (R23).
     pub(super) fn forward_all(&mut self) {
         self.forward_where(|_| true);
         self.caller.retry_all(self.now);
@@ -207,7 +207,7 @@ impl Replica {
     /// Starts following a leader, and reports this server's client connections before anything else (R32).
     pub(super) fn follow(&mut self, leader: NodeId, link: PeerLink, epoch: Epoch) {
         if !self.consensus.is_member(self.consensus.me()) {
-            // A guest replicates the log but serves no clients, since the leader tracks only members (R31).
+            // A non-member replicates the log but serves no clients, since the leader tracks only members (R31).
             return;
         }
         self.following = Some(Following { leader, link, epoch, since: self.now });
@@ -225,7 +225,8 @@ impl Replica {
     pub(super) fn handle_from_leader(&mut self, following: Following, body: SessionBody) {
         match body {
             SessionBody::Attached { link, session } => {
-                // The response proves contact at or after the time of the report.
+                // The response proves contact with the leader at or after the time when this server reported its
+                // clients.
                 self.last_contact = self.last_contact.max(following.since);
                 self.handle_attached(link, session);
             }
@@ -263,7 +264,7 @@ impl Replica {
         }
     }
 
-    /// Answers the reads whose read point has been applied.
+    /// Answers the reads whose read point (read index) has been applied.
     pub(super) fn release_reads(&mut self) {
         while let Some(&(point, read)) = self.readable.first()
             && point <= self.applied

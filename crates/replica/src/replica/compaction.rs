@@ -63,7 +63,7 @@ impl Compactor {
 }
 
 impl Replica {
-    /// When [`Replica::erase`] is due.
+    /// When [`Replica::erase`] must next remove discarded messages from the disk.
     pub(super) fn next_erasure(&self) -> Option<Instant> {
         self.compactor.erasure.due().filter(|_| !self.consensus.has_stopped())
     }
@@ -75,8 +75,8 @@ impl Replica {
         }
         self.compactor.erasure.clear();
         let log = &self.consensus.stored().log;
-        // An erasure copies the unapplied entries, so postpone it while there are many. A new cluster must also
-        // keep its INIT entry (R26).
+        // Erasing discarded messages rewrites the unapplied entries, so postpone it while there are many. A new
+        // cluster must also keep its bootstrap entry, INIT (R26).
         if log.bytes_between(self.applied, log.last()) > self.compactor.every_bytes
             || self.directory.applied() == Index(0)
         {

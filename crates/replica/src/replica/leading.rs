@@ -32,8 +32,8 @@ impl Replica {
         self.forward_all();
     }
 
-    /// Acts on this leader becoming settled once it has applied all that was committed then, because the actions
-    /// depend on the state. Returns whether it did.
+    /// Runs a new leader's startup actions once a quorum has its log and it has applied all that was committed
+    /// then, because the actions depend on the state. Returns whether it did.
     pub(super) fn settle(&mut self) -> bool {
         let due = self.settles.take_if(|(_, index)| *index <= self.applied);
         if let Some((epoch, _)) = due {
@@ -62,8 +62,9 @@ impl Replica {
         if self.directory.bounds() != bounds {
             let _ = self.consensus.propose(self.now, Command::Bounds(bounds));
         }
-        // A new cluster's leader accepted no writes until it settled (R26). Mark the cluster as in use at once, so
-        // that losing a server before the first client request is no different from losing one after it.
+        // A new cluster's leader accepted no writes until all servers had joined (R26). Mark the cluster as in use
+        // at once, so that losing a server before the first client request is no different from losing one after
+        // it.
         if self.directory.applied() == Index(0) {
             let _ = self.consensus.propose(self.now, Command::Begin);
         }
@@ -94,12 +95,12 @@ impl Replica {
         }
     }
 
-    /// When the next message or record expires.
+    /// When the next message, idempotency key, revocation or webhook endpoint expires.
     pub(super) fn next_expiry(&self) -> Option<Instant> {
         let oldest = self.users().messages().oldest_ms();
         let message = oldest.map(|sent_at| sent_at.saturating_add(self.messages.age_ms));
         let until = message.into_iter().chain(self.directory.next_expiry_ms()).min()?;
-        // A revocation can last longer than a timer can run.
+        // Cap the delay, because a token revocation can last longer than a timer can run.
         let left = until.saturating_sub(self.date_ms?).min(u64::from(u32::MAX)) + 1;
         Some(self.now + Duration::from_millis(left))
     }
@@ -152,7 +153,7 @@ impl Replica {
                 self.detach(node, &(client, principal));
             }
             SessionBody::Write { client, generation, request, write, issued_at_s } => {
-                // Only a faulty follower sends a token that the log cannot store.
+                // Only a faulty follower forwards a token's `iat` while the log's format is too old to store it.
                 let issued_at_s = issued_at_s.filter(|_| self.consensus.format() >= Token::SINCE);
                 let again = client.clone();
                 let command = Command::Write { client, generation, request, write, issued_at_s };
@@ -227,8 +228,8 @@ impl Replica {
         done
     }
 
-    /// Whether this server is a settled leader that holds its lease and has applied all that was committed when it
-    /// settled.
+    /// Whether this server leads, holds its lease, has its starting log on a quorum, and has applied all that was
+    /// committed at that point.
     fn may_decide(&self) -> bool {
         let settled = self.consensus.is_settled() && self.settles.is_none();
         settled && self.consensus.holds_lease(self.now)

@@ -28,8 +28,8 @@ impl Replica {
         self.send_checks(leading.servers_of(identity), Some(identity));
     }
 
-    /// Requests checks on the servers that share clients with a lost server, which cannot report its own
-    /// connections.
+    /// Asks the servers that share clients with a lost server to probe their standby connections, since the lost
+    /// server cannot report its own.
     pub(super) fn suspect_clients_of(&mut self, node: NodeId) {
         let Some(leading) = &self.leading else { return };
         self.send_checks(leading.servers_sharing_clients(node), None);

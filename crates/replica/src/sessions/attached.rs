@@ -15,12 +15,13 @@ use crate::LinkId;
 use crate::consensus::ids::{Epoch, Index, PeerLink};
 use crate::fault::{Fault, planted};
 
-/// The delays before an unattached session expires.
+/// The delays before a session without a connection expires.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waits {
     /// How long a session outlives its last connection.
     pub(crate) grace: Duration,
-    /// The extra delay while another server may have unreported connections. Zero for a single server.
+    /// The extra delay before a session expires while another server may have client connections that it has not
+    /// reported. Zero for a single server.
     pub(crate) cutoff_wait: Duration,
 }
 
@@ -29,8 +30,8 @@ pub(crate) struct Waits {
 pub(crate) struct Attached {
     epoch: Epoch,
     waits: Waits,
-    /// When the leader settled or last lost a peer connection, whichever is later. For a while after either,
-    /// another server may have unreported client connections (R31).
+    /// When a quorum first had this leader's log, or the leader last lost a peer connection, whichever is later.
+    /// For a while after either, another server may have unreported client connections (R31).
     quiet_since: Option<Instant>,
     servers: BTreeMap<Identity, BTreeSet<NodeId>>,
     timers: Timers,
@@ -46,7 +47,7 @@ pub(crate) struct PendingAttach {
     /// The peer connection on which the request arrived, or `None` for the leader's own client. The response must
     /// use only this connection: after a restart, the same `LinkId` may belong to another client.
     pub(crate) on: Option<PeerLink>,
-    /// The client connection's id on that server.
+    /// The client connection's id on the server that holds it.
     pub(crate) link: LinkId,
     /// The connection's client id and principal.
     pub(crate) identity: Identity,
@@ -124,7 +125,7 @@ impl Attached {
         unattached
     }
 
-    /// Starts a timer for every live, unattached session when the leader settles (R32).
+    /// Starts an expiry timer for every live session without a connection, once a new leader is established (R32).
     pub(crate) fn settled(&mut self, now: Instant, live: impl Iterator<Item = Identity>) {
         self.quiet_since = Some(now);
         for identity in live {
@@ -148,7 +149,7 @@ impl Attached {
         self.servers.contains_key(identity)
     }
 
-    /// Starts or restarts the expiry timer of a live, unattached session.
+    /// Starts or restarts the expiry timer of a live session that has no connection.
     pub(crate) fn start_timer(&mut self, now: Instant, identity: Identity) {
         let quiet =
             self.quiet_since.is_some_and(|since| now.since(since) >= self.waits.cutoff_wait);
@@ -156,7 +157,7 @@ impl Attached {
         self.timers.set(now + self.waits.grace + cutoff_wait, identity);
     }
 
-    /// The expiry timers of unattached sessions.
+    /// The expiry timers of sessions that have no connection.
     pub(crate) const fn timers(&self) -> &Timers {
         &self.timers
     }

@@ -33,9 +33,9 @@ pub(crate) struct Link {
 pub(crate) enum LinkSession {
     /// The connection has not needed a session yet.
     Without,
-    /// The connection has requested a session. Holds its previous generation, if any.
+    /// The connection has requested a session. Holds the generation (lifetime id) of its previous one, if any.
     Requested(Option<Generation>),
-    /// The connection has a live session of this generation.
+    /// The connection has a live session. Holds its generation, which identifies one lifetime of the session.
     Live(Generation),
 }
 
@@ -49,7 +49,7 @@ pub(crate) enum Request {
 }
 
 impl LinkSession {
-    /// The generation of the connection's current or previous session.
+    /// The generation (id of one session lifetime) of the connection's current or previous session.
     pub(crate) const fn generation(self) -> Option<Generation> {
         match self {
             Self::Without => None,
@@ -169,7 +169,8 @@ impl Links {
         (outputs, writes)
     }
 
-    /// Marks every live connection as requesting its session again, after this gateway has departed.
+    /// Marks every connection with a live session as requesting it again, after the log has recorded this gateway's
+    /// departure.
     pub(crate) fn reset_sessions(&mut self) {
         for link in self.links.values_mut() {
             if let LinkSession::Live(generation) = link.session {
@@ -198,9 +199,9 @@ impl Links {
         }
     }
 
-    /// Compares the connections with an installed snapshot, given its `live` sessions and its highest possible
-    /// generation `last`. Returns the connections whose session was opened meanwhile, and those whose session has
-    /// ended.
+    /// Compares the client connections with an installed snapshot, given its `live` sessions and `last`, the
+    /// highest session generation (id of one session lifetime) that it can contain. Returns the connections whose
+    /// session was opened meanwhile, and those whose session has ended.
     pub(crate) fn compare(
         &self,
         live: impl Fn(&Identity) -> Option<Generation>,
@@ -211,7 +212,7 @@ impl Links {
             let live = live(&link.identity);
             match link.session {
                 LinkSession::Without if live.is_some() => opened.push(id),
-                // A generation above `last` was opened after the snapshot, so it has not ended.
+                // A session whose generation is above `last` was opened after the snapshot, so it has not ended.
                 LinkSession::Live(has) if live != Some(has) && has <= last => ended.push(id),
                 _ => {}
             }
@@ -225,7 +226,8 @@ impl Links {
         self.of(identity).filter(has).collect()
     }
 
-    /// The outputs that check the standby connections of one client, or of all clients (R31a).
+    /// Instructions to check that the standby (non-primary) connections of one client, or of all clients, are alive
+    /// (R31a).
     pub(crate) fn check_standby(&self, identity: Option<&Identity>) -> Vec<ClientOutput> {
         let check = |link| ClientOutput::CheckStandby { link };
         match identity {

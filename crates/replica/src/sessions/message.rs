@@ -27,7 +27,7 @@ pub enum SessionBody {
     Attach(Vec<Attach>),
     /// From the leader: the session of a client connection (R30).
     Attached {
-        /// The client connection on the requesting server.
+        /// The id of the client's connection on the server that requested the session.
         link: LinkId,
         /// The connection's session, or why it was denied one.
         session: Result<Session, NoSession>,
@@ -43,13 +43,13 @@ pub enum SessionBody {
     Write {
         /// The client that sent the write.
         client: ClientId,
-        /// The session generation of the write.
+        /// The generation of the write's session, which identifies one lifetime of that session.
         generation: Generation,
         /// The write's request id.
         request: RequestId,
         /// The operation to apply.
         write: Write,
-        /// See [`crate::command::Command::Write`].
+        /// The `iat` of the client's token, for revocation checks. See [`crate::command::Command::Write`].
         #[serde(with = "Since::<5>")]
         issued_at_s: Option<u64>,
     },
@@ -60,9 +60,10 @@ pub enum SessionBody {
         /// The rejected write's request id.
         request: RequestId,
     },
-    /// To the leader: an attempt of a call (R45).
+    /// To the leader: one attempt of an HTTP call (a write without a session) (R45).
     Call(#[serde(with = "OnlySince::<4>")] Box<Submitted>),
-    /// From the leader: an attempt was not appended because too many entries are uncommitted.
+    /// From the leader: an attempt of a sessionless write was not appended because too many entries are
+    /// uncommitted.
     CallOverloaded(#[serde(with = "OnlySince::<4>")] CallId),
     /// To the leader: this client's active connection is silent or closing (R31a).
     Suspect(#[serde(with = "OnlySince::<4>")] (ClientId, Principal)),
@@ -79,7 +80,7 @@ pub const MAX_ATTACHES: usize = 1_000;
 pub struct Session {
     /// The generation, which identifies one lifetime of the client's session.
     pub generation: Generation,
-    /// The session number shown to the client, derived from the generation.
+    /// The session number shown to the client, derived from `generation`.
     pub number: SessionNumber,
     /// A request id above all that the session has applied.
     pub next_id: RequestId,
@@ -88,7 +89,7 @@ pub struct Session {
 /// A client connection that needs a session.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Attach {
-    /// The client connection on the requesting server.
+    /// The id of the client's connection on the server that requests the session.
     pub link: LinkId,
     /// The connection's client id.
     pub client: ClientId,

@@ -15,7 +15,8 @@ use crate::consensus::ids::Epoch;
 use crate::{Format, LinkId};
 
 /// The maximum number of pending writes per client on one server, and of requests that wait for one connection's
-/// session. A client stays within one window, but each of its earlier connections may have left another.
+/// session. It is a multiple of a client's limit on writes in flight, because each of the client's earlier
+/// connections may have left that many behind.
 pub(crate) const MAX_PENDING: usize = 4 * limits::WINDOW;
 
 /// The pending writes of each client, in arrival order.
@@ -156,8 +157,8 @@ impl Writes {
     }
 }
 
-/// Adds the attempts of a removed write to the same request on other connections, since those attempts may still be
-/// applied.
+/// When a pending write is removed, adds its count of forwarding attempts to retries of the same request on other
+/// connections, since those attempts may still be applied.
 fn inherit_attempts(others: &mut VecDeque<PendingWrite>, gone: &PendingWrite) {
     for other in others.iter_mut().filter(|other| other.request == gone.request) {
         other.attempts += gone.attempts;

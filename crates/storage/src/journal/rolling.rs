@@ -13,8 +13,9 @@ use crate::recovery::RetainedSegment;
 use crate::segment::{self, Size};
 
 impl<F: Folder> Journal<F> {
-    /// Continues in a new segment that starts with `state` and `group`, and has space for a frame of `next` bytes.
-    /// The segment is a small one if space is short, so that a snapshot can still free some.
+    /// Continues the journal in a new segment that starts with `state` and the encoded records in `group`, and has
+    /// space for a frame of `next` bytes. The segment is a small one if disk space is short, so that a snapshot can
+    /// still free some.
     pub(super) fn roll(&mut self, state: State, group: &[u8], next: u64) -> Result<(), Failed> {
         let previous = self.segment.end();
         let (node, number, last) = (self.stored.node, previous.number + 1, state.last);

@@ -50,8 +50,8 @@ impl<F: Folder> Journal<F> {
         let mut salts = Salts::new(seed);
         let bytes: u64 = found.iter().map(|found| found.end.offset).sum();
         let is_oversized = bytes / settings.threshold(base.map_or(0, |base| base.bytes)) >= 2;
-        // An empty log gets a small segment: there is little to store, and a log in a newer format starts a new
-        // segment anyway. So does an oversized journal, to leave disk space for its snapshot.
+        // Use a small segment if the log is empty: there is little to store, and a log in a newer format starts a
+        // new segment anyway. Also use one if the journal is oversized, to leave disk space for its snapshot.
         let is_small = stored.log.last() == Index(0) || is_oversized;
         let small = Size { bytes: settings.segment_bytes.min(SMALL_BYTES), reserve: 0 };
         let smallest = Size { bytes: small.bytes.min(settings.segment_bytes / 16), reserve: 0 };
@@ -146,8 +146,8 @@ pub(super) fn began_with_backup(stored: &Stored) -> bool {
     }
 }
 
-/// The initial state and first group of the segment created on opening. `rewritten` holds the segments that the group
-/// replaces, and `kept` says whether earlier segments remain.
+/// The initial state and first records of the segment created when the journal is opened. `rewritten` holds the
+/// segments that those records replace, and `kept` says whether earlier segments remain.
 fn initial_contents(
     stored: &Stored,
     kept: bool,

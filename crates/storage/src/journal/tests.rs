@@ -31,7 +31,7 @@ struct Run {
     start: Stored,
     appended: Vec<Record>,
     durable: usize,
-    /// The index of the newest snapshot that is known to be the journal's durable base.
+    /// The log index of the newest snapshot that the journal is known to refer to durably.
     snapshot_index: Index,
 }
 
@@ -58,7 +58,7 @@ impl Run {
         }
     }
 
-    /// A run with small, randomly chosen size limits.
+    /// A journal test run with small, randomly chosen size limits.
     fn random(seed: u64) -> Self {
         let mut random = Random::new(seed.rotate_left(32));
         let settings = Settings {

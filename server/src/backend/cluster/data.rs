@@ -34,7 +34,7 @@ pub enum DataError {
     Taken(PathBuf),
     /// The requested next sequence number is below this one, the backup's.
     Back(u64),
-    /// The sequence would exceed its maximum.
+    /// The sequence number counter would exceed its maximum.
     NumbersEnd,
     /// The backup is invalid or unreadable.
     Backup(OpenError),
@@ -86,8 +86,8 @@ impl fmt::Display for DataError {
 
 impl std::error::Error for DataError {}
 
-/// Moves the files of a damaged data directory aside, so that its server starts blank and copies the state from its
-/// peers. Returns the damage and the files' new location.
+/// Moves the files of a damaged data directory aside, so that its server starts with no data and copies the state
+/// from its peers. Returns the damage and the files' new location.
 ///
 /// # Errors
 /// [`DataError`] says why nothing was moved. A directory that is intact, or unreadable for another reason, is left
@@ -261,7 +261,8 @@ pub fn restore(
     Ok(Restored { users, revision, next_number })
 }
 
-/// A safe next sequence number, given that `next` was the next one `age` milliseconds ago. `None` on overflow.
+/// A next value of the sequence number counter that cannot have been issued yet, given that `next` was its next
+/// value `age` milliseconds ago. `None` on overflow.
 pub(crate) fn safe_next_number(next: u64, age: u64) -> Option<u64> {
     let since = age.checked_mul(NUMBERS_PER_MILLISECOND)?;
     let number = next.checked_add(MIN_SEQUENCE_GAP)?.checked_add(since)?;
@@ -271,7 +272,7 @@ pub(crate) fn safe_next_number(next: u64, age: u64) -> Option<u64> {
 /// An upper bound on the sequence numbers issued per millisecond: twice the highest rate measured, with clients
 /// taking 10,000 per request.
 const NUMBERS_PER_MILLISECOND: u64 = 1_000_000;
-/// The minimum gap in the sequence after a restore, to allow for clock errors.
+/// The minimum gap in sequence numbers after a restore, to allow for clock errors.
 const MIN_SEQUENCE_GAP: u64 = 1_000_000_000;
 /// The highest sequence number. Larger integers are not exact in JavaScript.
 pub const NUMBERS_END: u64 = (1 << 53) - 1;

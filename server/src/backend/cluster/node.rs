@@ -53,11 +53,11 @@ pub(crate) type MemberChangeRequest = (MemberChange, oneshot::Sender<Result<bool
 /// Capacity of each channel for operator requests to the node.
 pub(crate) const OPERATOR_REQUESTS: usize = 4;
 
-/// The replica with its storage, shards and peer connections.
+/// The task that drives the replica, and connects it to storage, peers and the shards (client threads).
 pub(crate) struct Node {
     published: Arc<Published>,
     replica: Replica,
-    /// The last published state.
+    /// The copy of the replicated state that was last published to readers.
     state: Arc<State>,
     storage: Box<dyn Storage>,
     shards: Shards,
@@ -65,11 +65,11 @@ pub(crate) struct Node {
     peers: BTreeMap<NodeId, Peer>,
     /// Client inputs that have been received but not yet fed to the replica.
     waiting: VecDeque<ClientInput>,
-    /// Whether a peer connection was dropped since the last round.
+    /// Whether a peer connection was dropped since the replica's output was last collected.
     dropped_link: bool,
     /// Whether the storage has failed. It is not polled after that.
     storage_failed: bool,
-    /// The replica's counts of forwarded requests at the last round, for computing metric increments.
+    /// The replica's counts of forwarded requests when they were last read, for computing metric increments.
     relayed: Relayed,
     stalls: Stalls,
     /// Callers waiting for a leadership transfer to succeed or fail.
@@ -78,7 +78,7 @@ pub(crate) struct Node {
     stopped: Option<oneshot::Sender<StopResult>>,
 }
 
-/// The node's end of a peer connection.
+/// The handle through which the node (the task that drives the replica) uses a peer connection.
 struct Peer {
     link: PeerLink,
     outbox: Outbox,
@@ -93,7 +93,7 @@ enum Event {
     Snapshot(oneshot::Sender<StateSnapshot>),
     HandOver(oneshot::Sender<()>),
     Change(MemberChangeRequest),
-    /// A timer fired, a call arrived, or a shard's queue has space again.
+    /// A timer fired, a sessionless write arrived, or the queue to a shard (client thread) has space again.
     Nothing,
     ShardsExited,
 }
@@ -134,7 +134,8 @@ impl Node {
             let event = self.next(&mut inbox, &mut timer, clients_gone).await;
             self.stalls.handle_wakeup(clock::now(), self.replica.poll_timeout());
             if self.is_overdue() {
-                // Let the peer connections on this thread read their input first, because it may meet the deadline.
+                // Let the peer connections on this thread read first, because their input may prevent the overdue
+                // timeout.
                 tokio::task::yield_now().await;
             }
             self.replica.set_date(clock::unix_millis());

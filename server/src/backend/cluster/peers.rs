@@ -91,7 +91,7 @@ pub(crate) enum Arrival {
     Link {
         /// The identity that the peer claims.
         from: Introduction,
-        /// The negotiated format.
+        /// The encoding version negotiated with the peer.
         format: Format,
         stream: Stream,
         /// Bytes already read from the stream.
@@ -103,8 +103,8 @@ pub(crate) enum Arrival {
 
 /// Capacity of the channel from peer connections to the node. Connections stop reading when it is full.
 pub(crate) const FROM_PEERS: usize = 64;
-/// Capacity of a peer connection's queue, in rounds. The replica bounds the size, because it sends only a window of
-/// entries beyond the last acknowledged one.
+/// Capacity of a peer connection's send queue, in batches of frames. The replica bounds their total size, because
+/// it sends only a limited number of entries beyond the last acknowledged one.
 const TO_PEER: usize = 1024;
 /// Capacity of the channel for incoming peer connections.
 pub(crate) const ARRIVALS: usize = 16;

@@ -24,7 +24,8 @@ use crate::config::{MAX_URLS, websocket_url};
 use crate::context::{Context, VERSION};
 use crate::runtime::clock;
 
-/// The published state, shared by the node, the peer connections and the shards.
+/// The replicated state and cluster status that the replica's task publishes to the peer connections and the shards
+/// (client threads).
 pub(crate) struct Published {
     pub(super) context: Arc<Context>,
     /// The applied state. The node stores it before sending any output that depends on it.
@@ -103,7 +104,7 @@ struct PeerInfo {
     linked: AtomicBool,
     /// How many entries the peer has not received, or [`UNKNOWN`] if this server is not the leader.
     lag: AtomicU64,
-    /// Reported data about the peer. The lock is held only to copy it.
+    /// What status reports have said about the peer. The lock is held only to copy it.
     reported: Mutex<Reported>,
 }
 
@@ -118,7 +119,7 @@ struct Reported {
     urls_by_others: Vec<String>,
 }
 
-/// Marks a lag as unknown.
+/// The sentinel for a follower whose replication lag is unknown.
 const UNKNOWN: u64 = u64::MAX;
 
 impl PeerInfo {
@@ -373,7 +374,7 @@ impl Published {
         self.leadership.load().leader.is_some()
     }
 
-    /// The latest published state.
+    /// The latest copy of the replicated state that was published to readers.
     pub(crate) fn state(&self) -> Arc<State> {
         self.view.load_full()
     }

@@ -12,14 +12,15 @@ use super::startup::Base;
 use crate::backend::folder::DiskFolder;
 use crate::runtime::clock;
 
-/// Enough to detect a rollback of the store, and to continue the sequence after one.
+/// A gateway's record of how far it has seen the log: enough to detect a rollback of the log store, and to continue
+/// the sequence numbers after one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// The id of the directory's incarnation.
     pub(super) directory: u64,
-    /// The id of its first incarnation.
+    /// The id of the first cluster incarnation that this one descends from.
     pub(super) origin: u64,
-    /// The store's address, which identifies a store that has lost the whole directory.
+    /// The log store's address, which still identifies the store if it has lost all of this cluster's data.
     pub(super) location: String,
     /// The next sequence number at `time_ms`, in Unix milliseconds.
     pub(super) next_number: u64,
@@ -28,7 +29,8 @@ pub(super) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// A checkpoint derived from a state alone. Data directories of version 0.1 hold no other evidence.
+    /// A checkpoint (record of how far the log was seen) derived from the replicated state alone. Data directories
+    /// of version 0.1 hold nothing else to detect a rollback with.
     pub(super) fn of_state(log: &Log, base: &Base, state: &ReplicatedState) -> Self {
         Self {
             directory: base.directory().0,
@@ -83,7 +85,8 @@ impl CheckpointFile {
         self.file.write_all_at(&bytes, 0)
     }
 
-    /// Call before writing a local snapshot, so that the checkpoint is never older than the snapshot.
+    /// Syncs the checkpoint file. Call it before writing a local snapshot, so that the checkpoint is never older
+    /// than the snapshot.
     pub(super) fn sync(folder: &DiskFolder) -> io::Result<()> {
         Self::open(folder)?.file.sync_data()
     }

@@ -38,7 +38,7 @@ pub(super) struct Node {
     gateway: Gateway,
     /// The start time. Only a confirmation from the store after this time shows that the state is current.
     started: Instant,
-    /// The last published state.
+    /// The copy of the replicated state that was last published to readers.
     state: Arc<State>,
     shards: Shards,
     calls: CallPort,
@@ -55,7 +55,7 @@ pub(super) struct Node {
     trimmer: Trimmer,
     /// The queue of the maintenance thread, which starts with the first task.
     jobs: Option<mpsc::Sender<snapshots::Job>>,
-    /// The trimmer's running task.
+    /// The running maintenance task on the log store, such as uploading a snapshot or trimming the log.
     maintenance: Pending<Finished>,
     /// Runs while the gateway is halted by a rollback, and completes when the store is usable again.
     halt: Pending<()>,
@@ -66,8 +66,8 @@ pub(super) struct Node {
     fallback_after: Option<u64>,
     /// The local snapshot being written, which yields its log position.
     saving: Pending<Position>,
-    /// The applied commands and the log bytes read at the last local snapshot. `None` if a new snapshot is due at
-    /// once.
+    /// The counts of applied commands and of log bytes read, as of the last local snapshot. `None` if a new
+    /// snapshot is due at once.
     saved_at: Option<(u64, u64)>,
     /// The earliest time to retry a failed save of the state, if an erasure needs one.
     retry_save_at: Instant,
@@ -117,7 +117,7 @@ enum WakeUp {
     Resumed,
     ClientsDrained,
     Snapshot(oneshot::Sender<ReplicatedState>),
-    /// A timer fired, a call arrived, or a shard's queue has space again.
+    /// A timer fired, a sessionless write arrived, or the queue to a shard (client thread) has space again.
     Nothing,
     ShardsExited,
 }
@@ -370,7 +370,8 @@ impl Node {
         }
     }
 
-    /// Records the evidence for the applied state, before any client sees that state.
+    /// Records how far this gateway has applied the log, before any client sees that state, so that a later
+    /// rollback of the log store is detected.
     fn checkpoint(&mut self, is_up_to_date: bool) {
         let (state, now) = (self.gateway.state(), clock::now());
         let progress = (state.position, state.directory.applied());
@@ -391,7 +392,8 @@ impl Node {
         }
     }
 
-    /// Fences the store after a rollback. The log answers no further request, so no client is served.
+    /// Blocks the log store for all gateways after it has lost entries. The log answers no further request, so no
+    /// client is served.
     fn halt(&mut self) {
         self.published.context.metrics.store.rolled_back.set(1);
         let (log, base) = (self.log.clone(), self.base.clone());
@@ -403,7 +405,7 @@ impl Node {
         });
     }
 
-    /// Starts the snapshot or trim that is due.
+    /// Starts the snapshot upload or log trim that is due in the log store.
     fn maintain(&mut self) {
         if self.halt.0.is_some() || self.to_log.is_none() {
             return;
@@ -421,7 +423,7 @@ impl Node {
         });
         let (result, finished) = oneshot::channel();
         self.maintenance.0 = Some(finished);
-        // If the thread did not start, the task fails and the next one starts it again.
+        // If the maintenance thread did not start, this task fails and the next task tries to start it again.
         if jobs.try_send((task, self.gateway.state().clone(), result)).is_err() {
             self.jobs = None;
         }
@@ -431,7 +433,7 @@ impl Node {
         self.trimmer.handle(&mut self.gateway, finished.unwrap_or(Finished::Failed));
     }
 
-    /// The description that this gateway publishes on joining.
+    /// The description (format version, client URLs and software version) that this gateway publishes on joining.
     fn about(&self) -> Vec<u8> {
         super::about(&self.published.context.urls)
     }
@@ -467,8 +469,8 @@ impl Node {
     fn install(&mut self, state: ReplicatedState) {
         let follow = StoreRequest::Follow { after: state.position.0 };
         if self.gateway.install(state) {
-            // Save the state locally at once. The log may no longer have its entries, so it would be lost with the
-            // other gateways.
+            // Save the loaded state locally at once. The log may no longer have its entries, so it would be lost if
+            // the other gateways failed.
             self.saved_at = None;
             self.send_to_log(follow);
         }
@@ -517,7 +519,7 @@ impl Node {
         let _ = timeout(SHUTDOWN_TIMEOUT, self.catch_up()).await;
         self.to_log = None;
         let _ = timeout(SHUTDOWN_TIMEOUT, &mut self.log_ended).await;
-        // Finish the current entry, unless a snapshot is being loaded and this state is obsolete.
+        // Finish applying the current log entry, unless a snapshot is being loaded and will replace this state.
         while !self.gateway.is_between_entries() && self.loading.0.is_none() {
             self.finish_round(0);
         }
@@ -575,7 +577,8 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(60);
 const BACKLOG: usize = 16;
 /// A local snapshot is written after this many commands.
 const SAVE_EVERY: u64 = 32_768;
-/// A local snapshot is also written after this many log bytes, because the store must retain them until then.
+/// A gateway also writes a local snapshot after this many log bytes, because the log store must retain them until
+/// then.
 const SAVE_EVERY_BYTES: u64 = 128 << 20;
 /// The delay before retrying a failed save of the state.
 const RETRY_SAVE: Duration = Duration::from_secs(10);

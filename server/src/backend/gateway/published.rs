@@ -79,7 +79,8 @@ impl Published {
         self.directory
     }
 
-    /// The checkpoint, which covers everything that clients and other gateways have received from this gateway.
+    /// This gateway's checkpoint (record of how far it has seen the log), which covers everything that clients and
+    /// other gateways have received from it.
     pub(super) fn checkpoint(&self) -> MutexGuard<'_, Checkpoint> {
         self.checkpoint.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,6 +1,8 @@
-//! Resumes service after a rollback: starts a new incarnation of the directory from what the store still has.
+//! Resumes service after the log store has lost entries: starts a new cluster incarnation from what the store still
+//! has.
 //!
-//! Replacing the log's base is the commit point. An attempt that is interrupted earlier can be repeated.
+//! Replacing the log's base record (its initial state) is the commit point. An attempt that is interrupted earlier
+//! can be repeated.
 
 use std::io;
 use std::time::Duration;
@@ -20,8 +22,9 @@ use crate::data::{self, Restored};
 use crate::error::LogError;
 use crate::runtime::clock;
 
-/// Starts a new incarnation of a directory whose store has lost entries. The sequence continues at `next_number`, or
-/// above every number that can have been issued. `force` permits this although no gateway has detected a rollback.
+/// Starts a new cluster incarnation after the log store has lost entries. Sequence numbers continue at
+/// `next_number`, or above every number that can have been issued. `force` permits this although no gateway has
+/// detected a rollback.
 ///
 /// # Errors
 /// The store is unavailable, has no such directory or is not fenced, or `next_number` was issued already.
@@ -49,7 +52,7 @@ pub async fn resume_store(
         _ if base.is_restored() => return Err(io::Error::other(INCOMPLETE)),
         _ => base.state(log.begins_at, None),
     };
-    // A trial run, so that a refusal does not leave a working store fenced.
+    // Do a trial run first, so that a refused resume does not leave a working log store blocked.
     catch_up(&log, &mut state).await?;
     successor(&mut records, &base, &state, next_number).await?;
 
@@ -63,7 +66,7 @@ pub async fn resume_store(
     Ok(Restored { users: directory.users().len(), revision: directory.revision(), next_number })
 }
 
-/// The base of the next incarnation and its first sequence number.
+/// The base record (initial state) of the next cluster incarnation, and its first sequence number.
 async fn successor(
     records: &mut Records,
     base: &Base,
@@ -94,7 +97,7 @@ async fn successor(
     }
 }
 
-/// Applies all batches that the log has after the state.
+/// Brings `state` up to date by applying all later entries of the log.
 async fn catch_up(log: &Log, state: &mut ReplicatedState) -> io::Result<()> {
     let (requests, requested) = mpsc::channel(REQUESTS);
     let (sender, mut events) = mpsc::channel(EVENTS);

@@ -1,7 +1,8 @@
-//! Compares checkpoints with the store, and fences a store that has lost entries.
+//! Detects that the log store has lost entries by comparing it with gateways' checkpoints, and then fences (blocks)
+//! it.
 //!
-//! The fence is a record that every request to the log checks, so it also halts gateways that have no evidence of their
-//! own. It is never removed: [`super::resume`] starts a new incarnation instead.
+//! The fence is a record that every request to the log checks, so it also halts gateways that have no evidence of
+//! their own. It is never removed: [`super::resume`] starts a new cluster incarnation instead.
 
 use std::io;
 use std::time::Duration;
@@ -15,17 +16,19 @@ use super::startup::Base;
 /// The text of the [`RunError::Log`](crate::RunError::Log) with which a halted gateway stops once it can be restarted.
 pub const STORE_RESUMED: &str = "the store is usable again; restart this gateway";
 
-/// The name of the record that halts an incarnation.
+/// The key of the log store record that halts all gateways of a cluster incarnation after a rollback.
 pub(super) fn fence(base: &Base) -> String {
     format!("fence/{:016x}", base.directory().0)
 }
 
-/// The prefix of the records that hold the checkpoints which contradict an incarnation.
+/// The key prefix under which gateways report, in the log store, the checkpoints that prove that this cluster
+/// incarnation has lost entries.
 pub(super) fn reports(base: &Base) -> String {
     format!("report/{:016x}/", base.directory().0)
 }
 
-/// Fences the store if it contradicts a checkpoint. Returns whether gateways may serve from it.
+/// Fences the log store (blocks all its use) if it lacks entries that a gateway's checkpoint has recorded. Returns
+/// whether gateways may serve from it.
 pub(super) async fn verify(log: &Log, base: &Base, checkpoints: &[Checkpoint]) -> io::Result<bool> {
     let mut records = log.records();
     for checkpoint in checkpoints {
@@ -53,8 +56,8 @@ async fn create(records: &mut Records, name: &str, value: &[u8]) -> io::Result<(
     Ok(())
 }
 
-/// Keeps the store fenced until an operator resumes it or brings the lost entries back. A store that has lost the whole
-/// directory gets an empty one with the settings of `base`, to attach the fence to.
+/// Keeps the log store fenced (blocked for all gateways) until an operator resumes it or brings the lost entries
+/// back. A store that has lost the whole log gets an empty one with the settings of `base`, to attach the fence to.
 pub(super) async fn wait_until_usable(log: &Log, base: &Base, checkpoints: &[Checkpoint]) {
     let attempt = async || {
         let empty = base.renewed()?.encode();

@@ -25,12 +25,12 @@ pub(super) struct Manifest {
     pub(super) position: Position,
     chunks: u32,
     bytes: u64,
-    /// Rollback evidence that covers all entries in the snapshot.
+    /// Data for detecting whether the log store has lost any entry that the snapshot includes.
     pub(super) evidence: Evidence,
 }
 
 impl Manifest {
-    /// The newest snapshot of an incarnation.
+    /// The manifest of the newest snapshot that the log store holds for this cluster incarnation.
     pub(super) async fn find(records: &mut Records, base: &Base) -> io::Result<Option<Self>> {
         let last = records.list(&format!("{MANIFESTS}{}", base.sort_key())).await?.pop();
         Ok(last.map(|(_, bytes)| serde_json::from_slice(&bytes)).transpose()?)
@@ -95,10 +95,10 @@ impl Manifest {
     }
 }
 
-/// A task of the coordinator, the state when it was due, and the receiver of its result.
+/// A log store maintenance task, the replicated state when it became due, and the channel for its result.
 pub(super) type Job = (Task, ReplicatedState, oneshot::Sender<Finished>);
 
-/// Runs jobs over one connection until their sender is dropped.
+/// Runs maintenance jobs over one connection to the log store, until their sender is dropped.
 pub(super) async fn work(
     mut jobs: mpsc::Receiver<Job>,
     log: &Log,
@@ -113,7 +113,7 @@ pub(super) async fn work(
     }
 }
 
-/// Runs a task, and reports the result in logs and metrics.
+/// Runs a log store maintenance task, and reports the result in logs and metrics.
 async fn run(
     records: &mut Records,
     task: Task,
@@ -143,7 +143,8 @@ async fn run(
 async fn inspect(records: &mut Records, log: &Log, base: &Base) -> io::Result<Finished> {
     let now = clock::unix_millis();
     if now.abs_diff(last_active_ms(records, base).await?) >= CLOCK_INTERVAL_MS {
-        // A store that refuses writes must still be inspected and trimmed. An older time is safe.
+        // Ignore a failed timestamp update: a store that refuses writes must still be inspected and trimmed, and an
+        // older timestamp is safe.
         let _ = records.put(CLOCK, now.to_string().as_bytes()).await;
     }
     let stored = match Manifest::find(records, base).await? {
@@ -155,7 +156,8 @@ async fn inspect(records: &mut Records, log: &Log, base: &Base) -> io::Result<Fi
     Ok(if is_complete { Finished::Stored(stored) } else { Finished::Incomplete })
 }
 
-/// A time at which the store was up to date, in Unix milliseconds. After a restore it bounds the age of the copy.
+/// A time at which the log store was up to date, in Unix milliseconds. If the store was restored from a backup, it
+/// bounds that backup's age.
 pub(super) async fn last_active_ms(records: &mut Records, base: &Base) -> io::Result<u64> {
     let time = records.get(CLOCK).await?.and_then(|bytes| serde_json::from_slice(&bytes).ok());
     Ok(base.created_ms().max(time.unwrap_or_default()))
@@ -177,7 +179,7 @@ async fn snapshot(
 }
 
 async fn trim(records: &mut Records, base: &Base, through: Position) -> io::Result<Finished> {
-    // A failover can lose the snapshot without losing any entry.
+    // Check that the snapshot still exists: a log store failover can lose it without losing any log entry.
     let manifest = Manifest::find(records, base).await?;
     let Some(manifest) = manifest.filter(|manifest| manifest.position >= through) else {
         return Ok(Finished::Incomplete);

@@ -32,11 +32,11 @@ pub(super) struct Base {
     revision: u64,
     /// The log's initial format.
     format: u32,
-    /// This and `max_registrations` come from the gateway that created the directory.
+    /// The session grace period. Like `max_registrations`, it comes from the gateway that created the log.
     session_grace_ms: u64,
     max_registrations: usize,
-    /// Identifies the backup that the directory starts from, if any. Gateways without that backup must load a
-    /// snapshot.
+    /// Identifies the backup that the replicated state starts from, if any. Gateways without that backup must load
+    /// a snapshot.
     restored: Option<String>,
     /// The ids of the incarnations that `rollcall resume` has replaced, starting with the first.
     #[serde(default)]
@@ -50,8 +50,8 @@ pub(super) struct Base {
 }
 
 impl Base {
-    /// The base to use if the directory does not exist yet. `restored` is the backup in this gateway's data
-    /// directory.
+    /// The base record (initial state) to use if the log does not exist yet. `restored` is the backup in this
+    /// gateway's data directory.
     pub(super) fn new(config: &Config, restored: Option<&Directory>) -> Result<Self, StartError> {
         let (directory, key) = random_identity().map_err(StartError::Randomness)?;
         let now_ms = clock::unix_millis();
@@ -83,7 +83,7 @@ impl Base {
         serde_json::to_vec(self).expect("strings and numbers serialize")
     }
 
-    /// The base of a new, empty directory with the same settings.
+    /// The base record (initial state) of a new, empty log with the same settings as this one.
     pub(super) fn renewed(&self) -> io::Result<Self> {
         let (directory, key) = random_identity().map_err(io::Error::other)?;
         let now_ms = clock::unix_millis();
@@ -100,7 +100,8 @@ impl Base {
         })
     }
 
-    /// The base of an incarnation that replaces this one and the `reported` ones, and starts from `state`.
+    /// The base record of a new cluster incarnation that replaces this one and the `reported` ones, and starts from
+    /// `state`.
     pub(super) fn successor(
         &self,
         state: &Directory,
@@ -125,17 +126,18 @@ impl Base {
         })
     }
 
-    /// Whether this incarnation has replaced another one, and resumed the sequence above its numbers.
+    /// Whether this cluster incarnation has replaced the given one, and issues only sequence numbers above those of
+    /// the replaced one.
     pub(super) fn supersedes(&self, directory: u64, next_number: u64) -> bool {
         self.replaced.contains(&directory) && next_number <= self.first_number
     }
 
-    /// The id of the first incarnation.
+    /// The id of the first cluster incarnation that this one descends from.
     pub(super) fn origin(&self) -> u64 {
         self.replaced.first().copied().unwrap_or(self.directory)
     }
 
-    /// A name for this incarnation that sorts after those of earlier ones.
+    /// A name for this cluster incarnation that sorts after those of earlier ones.
     pub(super) fn sort_key(&self) -> String {
         format!("{:06}-{:016x}", self.replaced.len(), self.directory)
     }
@@ -145,12 +147,12 @@ impl Base {
         self.created_ms.unwrap_or(self.revision >> 10)
     }
 
-    /// The id of the directory that this log belongs to.
+    /// The id of the cluster incarnation that this log belongs to.
     pub(super) const fn directory(&self) -> ClusterId {
         ClusterId(self.directory)
     }
 
-    /// Whether the directory started from a state that is not in the log.
+    /// Whether the replicated state started from a restored backup, which is not in the log.
     pub(super) const fn is_restored(&self) -> bool {
         self.restored.is_some()
     }
@@ -195,9 +197,9 @@ pub(super) struct InitialState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CatchUp {
     Log,
-    /// From a snapshot, because the log does not have the initial state.
+    /// The gateway must catch up from a snapshot, because the log does not have the initial state.
     Snapshot,
-    /// Preferably from a snapshot, which is faster, and otherwise from the log.
+    /// The gateway catches up from a snapshot if possible, which is faster, and otherwise from the log.
     SnapshotOrLog,
 }
 
@@ -222,7 +224,7 @@ impl InitialState {
             return Err(LogError::ThereBefore.into());
         }
         let is_missing = base.restored.is_some() && !is_restored;
-        // Position 0 makes any available snapshot count as newer.
+        // Log position 0 makes any available snapshot count as newer than this state.
         let position = if is_missing { 0 } else { begins_at };
         let source = if is_missing { CatchUp::Snapshot } else { CatchUp::Log };
         Ok(Self { state: base.state(position, restored), source })

@@ -141,7 +141,8 @@ async fn peer_urls(log: &Log, is_peer: impl Fn(NodeId, &String) -> bool) -> Vec<
     urls
 }
 
-/// Fetches a state newer than `position` from the store or another gateway. Unless `is_needed`, each is tried once.
+/// Fetches a snapshot newer than log position `position` from the log store or another gateway. Unless `is_needed`,
+/// each source is tried only once.
 pub(super) async fn fetch(
     log: &Log,
     base: &Base,
@@ -198,13 +199,14 @@ async fn from_peer(
     let state = stored::read(url, base.directory(), &bytes);
     let state = state.map_err(|error| io::Error::other(error.to_string()))?;
     let state = state.ok_or_else(|| io::Error::other("it serves another directory"))?;
-    // Version 0.1 sends no checkpoint.
+    // A gateway of version 0.1 sends no checkpoint (rollback detection data) with its snapshot.
     let checkpoint = checkpoint.unwrap_or_else(|| Checkpoint::of_state(log, base, &state));
     adopt(log, &checkpoint.evidence).await?;
     Ok(state)
 }
 
-/// Verifies a snapshot's evidence before the snapshot is used. If that fails, the next request halts the log.
+/// Checks that the log store still has the entries that a snapshot includes, before the snapshot is used. If it
+/// does not, the next request to the store halts this gateway.
 async fn adopt(log: &Log, evidence: &Evidence) -> io::Result<()> {
     log.adopt(evidence);
     if log.records().contains(evidence).await? {

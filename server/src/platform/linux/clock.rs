@@ -61,11 +61,11 @@ mod tests {
         let clock = Clock::new();
         let time = |boot, monotonic, raw| clock.at(boot, monotonic, raw).as_micros();
         assert_eq!(time(5_000_000, 5_000_000, 5_000_000), 5_000_000);
-        // The slewed clocks run slower by a twelfth.
+        // Time synchronization slows the two adjustable clocks by a twelfth; the raw clock is unaffected.
         assert_eq!(time(16_000_000, 16_000_000, 17_000_000), 17_000_000);
-        // A suspension of 30 s.
+        // The machine is suspended for 30 s, which only the boot-time clock counts.
         assert_eq!(time(46_000_010, 16_000_010, 17_000_010), 47_000_010);
-        // The thread waited for 2 s between the first two readings.
+        // The thread was preempted for 2 s between the first two clock readings.
         assert_eq!(time(46_000_020, 18_000_020, 19_000_020), 49_000_020);
     }
 }

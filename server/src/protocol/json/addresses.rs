@@ -67,5 +67,6 @@ impl<'a> Encoder<'a> {
 }
 
 const CACHE_BYTES: usize = 8 << 20;
-/// A response uses the cache for this many of its bytes, so that a huge list does not evict its own start.
+/// Only this many leading bytes of a response use the cache of encoded addresses, so that a huge user list does not
+/// evict its own start.
 pub(super) const SHARED_BYTES: usize = CACHE_BYTES / 4;

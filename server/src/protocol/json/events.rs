@@ -1,7 +1,7 @@
 //! Encodes events as JSON.
 //!
-//! Frames differ between links only in the subscription number, so the other fields are encoded once
-//! per server.
+//! An event's message differs between connections only in the subscription number, so the other fields are encoded
+//! once per server.
 
 use rollcall_replica::history::HistoryItem as _;
 use rollcall_replica::{Change, Event};
@@ -27,7 +27,7 @@ pub(super) fn frame(event: &Announcement, origin: &str, number: SubscriptionId) 
     text
 }
 
-/// The push type, and the payload from the field after `subscription` to the closing brace.
+/// An event's message type, and its JSON payload from the field after `subscription` to the closing brace.
 pub(crate) fn encode(event: &Announcement) -> (&'static str, &str) {
     let tag = match event.change().event {
         Event::Connected(_) => tag::USER_CONNECTED,

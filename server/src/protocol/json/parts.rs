@@ -12,7 +12,7 @@ use super::addresses::{CACHE, Cache, Encoder, SHARED_BYTES};
 use crate::service::link::Parts;
 use crate::service::listing::{Head, Listing};
 
-/// The text that a protocol puts around each part's payload.
+/// The text that a protocol puts around the payload of each part of a multi-part response.
 pub(crate) trait Envelope: Send {
     fn open(&self, tag: &str, text: &mut String);
     fn close(&self, is_last: bool, text: &mut String);
@@ -23,7 +23,7 @@ pub(crate) struct ListingResponse<E> {
     listing: Listing,
     /// The response's leading fields. `None` once the first part is encoded.
     head: Option<Head>,
-    /// How many addresses of the next user are in earlier parts.
+    /// How many device addresses of the next user were already sent in earlier parts of the response.
     listed: usize,
     /// The cache of encoded addresses. Used for a large subscription snapshot, which other clients are likely to
     /// request too.
@@ -42,12 +42,14 @@ impl<E: Envelope> Parts for ListingResponse<E> {
         Some((self.listing.subscription?, self.listing.revision))
     }
 
-    /// The next parts, and whether more follow. Small parts are produced in batches, to share the cost of scheduling.
+    /// The response's next parts, and whether more follow. Small parts are produced in batches, to share the cost
+    /// of scheduling.
     fn next_parts(&mut self) -> (Vec<String>, bool) {
         let part_bytes = self.part_bytes;
         let (mut parts, mut total) = (Vec::new(), 0);
         loop {
-            // A short first part shows the client early that the response has started.
+            // Keep the first part of a multi-part response short, so that the client sees early that it has
+            // started.
             let is_first = self.head.is_some();
             let bytes = part_bytes.map_or(PART_BYTES, |it| if is_first { it / 4 } else { it });
             let mut space = Space { bytes: bytes.min(PART_BYTES), needs_item: !is_first };
@@ -76,7 +78,7 @@ impl<E: Envelope> ListingResponse<E> {
         }
     }
 
-    /// The text of the next part, and whether more follow.
+    /// The text of the response's next part, and whether more parts follow.
     fn next_part(&mut self, space: &mut Space) -> (String, bool) {
         let (revision, head) = (self.listing.revision, self.head.take());
         let tag = match head {
@@ -127,7 +129,7 @@ impl<E: Envelope> ListingResponse<E> {
         (text, !is_complete)
     }
 
-    /// Appends users until the part is full. Returns whether all users have been listed.
+    /// Appends users until this part of the response is full. Returns whether all users have been listed.
     fn list_users(&mut self, text: &mut String, space: &mut Space) -> bool {
         text.push('[');
         let mut separator = "";
@@ -164,22 +166,22 @@ impl<E: Envelope> ListingResponse<E> {
     }
 }
 
-/// The size limit of one part.
+/// The size limit of one part of a multi-part response.
 struct Space {
     bytes: usize,
-    /// The next item is accepted whatever its size, so that the response advances.
+    /// Whether the next list item is accepted whatever its size, so that a multi-part response always advances.
     needs_item: bool,
 }
 
 impl Space {
-    /// Whether the item that was just appended to `text` may stay.
+    /// Whether the list item that was just appended to `text` fits into this part of the response.
     fn accepts(&mut self, text: &str) -> bool {
         std::mem::take(&mut self.needs_item) || text.len() <= self.bytes
     }
 }
 
-/// Appends items until the part is full, provided that the earlier lists are complete. Returns whether this list is
-/// complete too.
+/// Appends list items until this part of the response is full, provided that the response's earlier lists are
+/// complete. Returns whether this list is complete too.
 fn list<T>(
     text: &mut String,
     space: &mut Space,
@@ -205,7 +207,7 @@ fn list<T>(
     is_complete && items.len() == 0
 }
 
-/// The size limit for a part's lists, which leaves space for the fields that follow them.
+/// The size limit for the lists in one part of a response. It leaves space for the fields that follow them.
 const PART_BYTES: usize = limits::MESSAGE_BYTES - 1024;
 /// The initial capacity of a part's buffer, enough for a short response.
 const INITIAL_CAPACITY: usize = 256;

@@ -28,7 +28,7 @@ pub(crate) struct App {
 
 /// A webhook endpoint of an app.
 pub(crate) struct AppWebhook {
-    /// Identifies the endpoint's backlog within the app.
+    /// Identifies the endpoint's queue of undelivered events within the Pusher app.
     pub(crate) name: String,
     pub(crate) url: Url,
     pub(crate) events: EventTypes,

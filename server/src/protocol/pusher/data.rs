@@ -38,7 +38,7 @@ pub(crate) fn to_string(data: &Data) -> Cow<'_, str> {
     unquoted(data.as_str())
 }
 
-/// The event that a cache channel holds.
+/// The last event of a Pusher cache channel, unless it has expired.
 pub(crate) fn cached<'a>(users: &'a Users, room: &RoomName, now_ms: u64) -> Option<&'a Message> {
     let newest_first = users.messages().page(room, None).map(|stored| &stored.message);
     newest_first

@@ -14,7 +14,7 @@ pub(super) enum Request {
     Ping,
     /// A frame that needs no response.
     Ignored,
-    /// The member is present if a presence subscription has `channel_data`.
+    /// Subscribes to a channel. Includes the member if it is a presence subscription with `channel_data`.
     Subscribe(Channel, Option<Member>),
     Unsubscribe(Channel),
     SignIn(SignIn),
@@ -24,7 +24,7 @@ pub(super) enum Request {
 #[derive(Clone)]
 pub(super) struct Member {
     pub(super) id: UserId,
-    /// An unusable `user_info` matters only when the user joins a presence channel.
+    /// The member's metadata from `user_info`. An error matters only when the user joins a presence channel.
     pub(super) meta: Result<Option<Meta>, InvalidMeta>,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct SignIn {
     pub(super) user: Member,
     pub(super) user_data: String,
     pub(super) watchlist: Vec<UserId>,
-    /// Whether the watchlist had more than [`WATCHLIST_IDS`].
+    /// Whether the Pusher user's watchlist had more than [`WATCHLIST_IDS`] user ids.
     pub(super) is_truncated: bool,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct ClientEvent {
 }
 
 impl Request {
-    /// The memory of the parts that can be large, in bytes.
+    /// The heap memory of this request's potentially large fields, in bytes.
     pub(super) fn allocated(&self) -> usize {
         let meta = |member: &Member| member.meta.iter().flatten().map(|it| it.as_str().len()).sum();
         match self {

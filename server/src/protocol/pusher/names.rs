@@ -39,7 +39,7 @@ impl Channel {
         Ok(Self(name.into()))
     }
 
-    /// The channel that a username is directly in, and the last segment of that name.
+    /// Splits a username at its last slash into the Pusher channel that contains it and the member's name.
     pub(crate) fn of(username: &Username) -> Option<(Self, &str)> {
         let (room, name) = username.as_str().rsplit_once('/')?;
         Some((Self::of_room(room)?, name))
@@ -180,7 +180,8 @@ pub(crate) fn delivered_event(message: &Message) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Adds the prefix that a native client may have omitted, so that it cannot pose as the backend.
+/// Adds the `client-` prefix to a Pusher event name if a native client omitted it, so that the client cannot pose
+/// as the application's back end.
 pub(crate) fn client_event(event: Option<&EventName>) -> Cow<'_, str> {
     let name = event.map_or(DEFAULT_EVENT, EventName::as_str);
     if name.starts_with("client-") { name.into() } else { format!("client-{name}").into() }

@@ -82,7 +82,7 @@ pub(super) fn watchlist(names: &[Username], is_online: impl Fn(&Username) -> boo
     frame("pusher_internal:watchlist_events", None, &data.to_string(), None)
 }
 
-/// The frame that all subscribed sockets receive for a change, if it has one.
+/// The Pusher message that all subscribed sockets receive for a state change, if there is one.
 pub(super) fn event(change: &Change) -> Option<String> {
     let joined = match &change.event {
         Event::Message(stored) => return message(&stored.message),
@@ -90,7 +90,7 @@ pub(super) fn event(change: &Change) -> Option<String> {
         Event::Disconnected { .. } if change.edges.name => None,
         _ => return None,
     };
-    // Outside channels, sockets subscribe only to the names of signed-in users.
+    // A username outside any channel is a signed-in user's, so this change is a Pusher watchlist event.
     let Some((channel, _)) = Channel::of(&change.username) else {
         return Some(watchlist(std::slice::from_ref(&change.username), |_| joined.is_some()));
     };

@@ -37,7 +37,7 @@ pub(crate) struct Socket {
     id: Device,
     app: RefCell<Arc<App>>,
     requests: Requests,
-    /// The pending commands. `Some` while a worker runs.
+    /// The socket's queued commands. `Some` while a task is executing them.
     queue: RefCell<Option<VecDeque<Command>>>,
     is_established: Cell<bool>,
     is_closed: Cell<bool>,
@@ -122,7 +122,7 @@ impl Protocol for Socket {
         if !shard.still_accepts(link) {
             return;
         }
-        // Above the rate limit reading pauses, which bounds the frames that are still executed.
+        // A client over the rate limit is no longer read from, which bounds how many of its messages still run.
         let charged = charge(&shard.service, link, cost, Instant::now());
         let command = match (frames::decode(&self.app.borrow(), self.id.as_str(), text), charged) {
             (Ok(Request::Ping), _) if self.queue.borrow().is_none() => {
@@ -155,7 +155,7 @@ impl Protocol for Socket {
 
     fn close_frame(&self, code: CloseCode) -> (u16, &'static str) {
         match code {
-            // An immediate reconnect could reach this server again.
+            // Make the client wait, because an immediate reconnect could reach this stopping server again.
             CloseCode::Shutdown if !self.is_established.get() => close::UNAVAILABLE,
             _ => close::translate(code),
         }

@@ -26,7 +26,7 @@ pub(crate) fn encode(app: &App, event: QueuedEvent<'_>) -> Option<String> {
     Some(object.to_string())
 }
 
-/// Pusher's events, each with the type that it is derived from.
+/// Pusher's webhook event names, each with the native event type that it is derived from.
 pub(crate) const EVENTS: [(&str, EventType); 5] = [
     ("channel_occupied", EventType::RoomOccupied),
     ("channel_vacated", EventType::RoomVacated),

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use crate::backend::{State, Step};
 
-/// The steps and states that a shard has received but not yet processed.
+/// The changes and resulting states that a shard has received but not yet processed.
 #[derive(Default)]
 pub(super) struct Backlog {
     items: VecDeque<Item>,
-    /// The total weight of the queued steps.
+    /// The total cost of the queued changes in work and memory, where a presence event counts as 1.
     weight: usize,
 }
 
 enum Item {
-    /// One round's steps, and the index of the next one to process.
+    /// One batch of changes from the backend, and the index of the next one to process.
     Steps(Arc<[Step]>, usize),
-    /// The state that results from all earlier steps in the queue.
+    /// The state that results from all earlier changes in the queue.
     State(Arc<State>),
 }
 
@@ -25,14 +25,14 @@ impl Backlog {
         self.items.is_empty()
     }
 
-    /// Discards all queued steps and states. Used when there are no subscribers.
+    /// Discards all queued changes and states. Used when there are no subscribers.
     pub(super) fn clear(&mut self) {
         self.items.clear();
         self.weight = 0;
     }
 
-    /// Adds a delivery's steps and state. If the queued weight exceeds `most`, all steps are replaced by a single
-    /// `Installed` step.
+    /// Queues a batch of changes and the resulting state. If the queue's total cost exceeds `most`, all changes are
+    /// replaced by one `Installed` marker, a jump to the new state.
     pub(super) fn push(&mut self, steps: Vec<Arc<[Step]>>, state: Arc<State>, most: usize) {
         for part in steps.into_iter().filter(|part| !part.is_empty()) {
             self.weight += part.iter().map(Step::weight).sum::<usize>();
@@ -47,7 +47,7 @@ impl Backlog {
         self.items.push_back(Item::State(state));
     }
 
-    /// Takes the next step. Returns `None` if a state is next or the queue is empty.
+    /// Takes the next queued change. Returns `None` if the next item is a state or the queue is empty.
     pub(super) fn pop_step(&mut self) -> Option<Step> {
         let Some(Item::Steps(part, next)) = self.items.front_mut() else { return None };
         let step = part.get(*next).cloned();

@@ -24,7 +24,7 @@ use crate::service::links::Links;
 use crate::service::topic::{Topic, names_of};
 
 impl Hub {
-    /// Queues the steps that led to `state`.
+    /// Queues the changes that led to `state`, to be sent to subscribers.
     pub(crate) fn enqueue(&self, steps: Vec<Arc<[Step]>>, state: &Arc<State>) {
         let max = self.service.context.config.tuning.history_changes.max(MIN_BACKLOG);
         if self.interest.is_on() {
@@ -36,16 +36,17 @@ impl Hub {
         !self.work.borrow().is_empty()
     }
 
-    /// Announces changes until a connection may have been sent [`ANNOUNCED_BYTES`]. A subscription that starts
-    /// between two calls waits for the whole delivery, because its read point is ahead of `users`. One that catches
-    /// up between calls goes live at the end of the history, which is the last announced change.
+    /// Sends queued changes to subscribers until a connection may have been sent [`ANNOUNCED_BYTES`]. A
+    /// subscription that starts between two calls waits for the backend's whole batch, because it must start from a
+    /// later revision than the applied state. One that catches up between calls goes live at the end of the
+    /// history, which is the last change sent.
     pub(crate) fn announce_some(&self, links: &Links) {
         let mut announced_bytes = 0;
         while announced_bytes < ANNOUNCED_BYTES {
             let step = self.work.borrow_mut().pop_step();
             let announced = self.applied.borrow().history.newest();
             match step {
-                // The step is already part of the state from which this shard started receiving changes.
+                // The change is already part of the state from which this shard started receiving changes.
                 Some(step) if step.revision() <= announced => {}
                 Some(Step::Changed(announcement)) => {
                     self.note_release(announcement.change());
@@ -104,8 +105,8 @@ impl Hub {
                 let frame = if let Some((_, frame)) = known {
                     Bytes::clone(frame)
                 } else {
-                    // A connection gets at most one frame per subscription number, so counting each encoding once
-                    // gives an upper bound.
+                    // A connection gets at most one WebSocket frame per subscription number, so counting each
+                    // encoding once bounds the bytes sent to any connection.
                     let Some(frame) = link.sink.encode_event(announcement, number) else { return };
                     bytes += frame.len();
                     if frames.len() < FRAMES {
@@ -198,7 +199,7 @@ impl Hub {
         }
     }
 
-    /// Whether [`Hub::refill`] would find something to do now.
+    /// Whether the connection has response parts or catch-up events for [`Hub::refill`] to queue now.
     pub(crate) fn has_more(&self, link: &Link) -> bool {
         let state = link.state();
         let has_responses = !state.responses.is_empty() && state.part.is_none();
@@ -221,8 +222,8 @@ impl Hub {
             (topic.clone(), *after)
         };
         if topic.wants_messages() && history.newest() > users.revision() {
-            // Stored messages are read from the state, which lags behind the changes being announced. Wait for the
-            // next state.
+            // Stored messages are read from the applied state, which lags behind the changes being sent to
+            // subscribers. Wait until the next state is applied.
             self.parked.borrow_mut().push((Rc::clone(link), number));
             return 1;
         }
@@ -303,7 +304,7 @@ impl Hub {
         read
     }
 
-    /// Resumes the subscriptions that waited for the next state.
+    /// Resumes the subscriptions whose history replay waited for the shard to apply more changes.
     fn wake_parked(&self) {
         for (link, number) in std::mem::take(&mut *self.parked.borrow_mut()) {
             let mut state = link.state();
@@ -321,7 +322,7 @@ impl Hub {
         state.catching_up.push_back(number);
     }
 
-    /// Records a name with inbox subscriptions if this change may have taken it from its session.
+    /// Notes a username with direct message subscriptions if this change may have taken it from its session.
     fn note_release(&self, change: &Change) {
         let keeps_owner = matches!(change.event, Event::Connected(_) | Event::Message(_));
         let mut has_inbox = false;
@@ -354,12 +355,12 @@ impl Hub {
 
 /// The catch-up work per connection before others get a turn, in changes examined and index entries added.
 const CATCH_UP: usize = 1024;
-/// How many distinct frames of one change are cached during fan-out. Further ones are encoded each time.
+/// How many distinct encodings of one change are cached during fan-out. Further ones are encoded each time.
 const FRAMES: usize = 64;
-/// The bytes announced per connection before sockets get to write: a small part of the send queue, but many
+/// The event bytes queued per connection before sockets get to write: a small part of the send queue, but many
 /// changes.
 const ANNOUNCED_BYTES: usize = 64 * 1024;
 /// The fixed cost of announcing a change, in bytes. It counts even if the change has no subscribers.
 const CHANGE_BYTES: usize = 64;
-/// The minimum for how many steps a shard may fall behind. `history_changes` applies if it is larger.
+/// The minimum for how many changes a shard may fall behind. `history_changes` applies if it is larger.
 const MIN_BACKLOG: usize = 4096;

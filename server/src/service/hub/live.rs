@@ -10,23 +10,25 @@ use super::{Hub, account, memory_of};
 use crate::service::link::{Feed, Link, Subscription};
 use crate::service::topic::Topic;
 
-/// A point between two announcements. Subscribers have received exactly the events that led to `users`.
+/// A point between two events sent to subscribers. They have received exactly the events that led to `users`.
 pub(crate) struct Position<'a> {
     hub: &'a Hub,
     pub(crate) users: &'a Users,
 }
 
-/// A step that waits until the shard has applied `revision`.
+/// A callback that waits until the shard has applied `revision`.
 pub(super) struct Deferred {
     revision: Revision,
     step: Box<dyn FnOnce(Position<'_>)>,
 }
 
 impl Hub {
-    /// Runs `step` at the first position that includes both `revision` and the backend's current state.
+    /// Runs the callback `step` between two events, once this shard has applied both `revision` and the backend's
+    /// current state.
     pub(crate) fn at(&self, revision: Revision, step: impl FnOnce(Position<'_>) + 'static) {
         self.enable_changes();
-        // In the middle of a delivery, the applied state is behind both the announcements and this revision.
+        // In the middle of a batch of changes, the applied state is behind both the events already sent and the
+        // backend's revision.
         let revision = revision.max(self.service.backend.state().users.revision());
         if self.applied.borrow().users.revision() < revision {
             return self.deferred.borrow_mut().push(Deferred { revision, step: Box::new(step) });
@@ -55,7 +57,7 @@ impl Hub {
 }
 
 impl Position<'_> {
-    /// Starts an admitted subscription with the next event.
+    /// Starts a subscription that has passed all checks. It receives events from the next one on.
     pub(crate) fn subscribe(&self, link: &Rc<Link>, subscribe: Subscribe) -> SubscriptionId {
         let bytes = memory_of(&subscribe);
         let (presence, messages) = (subscribe.wants_presence(), subscribe.messages.is_some());

@@ -30,7 +30,7 @@ pub(crate) trait Sink: Any {
         false
     }
 
-    /// Whether this connection is excluded from an event that it subscribes to. Called only for adapters.
+    /// Whether this connection is excluded from an event that it subscribes to. Called only for protocol adapters.
     fn skips(&self, _: &Change) -> bool {
         false
     }
@@ -38,7 +38,7 @@ pub(crate) trait Sink: Any {
     /// Applies a reloaded configuration.
     fn reload(&self, _: &Link, _: &Access) {}
 
-    /// False if the link carries a single HTTP call instead of a long-lived connection.
+    /// Whether this is a long-lived connection rather than a single HTTP request.
     fn is_connection(&self) -> bool {
         true
     }
@@ -50,7 +50,7 @@ pub(crate) trait Parts: Send {
         false
     }
 
-    /// The subscription that continues after the last part, and the revision of its snapshot.
+    /// The subscription that starts after this response's last part, and the revision of its snapshot.
     fn subscription(&self) -> Option<(SubscriptionId, Revision)> {
         None
     }

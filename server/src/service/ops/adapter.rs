@@ -25,14 +25,14 @@ use crate::service::link::{Closing, Link, Sink, Ticket};
 use crate::service::output::Response;
 use crate::service::shard::Shard;
 
-/// The operations of one connection. They run one at a time.
+/// The service operations that a protocol adapter runs for one connection, one at a time.
 pub(crate) struct Adapter<'a> {
     pub(crate) shard: &'a Shard,
     pub(crate) link: &'a Rc<Link>,
     pub(crate) requests: &'a Requests,
 }
 
-/// A connection's writes in flight. The adapter's sink passes its responses on to this one.
+/// A connection's writes in flight. The protocol adapter passes their responses here instead of to the client.
 #[derive(Default)]
 pub(crate) struct Requests {
     last_id: Cell<u64>,
@@ -42,7 +42,7 @@ pub(crate) struct Requests {
 type Outcome = Result<Response, Error>;
 
 impl Adapter<'_> {
-    /// Waits until this server has a leader and the reserved prefix.
+    /// Waits until this server has a leader and the name prefix of Pusher apps is reserved.
     pub(crate) async fn ready(&self, deadline: Duration) -> Result<(), Error> {
         within(deadline, async {
             self.read_point().await?;
@@ -60,7 +60,7 @@ impl Adapter<'_> {
         .await
     }
 
-    /// Runs `step` between two events, once the shard has applied `revision`.
+    /// Runs the callback `step` between two events, once the shard has applied `revision`.
     pub(crate) async fn at<T: 'static>(
         &self,
         revision: Revision,
@@ -99,7 +99,7 @@ impl Adapter<'_> {
         self.write(Write::Disconnect { username, device }).await.map(drop)
     }
 
-    /// Admits a message to all subscribers except its own device.
+    /// Checks and limits a message that goes to all subscribers except the sending device.
     pub(crate) fn admit_message(&self, message: SendMessage) -> Result<Admitted, Error> {
         let SendMessage { username, device, data, to, event, store, .. } = message;
         let options =
@@ -154,7 +154,7 @@ impl Adapter<'_> {
         }
         let attempt = || async {
             let results = (first_id..).zip(&all).map(|(id, it)| self.submit(RequestId(id), it));
-            // Each write follows the previous one, so the last result stands for all.
+            // Each write is applied only after the previous one, so the last result stands for all.
             match join_all(results).await.pop().and_then(Result::ok) {
                 None => Some(Err(unavailable())),
                 Some(Err(error)) if error.message == error_texts::REGISTRATION_LIMIT => {

@@ -41,7 +41,8 @@ pub(crate) struct Admitted {
     operations: Vec<Operation>,
 }
 
-/// A failed check. The index is that of the input at fault, unless the limit applies to all of them.
+/// Why a batch of writes was refused: the index of the write at fault, unless a limit applies to all, and the
+/// error.
 pub(super) struct Rejected(pub(super) Option<usize>, pub(super) Error);
 
 enum Operation {
@@ -91,14 +92,14 @@ impl Admission {
         match input {
             Input::Request(request, _) => self.authorize_request(link, request),
             Input::Revoke(revoke) => authorize::check_revoke(&self.service, link, &revoke.sub),
-            // An adapter builds every name from the app that its client has signed for.
+            // No check is needed: a protocol adapter builds every name from the Pusher app that signed the request.
             Input::Adapted(_) => Ok(()),
         }
     }
 }
 
 impl Admitted {
-    /// The writes as requests of a session.
+    /// Converts the validated operations to writes that a session submits.
     pub(super) fn into_writes(self) -> impl Iterator<Item = Write> {
         self.operations.into_iter().map(|operation| match operation {
             Operation::Write(write) => write,
@@ -106,7 +107,8 @@ impl Admitted {
         })
     }
 
-    /// The writes as one call. Only publications can be several, or have a key.
+    /// Combines the writes into one command that needs no session. Only publications can be batched or have an
+    /// idempotency key.
     pub(super) fn into_call(self, key: Option<Idempotency>) -> Result<Call, Error> {
         let mut messages = Vec::with_capacity(self.operations.len());
         for operation in self.operations {
@@ -130,7 +132,7 @@ impl From<Rejected> for Error {
     }
 }
 
-/// Applies the rules that decoding does not, and converts the input to the form that the log stores.
+/// Validates a write beyond what decoding checks, and converts it to the form that the replicated log stores.
 fn validate(link: &Link, input: Input) -> Result<Operation, Error> {
     match input {
         Input::Request(request, after) => to_write(link, request, after).map(Operation::Write),
@@ -157,7 +159,7 @@ fn to_write(link: &Link, request: Request, after: Option<RequestId>) -> Result<W
             Write::SendMessage { username, device, to, data, sent_at_ms: 0, after, options }
         }
         Request::Publish(publish) => {
-            // The sender follows the same rules as a member's name.
+            // The sender's name must pass the same check for invisible characters as a room member's name.
             publish.room.iter().try_for_each(|room| check_visible("room", room.as_str()))?;
             publish.from.iter().try_for_each(|from| check_visible("from", from.as_str()))?;
             Write::Publish { publication: Publication::try_from(publish)?, sent_at_ms: 0, after }

@@ -1,6 +1,6 @@
 //! Requests without a connection: those of the HTTP API and of Pusher's HTTP API.
 //!
-//! Each runs on a short-lived link, so it passes the same checks as a request on a WebSocket.
+//! Each runs on a short-lived `Link` (connection object), so it passes the same checks as a request on a WebSocket.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -40,8 +40,8 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Opens a link with the caller's current permissions. A reload reaches only open links, and may have
-    /// happened since the token was verified.
+    /// Opens a `Link` (connection object) with the caller's current permissions. A configuration reload reaches
+    /// only open ones, and may have happened since the token was verified.
     pub(crate) fn open(&self, shard: &Shard, sink: Rc<dyn Sink>) -> Rc<Link> {
         let link = shard.links.open(self.address, self.url_choice, sink);
         link.state().grant = match &shard.context().access().auth {
@@ -131,7 +131,7 @@ impl Caller {
         let link = self.open(shard, Rc::<Requests>::clone(&requests));
         let _unlink = UnlinkGuard(shard, &link);
         let adapter = Adapter { shard, link: &link, requests: &requests };
-        // The session that this write opens holds nothing, and expires.
+        // The temporary session that this write opens has no registrations, and expires by itself.
         match adapter.write(Write::EndSession { username, device: None }).await {
             Err(error) if error.code != ErrorCode::NotFound => Err(error),
             _ => Ok(()),
@@ -202,12 +202,12 @@ impl Shard {
     }
 }
 
-/// The ticket of a link's only request.
+/// The id and start time for the only request of a short-lived connection.
 pub(crate) fn first_ticket(kind: RequestKind) -> Ticket {
     Ticket { id: RequestId(1), kind, after: None, started: Instant::now() }
 }
 
-/// Removes the messages for one log entry, which is no larger than that of a native batch.
+/// Takes as many messages as fit in one log entry, which is no larger than the entry of a native `Publish`.
 fn take_entry(messages: &mut Vec<Publication>) -> Vec<Publication> {
     let mut bytes = 0;
     let fits = |message: &&Publication| {
@@ -222,7 +222,7 @@ fn not_readable() -> Error {
     Error::new(ErrorCode::NoQuorum, error_texts::NOT_READABLE)
 }
 
-/// A sink that passes one result on without encoding it.
+/// Receives one request's result and passes it to a channel without encoding it.
 struct OneshotSink(Cell<Option<oneshot::Sender<Result<Response, Error>>>>);
 
 impl Sink for OneshotSink {
@@ -237,7 +237,7 @@ impl Sink for OneshotSink {
     }
 }
 
-/// Removes the link even if the call is cancelled.
+/// Removes an HTTP request's connection state on drop, even if the request is cancelled.
 struct UnlinkGuard<'a>(&'a Shard, &'a Link);
 
 impl Drop for UnlinkGuard<'_> {

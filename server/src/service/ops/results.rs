@@ -1,4 +1,4 @@
-//! Turns the outcomes of session writes and calls into responses and errors.
+//! Turns the outcomes of writes, with or without a session, into responses and errors.
 
 use rollcall_replica::command::{Applied, Called, Refusal, Written};
 use rollcall_replica::{NoSession, Refused};
@@ -70,7 +70,7 @@ pub(in crate::service) fn refuse(service: &Service, link: &Link, id: RequestId, 
     service.respond(link, pending.ticket, Err(Error::new(code, message)));
 }
 
-/// The response to a call that stands for one request.
+/// Converts the result of a write without a session into the response to its request.
 pub(super) fn called(called: Called) -> Result<Response, Error> {
     match called {
         Called::Numbers { first, count } => {
@@ -119,7 +119,7 @@ pub(super) fn revoked_meanwhile() -> Error {
     Error::new(ErrorCode::OutcomeUnknown, message)
 }
 
-/// The error of a call without a result.
+/// The error for a write without a session that was not applied or whose outcome is unknown.
 pub(super) fn call_refused(reason: Refused) -> Error {
     let (code, message) = error_texts::not_applied(reason);
     let unknown = "lost contact with the leader, so the request may have been applied; a publish is \

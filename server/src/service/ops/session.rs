@@ -40,8 +40,9 @@ impl Shard {
         Ok(())
     }
 
-    /// Whether the connection's token must be checked at a read point before a write: its `Hello` was not checked,
-    /// or the log's format cannot carry the token and this server may have missed a revocation.
+    /// Whether the connection's token must be checked for revocation at a read point (read index) before a write:
+    /// its `Hello` was not checked, or the log's format cannot carry the token and this server may have missed a
+    /// revocation.
     fn must_confirm(&self, link: &Link) -> bool {
         let state = link.state();
         let Some(grant) = state.grant.as_ref().filter(|it| it.is_signed()) else { return false };
@@ -52,8 +53,8 @@ impl Shard {
             || !(self.service.backend.state().users.checks_tokens() || is_valid_now())
     }
 
-    /// Submits a write after checking its token at a read point. Reading pauses meanwhile, so the connection's
-    /// writes keep their order.
+    /// Submits a write after checking its token at a read point (read index). The socket is not read meanwhile, so
+    /// the connection's writes keep their order.
     fn submit_when_confirmed(&self, link: &Rc<Link>, ticket: Ticket, write: Write) {
         link.state().is_backlogged = true;
         self.spawn(link, async move |shard, link| {

@@ -1,6 +1,7 @@
 //! The one loop that waits for a leader, for clients that do not retry their requests.
 //!
-//! A call needs no loop here: the state machine repeats it, because only it can deduplicate the attempts.
+//! A write without a session needs no loop here: the state machine repeats it, because only it can deduplicate the
+//! attempts.
 
 use std::time::Duration;
 
@@ -25,5 +26,5 @@ pub(super) async fn for_leader<T, F: Future<Output = Option<T>>>(
     timeout(deadline, attempts).await.ok()
 }
 
-/// The pause between two attempts.
+/// The pause between two attempts while waiting for a leader.
 const RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -61,14 +61,15 @@ impl Shard {
         });
     }
 
-    /// An anonymous `Hello` writes nothing, so only a read point shows that this server can serve it.
+    /// Whether a `Hello` must wait for a read point (read index). An anonymous one writes nothing, so only that
+    /// shows that this server can serve it.
     fn needs_confirmation(&self, grant: &Grant) -> bool {
         (grant.is_signed() || grant.is_anonymous())
             && self.service.readable().is_none_or(|state| has_revocation(grant, &state.users))
     }
 
-    /// Checks the connection's token at a read point. After a revocation of earlier tokens, ends the session's
-    /// registrations that this one does not cover.
+    /// Checks the connection's token at a read point (read index). If earlier tokens were revoked, ends the
+    /// session's registrations that this token does not permit.
     pub(in crate::service) async fn confirm(&self, link: &Link) -> Result<(), Error> {
         self.check_and_restrict(link).await.inspect(|()| link.state().is_unconfirmed = false)
     }
@@ -98,14 +99,14 @@ impl Shard {
                 && isolation.register("username", name).is_ok()
         };
         self.service.backend.calls().restrict(&client, subject, allows).await.map_err(|why| {
-            // An open connection would keep the uncovered registrations alive.
+            // An open connection would keep alive the registrations that its token no longer permits.
             link.close(Closing::AfterQueue(CloseCode::TryLater));
             not_applied(why)
         })
     }
 
-    /// Closes the connections whose tokens a delivery revokes, before its events are announced. One pass serves all
-    /// of its revocations, and delivering an event needs no check.
+    /// Closes the connections whose tokens are revoked in a batch from the backend, before its events go to
+    /// subscribers. One pass serves all of its revocations, and delivering an event needs no check.
     pub(super) fn expel_revoked(&self, outputs: &[ClientOutput], users: &Users) {
         let subjects = outputs.iter().filter_map(|output| match output {
             ClientOutput::Revoked { subject } => Some(subject.as_ref()),
@@ -116,7 +117,7 @@ impl Shard {
             return;
         }
         let is_snapshot = subjects.contains(&None);
-        // A call or a waiting `Hello` gets an error of its own instead.
+        // An HTTP request or a waiting `Hello` is not closed here: it gets an error response of its own.
         for link in self.links.all().into_iter().filter(|link| link.sink.is_connection()) {
             let state = link.state();
             let Some(grant) = state.grant.as_ref().filter(|it| it.is_signed()) else { continue };
@@ -129,14 +130,16 @@ impl Shard {
             if is_revoked {
                 link.close(Closing::Now(CloseCode::Unauthenticated));
             } else if is_named {
-                // The client renewed its token just before the commit, so no further `Hello` is due.
+                // The client renewed its token just before the revocation committed and will send no further
+                // `Hello`, so check the token now.
                 let shard = self.shared();
                 spawn_local(async move { shard.confirm(&link).await });
             }
         }
     }
 
-    /// When the prefix becomes reserved, closes the connections whose subscriptions need a permission for it.
+    /// When the Pusher name prefix becomes reserved, closes the connections whose subscriptions now need a
+    /// permission for it.
     pub(super) fn isolate(&self, users: &Users) {
         let is_reserved = is_reserved_in(users);
         if self.is_isolated.replace(is_reserved) || !is_reserved {

@@ -39,7 +39,7 @@ impl Shard {
 }
 
 /// Creates a backend, a shard and one connection. `is_readable` says whether lookups are answered without a read
-/// point.
+/// index request.
 fn shard(is_readable: bool) -> (Arc<InMemory>, Rc<Shard>, Rc<Link>) {
     configured_shard(Config::default(), is_readable)
 }
@@ -80,7 +80,7 @@ fn a_lookup_waits_for_no_write() {
     shard.handle_text(&link, LOOKUP, 1);
     shard.handle_text(&link, r#"{"type":"Ping","id":3}"#, 1);
     assert_eq!(sent(&shard, &link), [is("UserAddress", false), is("Pong", false)]);
-    // The connection and its write go to the backend in one batch.
+    // The notice of the new connection and its write request go to the backend in one batch.
     assert_eq!(shard.outbox.take().len(), 2);
 }
 
@@ -108,8 +108,8 @@ fn an_existing_name_with_invisible_characters_is_found_and_can_leave() {
 #[tokio::test]
 async fn reads_are_never_older_than_the_published_state() {
     let (backend, shard, link) = shard(true);
-    // The state is published before it is delivered, and in between another shard may already have answered from
-    // it.
+    // A new state is readable before each shard is notified of it, and in between another shard may already have
+    // answered from it.
     let delivery = backend.connect("ann");
     shard.handle_text(&link, LOOKUP, 1);
     assert_eq!(sent(&shard, &link), [is("UserAddress", true)]);
@@ -134,7 +134,7 @@ async fn reads_are_never_older_than_the_published_state() {
     assert!(!shard.hub.interest.is_on());
 }
 
-/// Takes the shard's pending batch and returns the read point requests in it.
+/// Takes the shard's pending batch for the backend and returns the read index requests in it.
 fn take_reads(shard: &Shard) -> Vec<ReadId> {
     let batch = shard.outbox.take();
     let read = |input| match input {
@@ -144,7 +144,7 @@ fn take_reads(shard: &Shard) -> Vec<ReadId> {
     batch.into_iter().filter_map(read).collect()
 }
 
-/// A delivery with these outputs and no changes.
+/// A batch from the backend to a shard, with these responses and no changes.
 fn delivery_with(backend: &InMemory, outputs: Vec<ClientOutput>) -> Delivery {
     Delivery { outputs, ..backend.delivery() }
 }
@@ -157,7 +157,7 @@ async fn reads_without_a_lease_share_one_read_point_per_batch() {
     let together = take_reads(&shard);
     assert_eq!(together.len(), 1);
     assert_eq!(shard_of_read(together[0]), 2, "the answer finds its shard");
-    // A read that arrives after the read point request was sent needs a new one, because a write may have completed
+    // A read that arrives after the read index request was sent needs a new one, because a write may have completed
     // in between.
     shard.handle_text(&link, LOOKUP, 1);
     let later = take_reads(&shard);

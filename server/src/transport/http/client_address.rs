@@ -58,7 +58,7 @@ mod tests {
         assert_eq!(client("127.0.0.1", "203.0.113.7"), "203.0.113.7");
         assert_eq!(client("::ffff:127.0.0.1", "2001:db8::1"), "2001:db8::1");
         assert_eq!(client("127.0.0.1", "203.0.113.7, 10.1.1.1"), "203.0.113.7");
-        // The first address was supplied by the untrusted client at the second.
+        // The first forwarded address is ignored, because the untrusted client at the second one supplied it.
         assert_eq!(client("127.0.0.1", "192.0.2.1, 203.0.113.7"), "203.0.113.7");
         assert_eq!(client("203.0.113.9", "192.0.2.1"), "203.0.113.9");
         assert_eq!(client("127.0.0.1", "192.0.2.1:5, [2001:db8::1]:7"), "2001:db8::1");

@@ -24,7 +24,7 @@ impl ApiError {
         Self { status, error: Error::in_field(field, message) }
     }
 
-    /// The plain text form, for a WebSocket handshake.
+    /// The error as a plain text response, for a refused WebSocket handshake.
     pub(super) fn into_text(self) -> Reply {
         let retry = self.error.retry.then_some([(RETRY_AFTER, "1")]);
         (retry, text(self.status, self.error.message + "\n")).into_response()
@@ -84,7 +84,7 @@ pub(super) fn only_get() -> Reply {
     ([(ALLOW, "GET,HEAD")], reply).into_response()
 }
 
-/// Keeps the released spelling of `Allow`, with a space after each comma.
+/// Formats the `Allow` header as earlier releases did, with a space after each comma.
 pub(super) fn format_allow(mut reply: Reply) -> Reply {
     if let Some(allow) = reply.headers_mut().get_mut(ALLOW)
         && let Ok(spaced) = allow.to_str().unwrap_or_default().replace(',', ", ").parse()

@@ -65,14 +65,14 @@ pub(super) async fn for_event_source(
     })
 }
 
-/// Attached to a response to ask the connection for its socket.
+/// Attached to an HTTP response so that the connection hands its socket over to an event stream.
 pub(super) struct Takeover {
     events: EventStream,
     admission: Admission,
 }
 
 impl Takeover {
-    /// Detaches the takeover from a response, together with the headers that the middleware has added.
+    /// Extracts an event stream's request for the socket from a response, with the headers that middleware added.
     pub(super) fn from_reply(reply: &mut Reply) -> Option<Self> {
         let mut takeover = Arc::into_inner(reply.extensions_mut().remove::<Arc<Self>>()?)?;
         reply.headers_mut().remove(CONTENT_LENGTH);

@@ -31,7 +31,7 @@ pub(crate) struct Host {
     pub(crate) peers: Arc<dyn PeerEndpoint>,
 }
 
-/// The context of any request.
+/// The context of any HTTP request: its remote end and the state of the thread that serves it.
 #[derive(Clone)]
 pub(super) struct Exchange {
     pub(super) remote: Remote,
@@ -102,7 +102,8 @@ pub(super) fn ok(response: Response) -> Result<Reply, ApiError> {
 #[derive(Clone)]
 pub(super) struct Operator(pub(super) String);
 
-/// Extracts what a guard has attached. A handler behind the wrong guard fails instead of running.
+/// Extracts a value that middleware has attached to the request. A handler behind the wrong middleware fails
+/// instead of running.
 macro_rules! from_extensions {
     ($($type:ty),*) => {$(
         impl<S: Sync> FromRequestParts<S> for $type {

@@ -27,7 +27,7 @@ pub(super) async fn api(
     let started = Instant::now();
     let service = exchange.service();
     let from = operators::address(request.headers(), &exchange.remote, service);
-    // Publishing has its own rate limit, so only rejected attempts count against the address.
+    // Publishing has its own rate limit, so only rejected attempts count against the IP address's request limit.
     let charged = match kind {
         RequestKind::Publish => {
             service.quotas.may_try_publish(from).map_err(|wait| limited(service, wait))
@@ -49,7 +49,7 @@ pub(super) async fn api(
     if kind == RequestKind::Publish && error.is_some_and(|code| !code.is_retryable()) {
         service.quotas.publish_failed(from);
     }
-    // An accepted stream is counted when it subscribes.
+    // An accepted event stream is counted in the request metrics later, when it subscribes.
     if kind != RequestKind::Subscribe || error.is_some() {
         service.context.metrics.answered(Some(kind), error, started.elapsed());
     }
@@ -115,8 +115,8 @@ pub(super) fn limited(service: &Service, wait: Duration) -> Error {
     error_texts::rate_limited("address_requests_s", wait)
 }
 
-/// This server may have missed a revocation, so the service checks the token again: for a read at its read
-/// point, and for a write where it is applied.
+/// Authenticates an HTTP request. This server may have missed a revocation, so the token is checked again later:
+/// for a read at its read point (read index), and for a write when it is applied.
 async fn authenticate(
     exchange: &Exchange,
     headers: &HeaderMap,

@@ -46,12 +46,12 @@ pub(super) async fn serve(exchange: Exchange, request: Request) -> Reply {
     let error = result.as_ref().err().map(|it| it.error.code);
     exchange.service().context.metrics.answered(Some(route.kind()), error, started.elapsed());
     let mut reply = result.into_response();
-    // A bearer token would not help here.
+    // Pusher requests are signed, so a 401 response must not ask for a bearer token.
     reply.headers_mut().remove(WWW_AUTHENTICATE);
     reply
 }
 
-/// A request with a valid signature.
+/// A request to the Pusher HTTP API with a valid signature.
 struct AppRequest<'a> {
     exchange: &'a Exchange,
     head: &'a Parts,

@@ -54,7 +54,8 @@ pub(super) async fn open(exchange: Exchange, request: Request<Body>) -> Reply {
                 let link = Upgraded::new(stream, ahead, purpose, admission);
                 link.place(&host.shard, host.first.as_ref()).await;
             }
-            // `remote` holds the slot of an HTTP connection, which caps these handshakes.
+            // `remote` still counts against the HTTP connection limit, which caps the refused handshakes in
+            // progress.
             Err(close) => drop(timeout(LINGER, refuse(stream, close)).await),
         }
     });
@@ -92,6 +93,6 @@ async fn refuse(mut stream: Stream, (code, reason): Close) -> std::io::Result<()
 
 /// The subprotocol that the Swift SDK offers.
 const SUBPROTOCOL: &str = "pusher-channels-protocol-7";
-/// How long, and how much, input is discarded after a refusal.
+/// Limits on the time and bytes of input that is discarded after a connection is refused.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 64 * 1024;

@@ -27,7 +27,7 @@ impl Query<'_> {
         Err(Error::in_field(name, format!("{name} {problem}")))
     }
 
-    /// A parameter whose type is a string in JSON.
+    /// Parses a query parameter as a type that is a string in JSON, such as a username.
     pub(super) fn name<T: Json>(&self, name: &str) -> Result<Option<T>, Error> {
         self.text(name)?.map(|text| parse(name, &json::text(&text))).transpose()
     }

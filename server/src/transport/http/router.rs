@@ -108,7 +108,7 @@ impl Routes {
         Self(self.0.route(path, handler.route_layer(from_fn(guards::rate_limit))))
     }
 
-    /// The start of another protocol, which has its own authentication and limits.
+    /// Adds a route for the handshake of another protocol, which has its own authentication and limits.
     fn handshake(self, path: &str, handler: MethodRouter) -> Self {
         Self(self.0.route(path, handler))
     }

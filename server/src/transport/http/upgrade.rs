@@ -31,7 +31,8 @@ pub(super) async fn client_or_console(exchange: Exchange, request: Request<Body>
     }
 }
 
-/// Passes another server's request to the backend. Only gateways use the public listener if there is an internal one.
+/// Passes another server's request to the backend. If there is an internal listener, only gateways (servers with an
+/// external log store) accept this on the public one.
 pub(super) async fn peer(exchange: Exchange, request: Request<Body>) -> Reply {
     let config = &exchange.service().context.config;
     if !exchange.remote.is_inside && config.listen_inside.is_some() && config.log.is_none() {

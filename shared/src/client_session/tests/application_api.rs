@@ -44,7 +44,7 @@ fn renew(rig: &mut Rig, link: u64, fields: &str) {
     rig.welcome(link, fields);
 }
 
-/// How many of the new outputs contain each text.
+/// For each text, the number of the session's newly recorded actions and events that contain it.
 fn count<const N: usize>(rig: &mut Rig, texts: [&str; N]) -> [usize; N] {
     let lines = rig.drain();
     texts.map(|text| lines.iter().filter(|line| line.contains(text)).count())

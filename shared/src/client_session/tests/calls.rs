@@ -1,4 +1,4 @@
-//! Tests of requests: ordering, retries, the write window and timeouts.
+//! Tests of requests: ordering, retries, the limit on unacknowledged writes, and timeouts.
 
 use super::*;
 

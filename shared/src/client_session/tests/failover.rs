@@ -158,7 +158,7 @@ fn demoted_server_is_healthy_again_after_its_pong() {
     rig.reply(2, 6, "UserAddress", "{}");
     rig.reply(2, 7, "UserAddress", "{}");
     rig.drain();
-    // Until its `Pong`, the silent server ranks below one without a quorum.
+    // Until it sends a `Pong`, the unresponsive server is considered less healthy than one without a quorum.
     rig.sequence();
     rig.drain();
     rig.reply(1, 6, "UserAddress", "{}");

@@ -356,14 +356,14 @@ fn waiting_calls_fail_with_the_error_of_the_hello() {
     rig.drain();
     rig.advance(10_000);
     assert!(rig.drain().contains(&"done 1 no_quorum".to_owned()));
-    // The server has stopped responding since, so its refusal no longer applies.
+    // The server has stopped responding since it rejected the `Hello`, so that error no longer applies.
     assert_eq!(rig.session.refusal(), None);
     rig.lookup("ann");
     rig.advance(10_000);
     assert!(rig.drain().contains(&"done 2 unreachable".to_owned()));
 }
 
-/// The status from such a server can explain the outage, for example that there is no quorum.
+/// A server that has not sent `Welcome` can still report a status that explains the outage, such as no quorum.
 #[test]
 fn status_prefers_a_handshaking_connection_to_a_silent_one() {
     let mut rig = Rig::cluster(2);

@@ -111,7 +111,7 @@ fn an_inbox_waits_until_its_name_is_registered_again() {
     rig.expect(&["renewed ann", subscribe]);
     rig.reply(2, 6, "Subscribed", r#"{"subscription":1,"revision":5,"recovered":true}"#);
 
-    // The inbox ends with its registration, and the rest of the subscription continues.
+    // Direct messages stop when the recipient's registration ends, and the rest of the subscription continues.
     rig.disconnect("ann");
     rig.reply(2, 7, "Disconnected", "{}");
     reconnect(&mut rig, 2, r#","session":6,"resumed":true"#);

@@ -437,7 +437,8 @@ fn server_gets_its_share_once_its_latency_recovers() {
     assert!((240..=360).contains(&moved), "{moved}");
 }
 
-/// Otherwise a returning server would attract every client whose primary was measured under momentary load.
+/// Without a second measurement, a returning server would attract every client whose primary connection was
+/// measured under momentary load.
 #[test]
 fn slow_primary_is_measured_again_before_switching() {
     let mut moved = 0;

@@ -14,7 +14,7 @@ struct Idle {
 const OFFER: &str = r#","standby_heartbeat_ms":25000"#;
 
 impl Idle {
-    /// Returns 5 s after connecting, when each connection has just sent a heartbeat.
+    /// Creates a session and runs it until 5 s after connecting, when each connection has just sent a heartbeat.
     fn new(offer: &str) -> Self {
         let connect = |seed| {
             let (mut rig, members) = (Rig::seeded("ws://a", Token::None, seed), members(1..=3));

@@ -283,7 +283,7 @@ fn lagging_new_primary_causes_no_duplicates() {
     rig.push(2, "UserUpdated", &change(1, "a2", 9));
     rig.expect(&["=a2:d@9"]);
     check_view(&rig, watch, 9, "a2@9 a3@6");
-    // If the new primary is ahead, the differences are delivered.
+    // If the new primary server is ahead, the differences from its snapshot are delivered as events.
     move_primary(&mut rig, &[1]);
     rig.push(2, "UserConnected", &change(1, "a4", 10));
     rig.drain();

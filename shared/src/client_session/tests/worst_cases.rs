@@ -195,7 +195,8 @@ fn next_id_above_the_limit_is_capped() {
     assert!(rig.session.next_request <= limits::REQUEST_ID, "{}", rig.session.next_request);
 }
 
-/// The server on which a subscription stayed loses its quorum, and so delivers no further changes.
+/// A subscription could not move to the new primary server. Its old server then loses its quorum, and so delivers
+/// no further changes.
 #[test]
 fn unresumable_watch_leaves_a_server_without_quorum() {
     let mut rig = Rig::cluster(2);

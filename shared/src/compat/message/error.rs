@@ -1,4 +1,4 @@
-//! The released `Error` payload: why a request failed, and whether to retry it.
+//! The `Error` payload as frozen by a release: why a request failed, and whether to retry it.
 
 use crate::json::Fault;
 

@@ -1,4 +1,4 @@
-//! The released payloads about registrations.
+//! The payloads about registrations, as frozen by a release.
 
 #[cfg(not(target_arch = "wasm32"))]
 use std::net::IpAddr;

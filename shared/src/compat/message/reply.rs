@@ -1,5 +1,5 @@
-//! The released payloads of responses and of pushes about a connection or session. Presence events are in
-//! [`super::registration`]; `Error` and `Status` have their own modules.
+//! The payloads of responses and of pushes about a connection or session, as frozen by a release. Presence events
+//! are in [`super::registration`]; `Error` and `Status` have their own modules.
 
 use super::{Change, Endpoint, User};
 use crate::id::{

@@ -1,4 +1,4 @@
-//! The released table of requests, and their payloads.
+//! The request types and their payloads, as frozen by a release.
 
 use crate::id::{Device, Prefix, Revision, SessionNumber, SubscriptionId, Username};
 use crate::json::{Fault, Field, Members, Object};
@@ -116,7 +116,7 @@ objects! {
         pub filter: Filter,
         /// Replay the changes after this revision instead of sending a snapshot.
         pub since: Option<Revision>,
-        /// Also deliver these users' messages, starting with up to this many from the history.
+        /// Also deliver the selected users' messages, starting with up to this many from the history.
         pub messages: Option<u32>,
         /// Also deliver direct messages to this username, which the session must have registered.
         pub inbox: Option<Username>,
@@ -132,7 +132,7 @@ impl Request {
         Self::read_unchecked(kind, payload)?.checked()
     }
 
-    /// Checks the rules that the field types do not express.
+    /// Validates the request against the rules that its field types do not express.
     pub(crate) fn checked(self) -> Result<Self, Error> {
         api::Request::from(self.clone()).checked().map(|_| self)
     }
@@ -148,7 +148,7 @@ impl From<Filter> for Subscribe {
 /// Selects the users of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Filter {
-    /// The users with these names, 1 to 1000; empty for a subscription to an inbox only.
+    /// The users with these names, 1 to 1000; empty for a subscription to direct messages only.
     Usernames(Vec<Username>),
     /// Users whose name has this prefix.
     Prefix(Prefix),
@@ -157,7 +157,7 @@ pub enum Filter {
 }
 
 impl Filter {
-    /// Whether the filter selects no user, as in a subscription to an inbox only.
+    /// Whether the filter selects no user, as in a subscription to direct messages only.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         matches!(self, Self::Usernames(names) if names.is_empty())

@@ -1,4 +1,4 @@
-//! The released `Status` payload: a server's view of itself and the cluster.
+//! The `Status` payload as frozen by a release: a server's view of itself and the cluster.
 
 use super::{MemberState, Role};
 use crate::id::{NodeId, Revision};
@@ -22,7 +22,7 @@ objects! {
         pub commit: u64,
         /// The revision of the server's state.
         pub revision: Revision,
-        /// All servers.
+        /// The status of every server in the cluster.
         pub members: Vec<MemberStatus>,
         /// Time until a draining server exits, in milliseconds.
         pub ends_in_ms: Option<u64>,

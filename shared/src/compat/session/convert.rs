@@ -1,4 +1,4 @@
-//! Converts between the outputs of the client session and their released types.
+//! Converts between the client session's current output types and those frozen by a release.
 
 #![allow(unreachable_patterns, reason = "a new variant must not need a change here")]
 
@@ -7,7 +7,7 @@ use crate::client_session as current;
 use crate::compat::convert::{join_change, split_change};
 use crate::compat::message::{ErrorCode, api};
 
-/// Converts a session output to its released type, if it has one.
+/// Converts a client session's output to its backward-compatible type, if it has one.
 pub(super) fn polled(output: current::Output) -> Option<Polled> {
     Some(Polled::Output(match output {
         current::Output::Token { link } => Output::Token { link },
@@ -45,7 +45,7 @@ fn event(event: current::Event) -> Option<Event> {
 }
 
 impl WatchEvent {
-    /// Converts a subscription event to its released type, if it has one.
+    /// Converts a subscription event to its backward-compatible type, if it has one.
     #[must_use]
     pub fn from_current(event: current::WatchEvent) -> Option<Self> {
         Some(match event {

@@ -1,4 +1,4 @@
-//! The released outputs, events and errors of a session.
+//! The client session's output, event and error types, as frozen by a release.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::id::{Device, Username};
 use crate::message::{self, Change, ErrorCode};
 use crate::time::Instant;
 
-/// What the driver must do next.
+/// An action that the client session asks its driver (the code that does the I/O) to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Fetch a token and pass it to [`super::Session::handle_token`].
@@ -49,9 +49,9 @@ pub enum Output {
 pub enum Event {
     /// The connection state changed.
     State {
-        /// The new state.
+        /// The new connection state.
         state: State,
-        /// The previous state.
+        /// The previous connection state.
         previous: State,
         /// The time of the next connection attempt, in [`State::Disconnected`].
         retry_at: Option<Instant>,
@@ -122,7 +122,7 @@ pub enum Event {
 pub struct WatchChange {
     /// The type of the event.
     pub kind: ChangeKind,
-    /// The user, device and details of the event. Its `subscription` field is the number of the watch.
+    /// The user, device and details of the event. Its `subscription` field is the client-side `WatchId`.
     pub change: Change,
     /// The server that delivered the event, such as `server/2`.
     pub origin: Arc<str>,

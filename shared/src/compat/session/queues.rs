@@ -1,4 +1,4 @@
-//! The event queues of the client session, with the released event types.
+//! The event queues of the client session, with the backward-compatible event types.
 
 use super::{Baseline, Cursor, WatchChange, WatchEvent};
 use crate::client_session as current;
@@ -8,7 +8,7 @@ use crate::client_session as current;
 pub struct ChangeBuffer(current::ChangeBuffer);
 
 impl ChangeBuffer {
-    /// A buffer that keeps up to `capacity` changes before it merges them.
+    /// Creates a buffer that keeps up to `capacity` unread presence changes before it merges them.
     #[must_use]
     pub const fn new(capacity: usize) -> Self {
         Self(current::ChangeBuffer::new(capacity))
@@ -42,13 +42,13 @@ impl ChangeBuffer {
 pub struct WatchQueue(current::WatchQueue);
 
 impl WatchQueue {
-    /// A queue that merges live events beyond `capacity`, as [`ChangeBuffer`] does.
+    /// Creates a subscription queue that merges unread live events beyond `capacity`, as [`ChangeBuffer`] does.
     #[must_use]
     pub fn new(capacity: usize, baseline: Baseline) -> Self {
         Self(current::WatchQueue::new(capacity, baseline))
     }
 
-    /// Records the gap of an [`Event::Resync`](super::Event::Resync).
+    /// Records that the subscription missed events, as reported by [`Event::Resync`](super::Event::Resync).
     pub fn resync(&mut self, baseline: Baseline) {
         self.0.resync(baseline);
     }
@@ -75,7 +75,7 @@ impl WatchQueue {
         self.0.is_empty()
     }
 
-    /// Whether the next event is older than the first snapshot, which already reflects it.
+    /// Whether the next event is a replayed one that the subscription's first snapshot already reflects.
     #[must_use]
     pub fn is_replaying(&self) -> bool {
         self.0.is_replaying()

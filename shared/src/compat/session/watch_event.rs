@@ -1,4 +1,4 @@
-//! The events of a watch, including those that [`Event`] and [`WatchChange`] cannot express.
+//! The events of a subscription, including those that [`Event`] and [`WatchChange`] cannot express.
 
 use super::{Event, Output, WatchChange, WatchId};
 use crate::id::Revision;
@@ -7,9 +7,9 @@ use crate::message::api::{MessageDeleted, MessageExtras};
 /// The result of [`Session::poll`](super::Session::poll).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Polled {
-    /// Any output except [`Event::Change`].
+    /// Any output of the client session except [`Event::Change`].
     Output(Output),
-    /// An event for the reader of a watch.
+    /// An event to deliver to the reader of a subscription.
     Watch(WatchId, WatchEvent),
 }
 
@@ -28,7 +28,7 @@ impl Polled {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "nearly all events are changes")]
 pub enum WatchEvent {
-    /// A presence event or a message. The extras of a presence event are empty.
+    /// A presence event or a message. For a presence event, the `MessageExtras` are empty.
     Change(WatchChange, MessageExtras),
     /// A message was deleted.
     Deleted(MessageDeleted),
@@ -44,7 +44,7 @@ impl WatchEvent {
         }
     }
 
-    /// The change, unless this is a deletion.
+    /// The presence event or message, or `None` if this event is a message deletion.
     #[must_use]
     pub fn into_change(self) -> Option<WatchChange> {
         match self {

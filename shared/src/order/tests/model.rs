@@ -16,7 +16,7 @@ struct Trip {
     after: u64,
     delays: [u64; 2],
     copies: usize,
-    /// If set, every sender also sends a note at this point, which arrives after this many milliseconds.
+    /// If set, every sender also sends a progress note now, which arrives after this many milliseconds.
     note: Option<u64>,
 }
 
@@ -40,7 +40,7 @@ enum Arrival {
     Note(u8, u64, u64),
 }
 
-/// All sent messages, and the arrival times of messages and notes.
+/// All messages sent in a test case, and the arrival times of messages and of senders' progress notes.
 struct World {
     /// Maps each sequence number to its sender and that sender's previous number.
     sent: BTreeMap<u64, (u8, u64)>,
@@ -199,7 +199,7 @@ fn check_completeness(
         };
         let arrived = world.arrivals.iter().any(this);
         prop_assert_eq!(delivered, arrived, "{} was swallowed", number);
-        // A loss is detectable, and must be reported, if a later message or note of its sender arrived.
+        // A loss is detectable, and must be reported, if its sender's later message or progress note arrived.
         let later = world.arrivals.iter().any(|(_, arrival)| match arrival {
             Arrival::Message(from, before, _) | Arrival::Note(from, before, _) => {
                 from == sender && before >= number

@@ -21,7 +21,7 @@ pub(super) struct AppliedOnce {
     applied: BTreeMap<ClientId, usize>,
     /// The last sequence number issued.
     last_number: u64,
-    /// The revision after the previous entry.
+    /// The revision after the previous log entry was applied.
     revision: Revision,
 }
 

@@ -1,5 +1,6 @@
-//! Invariant 15: a batch is published whole and once, whether its server retries it or its client repeats the key.
-//! A call's result is the committed one, and a refused call is never applied (R45).
+//! Invariant 15: a batch of messages is published whole and once, whether its server retries it or its client
+//! repeats the idempotency key. The result of an HTTP call (a write without a session) is the committed one, and a
+//! refused call is never applied (R45).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +63,7 @@ impl Calls {
         }
         let mut earlier = self.results.insert(id, result);
         let Call::Publish { messages, key } = &submitted.call else { return Ok(()) };
-        // Invariant 17 checks calls that are refused as revoked.
+        // Invariant 17 checks the HTTP calls that are refused because their token was revoked.
         if result == Called::Revoked && earlier.is_none_or(|it| it == result) {
             return Ok(());
         }
@@ -90,7 +91,7 @@ impl Calls {
     }
 }
 
-/// Whether `messages` are the changes after revision `before`.
+/// Whether `messages` match the committed changes that directly follow revision `before`.
 fn follow(truth: &Truth, before: Revision, messages: &[Publication]) -> bool {
     (before.0 + 1..).zip(messages).all(|(revision, message)| {
         let event = truth.change(Revision(revision)).map(|change| &change.event);

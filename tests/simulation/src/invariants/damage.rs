@@ -1,8 +1,8 @@
 //! Invariant: file corruption is either detected or loses nothing.
 //!
-//! There is one exception. A corrupt last group of records with no marker after it looks like a torn write, so
-//! recovery truncates it even though it was durable. Until the marker is on disk, corruption there is an undetected
-//! loss of data.
+//! There is one exception. If the journal's last group commit is corrupt and no durability marker follows it, it
+//! looks like a torn write, so recovery truncates it even though it was durable. Until the marker is on disk,
+//! corruption there is an undetected loss of data.
 
 use rollcall_replica::consensus::journal::{Base, Record, Stored};
 use rollcall_storage::OpenError;
@@ -36,7 +36,7 @@ impl Invariant for Damaged {
     }
 }
 
-/// Applies the missing `records` to `found`. Returns `None` if they cannot follow that state.
+/// Applies the lost journal `records` to the recovered state `found`. `None` if they cannot follow it.
 fn completed(found: &Stored, records: &[Record]) -> Option<Stored> {
     let mut stored = found.clone();
     for record in records {
@@ -52,7 +52,7 @@ fn completed(found: &Stored, records: &[Record]) -> Option<Stored> {
                 held && adopt.epoch >= stored.established
                     && (adopt.epoch <= stored.promised || !stored.voter)
             }
-            // Recovery may lose a compaction anyway.
+            // Skip compaction records, whose effect crash recovery is allowed to lose.
             Record::Compact { .. } | Record::Erase => continue,
         };
         if !follows {

@@ -21,7 +21,7 @@ use crate::sim::{Operation, Response};
 pub(super) struct History {
     /// The last entry whose effect any client has observed.
     observed: Index,
-    /// The value of `observed` when each client started its one pending request.
+    /// For each client, the last log index that any client had observed when its pending request started.
     floors: BTreeMap<usize, Index>,
     /// The log indexes of each write, including duplicates.
     copies: BTreeMap<(ClientId, RequestId), Vec<Index>>,
@@ -75,7 +75,7 @@ impl History {
         let Some(position) = same.next() else {
             return Err(format!("{operation:?} is answered {written:?}: copies {copies:?}"));
         };
-        // Only the first entry of a write takes effect, but a rejection may come from any duplicate.
+        // A retried write can be in the log repeatedly. Only the first copy applies, but any may yield a rejection.
         let latest = match written {
             Written::Applied(_) => position,
             _ => same.next_back().unwrap_or(position),
@@ -98,7 +98,7 @@ fn read(
     if revision < least {
         return Err(format!("read at {revision} after {least}: {operation:?}"));
     }
-    // An entry can make several changes, and the states between them must never be visible.
+    // A log entry can make several changes, and the states between them must never be visible.
     match truth.online.get(&revision) {
         Some((known, index)) if *known == state => Ok(*index),
         known => Err(format!("read {state:x} at {revision}, which was {known:x?}")),

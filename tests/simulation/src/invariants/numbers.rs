@@ -16,7 +16,7 @@ pub(super) struct Numbers {
     last: u64,
     /// The sequence numbers that clients received, each with its request.
     received: BTreeMap<u64, (ClientId, RequestId)>,
-    /// The highest number that any client had received when each client started its one pending request.
+    /// For each client, the highest sequence number any client had received when its pending request started.
     floors: BTreeMap<usize, u64>,
 }
 
@@ -31,7 +31,7 @@ impl Invariant for Numbers {
                 if truth.outcome(*index) == Some(&Outcome::Loaded(true)) {
                     self.last = truth.state(*index).map_or(0, |state| state.next_number() - 1);
                 }
-                // A retry returns its original number, which invariant 7 checks.
+                // A retried request returns its original sequence number, which invariant 7 (applied once) checks.
                 if let Some(Outcome::Written(written)) = truth.outcome(*index)
                     && let Some((first, count)) = numbers(written)
                     && first > self.last

@@ -1,10 +1,10 @@
-//! Invariant 10, second part: a server behind a one-way partition never raises the promised epoch of other servers,
+//! Invariant 10, second part: a server behind a one-way partition never makes other servers vote in a higher epoch,
 //! so the leader keeps its epoch (R4). The same holds for the leaderless half of an even split.
 
 use super::{Event, Invariant, Truth};
 use crate::sim::{Cut, Trial};
 
-/// The current partition trial, if the leader should survive it.
+/// The scripted network partition in progress, if the leader should survive it.
 #[derive(Default)]
 pub(super) struct OneWay {
     trial: Option<Trial>,

@@ -1,5 +1,6 @@
-//! Invariant 4: the promised and established epochs never decrease, the established one is at most the promised
-//! one, and pending epochs lie between them.
+//! Invariant 4: a server's promised epoch (its latest vote) and established epoch (the newest whose initial log it
+//! holds) never decrease. The established one is at most the promised one, and pending epochs (promised since) lie
+//! between them.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +9,8 @@ use rollcall_replica::consensus::journal::Stored;
 
 use super::{Event, Invariant, Truth};
 
-/// Each server's last in-memory promised and established epochs. A restart resets them, because a crash can lose
-/// values that were not durable.
+/// Each server's last in-memory promised (voted) and established (log adopted) epochs. A restart resets them,
+/// because a crash can lose values that were not durable.
 #[derive(Default)]
 pub(super) struct Promises {
     seen: BTreeMap<u32, (Epoch, Epoch)>,

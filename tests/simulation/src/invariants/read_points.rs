@@ -1,6 +1,6 @@
-//! Invariant 9: a lease holder's read point (R19) covers every acknowledged write. The check is stronger: it must
-//! cover every entry committed on any server, because an entry commits only after all lease holders have received
-//! it (R13).
+//! Invariant 9: the read point (read index, R19) of a server with a read lease covers every acknowledged write. The
+//! check is stronger: it must cover every entry committed on any server, because an entry commits only after all
+//! lease holders have received it (R13).
 
 use super::{Event, Invariant, Truth};
 

@@ -1,4 +1,4 @@
-//! R28: a server exits as replaced only if the committed log has admitted its replacement.
+//! R28: a server exits as replaced only if the committed log has admitted another disk under its server id.
 
 use rollcall_replica::Output;
 use rollcall_replica::consensus::StopReason;
@@ -30,7 +30,7 @@ impl Invariant for Replaced {
     }
 }
 
-/// The boot ids that the committed log admits for a server, in order.
+/// The boot ids (one per fresh disk) that the committed log admits for a server, in order.
 fn admitted(truth: &Truth, node: u32) -> Vec<Boot> {
     let of = |(id, boot): &(rollcall_shared::id::NodeId, Boot)| (id.0 == node).then_some(*boot);
     let admitted = |op: &Op| match op {

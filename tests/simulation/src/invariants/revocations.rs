@@ -15,7 +15,7 @@ use super::{Event, Invariant, Truth};
 pub(super) struct Revocations {
     /// `issued_before` and `until_ms` of each revoked subject.
     revoked: BTreeMap<Subject, (u64, u64)>,
-    /// The first result of each call, which its later attempts repeat.
+    /// The first result of each HTTP call (a write without a session), which its retries repeat.
     results: BTreeMap<CallId, Called>,
 }
 

@@ -1,6 +1,6 @@
-//! Invariant 10, first part: in an even split, only the half with the leader of the newest established epoch serves
-//! clients (R25). Also, when one server is behind a one-way partition, the others stay available and replace it if
-//! it was the leader (R21).
+//! Invariant 10, first part: when a partition splits the cluster evenly, only the half with the most recently
+//! established leader serves clients (R25). Also, when one server is behind a one-way partition, the others stay
+//! available and replace it if it was the leader (R21).
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use rollcall_replica::Output;
 use super::{Event, Invariant, Truth};
 use crate::sim::{Cut, Trial};
 
-/// The servers that responded during the current partition trial.
+/// The servers that responded during the current scripted network partition.
 #[derive(Default)]
 pub(super) struct Split {
     trial: Option<Trial>,

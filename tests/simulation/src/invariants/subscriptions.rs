@@ -86,8 +86,8 @@ impl View {
         self.compare(truth)
     }
 
-    /// Compares the view with the reference state. Skips revisions in the middle of an entry, which have no such
-    /// state.
+    /// Compares a subscriber's view of the online users with the reference state. Skips revisions in the middle of
+    /// a log entry, which have no such state.
     fn compare(&self, truth: &Truth) -> Result<(), String> {
         let Some((state, _)) = truth.online.get(&self.revision) else { return Ok(()) };
         let ours = self.online.iter();

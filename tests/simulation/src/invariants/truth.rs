@@ -19,13 +19,13 @@ pub struct Truth {
     pub log: Vec<Arc<Entry>>,
     /// The epoch in which each entry was first seen committed: its own or a later one.
     pub committed_in: Vec<Epoch>,
-    /// The directory after each entry.
+    /// The directory of online users after each log entry.
     pub states: Vec<Directory>,
     /// The outcome of each entry that is a command.
     pub outcomes: Vec<Option<Outcome>>,
     /// Every change, in revision order.
     pub changes: Vec<Change>,
-    /// The revision before the first change.
+    /// The revision before the first committed change of the run.
     pub first_revision: Revision,
     /// For each visible revision, a fingerprint of the online users and the first index at which it was visible.
     pub online: BTreeMap<Revision, (u64, Index)>,
@@ -35,13 +35,13 @@ pub struct Truth {
 }
 
 impl Truth {
-    /// Creates a reference model with an empty log and directory.
+    /// Creates a reference model with an empty log and no online users.
     #[must_use]
     pub fn new(bounds: Bounds) -> Self {
         Self::of(Directory::new(Revision(0), bounds))
     }
 
-    /// Creates a reference model with an empty log and the given initial directory.
+    /// Creates a reference model with an empty log and the given initial directory of online users.
     #[must_use]
     pub fn of(initial: Directory) -> Self {
         let (log, committed_in, states, outcomes) = Default::default();
@@ -84,7 +84,7 @@ impl Truth {
         self.committed_in.get(offset_of(index)?).copied()
     }
 
-    /// The directory after applying the entry at `index`.
+    /// The directory of online users after applying the log entry at `index`.
     #[must_use]
     pub fn state(&self, index: Index) -> Option<&Directory> {
         self.states.get(offset_of(index)?)
@@ -168,7 +168,7 @@ fn offset_of(index: Index) -> Option<usize> {
     usize::try_from(index.0.checked_sub(1)?).ok()
 }
 
-/// A fingerprint of the users online in `directory`.
+/// A hash of the online users in the replicated state `directory`.
 #[must_use]
 pub fn online(directory: &Directory) -> u64 {
     let users = directory.users().matching("", None);

@@ -9,7 +9,7 @@ use super::{Event, Invariant, Truth};
 
 #[derive(Default)]
 pub(super) struct Webhooks {
-    /// The receiver has all events up to this revision. `None` until the endpoint exists.
+    /// The webhook receiver has all events up to this revision. `None` until its endpoint exists.
     received: Option<Revision>,
 }
 

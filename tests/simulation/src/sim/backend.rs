@@ -9,7 +9,7 @@ use super::{Count, Outcome, Sim, World};
 use crate::invariants::Event;
 
 impl<W: World> Sim<W> {
-    /// Collects the results of finished calls and starts the next call.
+    /// Collects the results of the simulated back end's finished HTTP calls, and starts its next call.
     pub(super) fn backend_step(&mut self) -> Outcome {
         if !self.plan.has_backend() {
             return Ok(());
@@ -70,7 +70,7 @@ impl<W: World> Sim<W> {
     }
 }
 
-/// One of the subjects whose tokens the back end revokes.
+/// One of the token subjects that the simulated application back end revokes.
 pub(super) fn user(number: u64) -> Subject {
     format!("user-{}", number % USERS).parse().expect("a subject")
 }
@@ -80,7 +80,7 @@ pub(super) fn issued_at_s(request: u64) -> u64 {
     u64::from(!request.is_multiple_of(5))
 }
 
-/// A publish call whose messages contain `request`, so that they can be identified.
+/// An HTTP publish call whose messages contain the number `request`, so that they can be identified.
 fn publish(request: u64, is_keyed: bool) -> Call {
     let message = |at| Publication {
         username: "room/server".parse().expect("a username"),

@@ -25,9 +25,9 @@ pub(crate) struct Cluster {
     pub(super) slow_until: u64,
     pub(super) lost_disks: u32,
     pub(super) incarnations: Incarnations,
-    /// The highest epoch whose leader settled, and the time when it did.
+    /// The highest epoch whose leader settled (committed its initial log), and when it did.
     pub(super) settled: Option<(Epoch, u64)>,
-    /// The servers on which a partition trial has opened a probe connection.
+    /// The servers to which a probe client has connected, to check availability during a scripted partition.
     pub(super) probed: BTreeSet<u32>,
     /// The highest epoch that had a leader.
     pub(super) led: Option<Epoch>,

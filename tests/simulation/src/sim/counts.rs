@@ -16,19 +16,19 @@ macro_rules! counted {
 }
 
 counted! {
-    /// A server process exited between two outputs, for any reason.
+    /// A server process exited between two outputs of its state machine, for any reason.
     Crash: "crashes",
     /// A server process was paused.
     Pause: "pauses",
     /// The network was partitioned.
     Cut: "cuts",
-    /// A call returned its result.
+    /// An HTTP call (a write without a session) returned its result.
     Call: "calls",
-    /// A call was refused or timed out.
+    /// An HTTP call (a write without a session) was refused or timed out.
     FailedCall: "failed calls",
-    /// A webhook request had no gap.
+    /// A webhook request reported no gap (no dropped events).
     Webhook: "webhooks",
-    /// A webhook request started with a gap.
+    /// A webhook request started with a gap: a notice that events were dropped.
     WebhookGap: "webhook gaps",
     /// A peer connection broke.
     Flap: "broken links",
@@ -60,7 +60,7 @@ counted! {
     DamageFound: "damage found",
     /// A file was corrupted without affecting the recovered state.
     DamageHarmless: "harmless damage",
-    /// Recovery truncated corrupted records as a torn write, because no marker proved them complete.
+    /// Recovery truncated corrupted journal records as a torn write, because no durability marker followed them.
     TailLost: "tails lost",
     /// Storage sent a duplicate, stale or invalid durability notification.
     WrongSync: "wrong answers of disks",
@@ -100,7 +100,7 @@ counted! {
     NotApplied: "writes not applied",
     /// A client received the result of a read.
     Read: "reads",
-    /// A read was served from published state, without requesting a read point.
+    /// A read was served locally under a lease, without requesting a read point (read index).
     ReadAtOnce: "of them at once",
     /// A subscriber received a message.
     Message: "messages heard",
@@ -116,19 +116,19 @@ counted! {
     Overtaken: "overtaken",
     /// A subscriber received a change.
     Push: "pushes",
-    /// A trial split a healthy cluster into halves.
+    /// A scripted partition split a healthy cluster into halves.
     Halves: "halves tried",
-    /// A trial cut off a follower of a healthy cluster in one direction.
+    /// A scripted partition cut off a follower of a healthy cluster in one direction.
     OneWay: "one-way cuts tried",
-    /// A trial cut off the leader of a healthy cluster in one direction.
+    /// A scripted partition cut off the leader of a healthy cluster in one direction.
     LeaderOneWay: "one-way cuts of the leader",
-    /// A partition trial was skipped, for example because the servers did not agree on a leader.
+    /// A scripted partition was skipped, for example because the servers did not agree on a leader.
     NoTrial: "trials given up",
-    /// A trial disconnected clients from healthy servers to check session expiry.
+    /// A scripted scenario disconnected clients from healthy servers to check session expiry.
     Absence: "absences tried",
     /// A gateway's lease expired for lack of heartbeats.
     PlaceLost: "places lost",
-    /// A gateway rejoined the log.
+    /// A gateway registered with the log store again, under a new lease.
     Rejoined: "joined anew",
     /// The log store appended a duplicate batch.
     BatchAgain: "batches again",
@@ -136,7 +136,7 @@ counted! {
     Trim: "forgotten by the log",
     /// The log store was unavailable for a while.
     LogAway: "absences of the log",
-    /// An isolated gateway closed its client connections.
+    /// A gateway that could not reach the log store closed its client connections.
     CutOff: "clients told to move",
     /// A second cluster incarnation was bootstrapped.
     Rebirth: "second lives",

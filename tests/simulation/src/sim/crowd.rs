@@ -94,10 +94,10 @@ impl<W: World> Sim<W> {
                 Request::Write(Write::Connect { username, device, presence, issued_at_s: None })
             }
             6 => Request::Write(Write::Disconnect { username, device }),
-            // The old format does not support messages.
+            // Servers on the old data format do not support room or direct messages.
             7..=8 if all_are_new => {
                 let data = Data::trusted(&known.next_request.to_string());
-                // The previous request may be a read, which never gets a result.
+                // The request named in `after` may be a read, which never gets a stored write result.
                 let after = (kind == 8).then(|| RequestId(request.0 - 1));
                 Request::Write(Write::SendMessage {
                     username,
@@ -374,5 +374,5 @@ const NAMES: [&str; 6] = ["ann", "bob", "cat", "dan", "eve", "fay"];
 pub(super) const READERS: u64 = 64;
 /// Added to a client's request id once the faults have healed, to mark its last request.
 const FINAL_REQUEST: u64 = 1 << 40;
-/// The base for the request ids of `Hello`, which are not checked.
+/// The first request id for simulated `Hello` requests. The invariants do not check these.
 const HELLO: u64 = 1 << 50;

@@ -48,10 +48,10 @@ pub(super) struct Disk {
     pub(super) killed: bool,
     /// Whether the last process exited after an operation had failed or may have failed.
     gave_up: bool,
-    /// The records of the last group commit. `marked` is set if a marker follows them in the journal.
+    /// The records of the last group commit. `marked` is set if the journal's durability marker follows them.
     last_group: Vec<Record>,
     marked: bool,
-    /// The submitted snapshots whose files recovery may find.
+    /// The snapshots submitted to storage, whose files may be on disk after a crash.
     snapshots: BTreeMap<Index, Arc<Snapshot>>,
 }
 
@@ -92,7 +92,7 @@ impl Disk {
         }
     }
 
-    /// Restores a backup of `directory` to the disk.
+    /// Writes a backup of the replicated state `directory` to the simulated disk, as a restore does.
     pub(super) fn restore(&mut self, directory: Directory) {
         let (revision, next_number) = (directory.revision(), directory.next_number());
         let (cluster, index, taken_at) = (ClusterId(0), directory.applied(), 0);
@@ -134,10 +134,10 @@ impl Disk {
         let before = self.folder.operations();
         let wrote = journal.buffered() > 0;
         self.syncing = Some((self.waiting.len(), wrote));
-        // The new group replaces the marker.
+        // The new group commit overwrites the journal's durability marker.
         self.marked &= !wrote;
         journal.write()?;
-        // A group takes one write operation, so more mean that a new segment was started.
+        // A group commit takes one disk operation, so more mean that a new journal segment was started.
         if self.folder.operations() > before + 1 {
             self.snapshot_thread.rolled += 1;
         }
@@ -217,7 +217,7 @@ impl Disk {
     fn lose_power(&mut self) {
         let Self { folder, random, .. } = self;
         let draw = random.below(4);
-        // The marker is never synced, so it may be lost.
+        // The journal's durability marker is never synced, so a crash may lose it.
         self.marked &= draw == 0;
         match draw {
             0 => folder.crash(|| true),
@@ -232,8 +232,8 @@ impl Disk {
 
     /// Runs recovery to see what a restart would find.
     pub(super) fn try_recover(&self) -> Result<Recovered, OpenError> {
-        // Opening a file syncs it, so use a copy. After a failed sync, the unwritten data stays visible only until
-        // the file is opened.
+        // Recovery syncs the files that it opens, so run it on a copy of the disk. After a failed sync, the
+        // unwritten data stays visible only until the file is opened.
         let copy = (self.killed && !self.gave_up).then(|| self.folder.copy());
         recover(copy.as_ref().unwrap_or(&self.folder), self.durable.node)
     }
@@ -269,7 +269,7 @@ impl Disk {
         }
     }
 
-    /// The records that corruption at the end of the journal can lose undetected, because no marker follows them.
+    /// The last journal records, which corruption can lose undetected because no durability marker follows.
     pub(super) fn unproven(&self) -> &[Record] {
         if self.marked { &[] } else { &self.last_group }
     }
@@ -286,7 +286,7 @@ impl Disk {
         self.full = false;
     }
 
-    /// Makes all operations fail until the process exits, starting at a random one of the next `operations`.
+    /// Makes all disk operations fail until the process exits, starting at a random one of the next `operations`.
     pub(super) fn fail_within(&mut self, operations: u64) {
         let at = self.folder.operations() + self.random.between(1, operations);
         self.folder.fail_at(Some(at));

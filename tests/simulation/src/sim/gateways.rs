@@ -1,4 +1,4 @@
-//! The `World` of gateways: their processes and their shared log store.
+//! The simulated deployment (`World`) of gateways: servers that keep their log in a shared external store.
 //!
 //! The submodules simulate the store, the requests to it and the faults. They also compare each gateway with a
 //! reference implementation and check the guarantees to clients.
@@ -49,7 +49,7 @@ pub(crate) struct Gateways {
 pub(crate) enum Next {
     /// A client takes its next step.
     Client { client: usize },
-    /// A client opens or closes its second connection.
+    /// A client opens or closes an extra, idle connection to a gateway.
     Second { client: usize },
     /// A subscriber takes its next step.
     Watcher { watcher: usize },
@@ -61,7 +61,7 @@ pub(crate) enum Next {
     Receive { node: u32, process: u64 },
     /// A gateway finishes writing a snapshot to its disk.
     SnapshotSaved { node: u32, process: u64 },
-    /// A coordinator's snapshot or trim task finishes.
+    /// The coordinating gateway finishes storing a snapshot or trimming the log.
     Maintained { node: u32, process: u64 },
     /// A gateway loads a snapshot from the log store or another gateway.
     Load { node: u32, process: u64 },

@@ -1,6 +1,6 @@
-//! Tracks cluster incarnations (R26). A run checks the first one. A second may be bootstrapped only if nothing
-//! remains of the first or the first never served a client, and at most one of them may serve. Some runs start from
-//! a backup of an earlier incarnation.
+//! Tracks cluster incarnations: the histories that each start at a bootstrap or restore (R26). A run checks the
+//! first one. A second may be bootstrapped only if nothing remains of the first or the first never served a client,
+//! and at most one of them may serve. Some runs start from a backup of an earlier incarnation.
 
 use std::net::SocketAddr;
 
@@ -20,17 +20,17 @@ use crate::random::Random;
 /// The cluster incarnations observed in a run.
 #[derive(Debug, Default)]
 pub(super) struct Incarnations {
-    /// The first incarnation to be bootstrapped.
+    /// The cluster id created by the run's first bootstrap.
     first: Option<ClusterId>,
-    /// The incarnation that last accepted a client request.
+    /// The id of the cluster incarnation that last accepted a client request.
     pub(super) served: Option<ClusterId>,
-    /// Whether there is more than one incarnation. Most invariants assume a single history, so only the storage
-    /// invariants and this module's checks continue.
+    /// Whether the cluster was bootstrapped more than once. Most invariants assume a single history, so only the
+    /// storage invariants and this module's checks continue.
     pub(super) several: bool,
 }
 
 impl Sim {
-    /// Checks a journal record for a new incarnation or for client requests.
+    /// Checks whether a journal record bootstraps a new cluster or contains client requests.
     pub(super) fn check_incarnations(&mut self, node: u32, record: &Record) -> Outcome {
         if let Some(init) = init_of(record) {
             match self.world.incarnations.first {
@@ -54,7 +54,7 @@ impl Sim {
         let left = self.servers_with(first);
         self.note(|| format!("{node} begins a life; {left:?} have the first"));
         if left.is_empty() && self.truth.last() == Index(0) && !self.world.incarnations.several {
-            // The first incarnation left no trace, so treat this one as the first.
+            // The first cluster bootstrap left no data on any server, so treat this one as the first.
             self.world.incarnations.first = Some(cluster);
             self.invariants = invariants::all();
             return Ok(());
@@ -66,7 +66,7 @@ impl Sim {
         self.invariants = invariants::of_disks();
         self.is_over = left.is_empty();
         // Check only durable state. A server whose first records are not durable yet may still claim to be empty,
-        // but it never joins an unknown incarnation, so the new one cannot serve.
+        // but it never joins a cluster with another id, so the newly bootstrapped cluster cannot serve.
         let durable = |server: &Server| server.disk.durable.log.cluster();
         let served = self.world.incarnations.served;
         if served.is_some() && self.world.servers.values().any(|server| durable(server) == served) {
@@ -76,7 +76,7 @@ impl Sim {
         Ok(())
     }
 
-    /// Records that an incarnation has served clients, and checks that no other one that served still exists.
+    /// Records that a cluster incarnation has served clients, and checks that no other one that did still exists.
     fn serves(&mut self, node: u32, record: &Record) -> Outcome {
         let replica = self.world.servers.get(&node).and_then(|server| server.replica.as_ref());
         let Some(cluster) = replica.and_then(|replica| replica.consensus().cluster()) else {
@@ -92,7 +92,7 @@ impl Sim {
         Err(self.failure("one history", what))
     }
 
-    /// The servers that hold data of an incarnation, durable or not.
+    /// The servers that hold data of this cluster incarnation, durable or not.
     fn servers_with(&self, incarnation: ClusterId) -> Vec<u32> {
         let knows = |replica: &Replica| replica.consensus().cluster() == Some(incarnation);
         let has = |server: &Server| {

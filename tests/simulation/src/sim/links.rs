@@ -54,7 +54,7 @@ impl Sim {
         self.world.network.comes_up(a, b, second);
         self.at(first, Next::LinkUp { node: a, peer: b, link });
         self.at(second, Next::LinkUp { node: b, peer: a, link });
-        // Retry in case the dialer's end never comes up.
+        // Dial again later, in case the connection never opens at the dialing server's end.
         self.at(second + 1, Next::Dial { a, b });
     }
 
@@ -68,7 +68,7 @@ impl Sim {
     pub(super) fn send(&mut self, from: u32, to: u32, mut wire: OnWire) {
         let format = self.common_format(from, to);
         if format < Format::NEWEST {
-            // Encode and decode the frame, so that only what the old format can express arrives.
+            // Encode and decode the peer message, so that only what the old wire format can express arrives.
             let bytes = wire::encode(format, &wire.frame);
             let Some(frame) = bytes.ok().and_then(|bytes| wire::decode(format, &bytes).ok()) else {
                 let link = wire.link;
@@ -83,7 +83,7 @@ impl Sim {
         if self.injecting_faults && self.random.one_in(self.plan.damage) {
             self.counts.add(Count::Damage);
             match self.random.below(3) {
-                // Lose, duplicate or reorder the frame. TCP never does this, and the replica must detect it.
+                // Lose, duplicate or reorder the peer message. TCP never does this, and the replica must detect it.
                 0 => return,
                 1 => {
                     self.world.network.send(from, to, wire.clone());

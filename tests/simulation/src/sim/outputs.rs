@@ -15,7 +15,7 @@ use crate::invariants::{Event, observe};
 
 impl Sim {
     pub(super) fn drain(&mut self, node: u32) -> Outcome {
-        // New outputs may depend on state newer than the published one, so stop serving reads from it.
+        // The replica's new outputs may depend on state newer than that exposed to local reads, so suspend those.
         if let Some(server) = self.world.servers.get_mut(&node) {
             server.readable = None;
         }
@@ -78,7 +78,7 @@ impl Sim {
         Ok(())
     }
 
-    /// Records when a server becomes leader and when it settles.
+    /// Records when a server becomes leader and when it settles (commits its epoch's initial log).
     fn note_leader(&mut self, node: u32) {
         let server = self.world.servers.get(&node);
         let Some(replica) = server.and_then(|server| server.replica.as_ref()) else { return };
@@ -118,7 +118,7 @@ impl Sim {
         for (&node, server) in &self.world.servers {
             let now = server.clock.local(self.now);
             let point = server.replica.as_ref().and_then(|it| it.consensus().read_point(now));
-            // Reads from published state check only its deadline.
+            // Local reads check only the exposed state's lease deadline, so verify that state's index too.
             let published =
                 server.readable.filter(|(until, _)| now < *until).map(|published| published.1);
             for point in point.into_iter().chain(published) {

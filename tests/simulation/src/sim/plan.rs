@@ -84,7 +84,7 @@ pub struct Plan {
     pub faults: FaultIntervals,
     /// One in this many peer messages is lost, duplicated or reordered. 0 means never.
     pub damage: u64,
-    /// A server crashes at one in this many outputs. 0 means never.
+    /// A server crashes at one in this many outputs of its state machine. 0 means never.
     pub crash_within: u64,
     /// At one in this many steps, a client drops its connection instead of sending a request.
     pub drops: u64,
@@ -104,7 +104,7 @@ pub struct Plan {
     pub upgrades: bool,
     /// Maximum clock drift in either direction, in parts per million.
     pub drift: u64,
-    /// A random number that selects the trial to run after the faults have healed.
+    /// A random number that selects the scripted scenario to run after the faults have healed.
     pub trial: u64,
     /// Parameters for runs with gateways.
     pub log: LogSettings,
@@ -120,7 +120,7 @@ pub struct LogSettings {
     pub cutoff: Duration,
     /// How long a gateway's lease lasts without a heartbeat.
     pub lease: u64,
-    /// The largest gap between consecutive log positions.
+    /// The largest difference between the positions of consecutive entries in the log store.
     pub stride: u64,
     /// How long a gateway waits for the store's response before retrying.
     pub repeat: u64,
@@ -128,11 +128,11 @@ pub struct LogSettings {
     pub late: u64,
     /// One in this many store responses is lost.
     pub lost: u64,
-    /// Mean time between periods in which a gateway receives no entries.
+    /// Mean time between periods in which a gateway receives no log entries.
     pub lag: u64,
     /// Mean time between log store outages.
     pub outage: u64,
-    /// Mean time between trims by an operator.
+    /// Mean time between manual trims of the log store by an operator.
     pub trim: u64,
 }
 
@@ -164,7 +164,7 @@ pub struct FaultIntervals {
 }
 
 impl Plan {
-    /// Derives a plan of a random kind from `seed`. Without `members`, it has 1 to 7 servers.
+    /// Derives a simulation run's parameters, of a random kind, from `seed`. Without `members`, 1 to 7 servers.
     #[must_use]
     pub fn new(seed: u64, members: Option<u32>) -> Self {
         let kind = match Random::new(!seed).below(15) {
@@ -183,7 +183,7 @@ impl Plan {
         Self::directed(kind, seed, members)
     }
 
-    /// Derives a plan of the given kind from `seed`.
+    /// Derives the parameters of a simulation run of the given kind from `seed`.
     #[must_use]
     pub fn directed(kind: Kind, seed: u64, members: Option<u32>) -> Self {
         let mut random = Random::new(seed);
@@ -280,7 +280,7 @@ impl Plan {
         }
     }
 
-    /// Chooses the snapshot triggers, using a separate random stream.
+    /// Chooses the thresholds that trigger a snapshot, using a separate random generator.
     pub(super) fn compaction(&self) -> rollcall_replica::Compaction {
         let mut random = Random::new(self.seed.rotate_left(40));
         let default = rollcall_replica::Compaction::default();
@@ -291,7 +291,7 @@ impl Plan {
     }
 
     fn of_disks(&mut self, random: &mut Random) {
-        // Pick sizes on a logarithmic scale.
+        // Pick the journal's segment size and snapshot threshold on a logarithmic scale.
         let mut size = |doublings| (2_u64 << 10 << random.below(doublings)) + random.below(512);
         let (segment_bytes, snapshot_after) = (size(4), size(5));
         let rewrite_bytes = if random.one_in(2) { random.below(8 << 10) } else { 0 };
@@ -319,7 +319,7 @@ impl Plan {
             self.faults.flap = random.between(50, 400);
         }
         if self.kind == Kind::Restored || self.has_backend() && self.delay > 200 {
-            // The state is so large that one item per chunk would take many seconds.
+            // The state is so large that a snapshot transfer with one item per chunk would take many seconds.
             self.piece_bytes = Config::PIECE_BYTES;
         }
     }
@@ -439,7 +439,7 @@ impl Plan {
         self.in_memory = false;
         self.faults.change = random.between(50, 500);
         self.faults.lose_disk = random_interval(random, 3_000, 4);
-        // Select no trial, because trials assume a fixed membership.
+        // Select no scripted final scenario, because those assume a fixed membership.
         self.trial = 9;
     }
 

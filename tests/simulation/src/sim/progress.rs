@@ -22,8 +22,8 @@ impl Sim {
         3_000_000 + 40 * self.plan.delay + 25 * self.plan.fsync
     }
 
-    /// Whether all servers have applied the same entries, a leader has settled, no request is pending and all
-    /// subscribers are up to date.
+    /// Whether all servers have applied the same entries, a leader has committed its initial log, no request is
+    /// pending and all subscribers are up to date.
     pub(super) fn is_settled(&self) -> bool {
         let mut applied =
             self.world.servers.values().map(|s| s.replica.as_ref().map(Replica::applied));
@@ -39,9 +39,9 @@ impl Sim {
 
     /// Whether enough disks are intact for the protocol to guarantee progress.
     pub(super) fn must_progress(&self) -> bool {
-        // A server that lost its disk counts again once it has persisted that it is a voter (section 6 of
-        // docs/internals/replication.md). With more losses, a tie or empty servers listed in INIT may still allow
-        // progress, but that is not required here.
+        // A server that lost its disk counts as intact again once it has persisted that it is a voter (section 6 of
+        // docs/internals/replication.md). With more losses, exactly half of the servers, or empty servers listed in
+        // the bootstrap entry (INIT), may still make progress, but that is not required here.
         let disks = || self.world.servers.iter().map(|(id, server)| (*id, &server.disk.durable));
         let named = |disk: &Stored| match &disk.log.entry(disk.log.last())?.op {
             Op::Command(Command::Members(next)) => Some(next.clone()),
@@ -81,7 +81,7 @@ impl Sim {
         if is_changing || self.world.lost_disks > 0 || informed.len() == members.count() {
             return Ok(());
         }
-        // One server must remain that knows the change is committed.
+        // One server must remain that knows that the membership change is committed.
         for node in informed.into_iter().skip(1).take((members.count() - 1) / 2) {
             self.counts.add(Count::MissedChange);
             self.note(|| format!("{node} is lost permanently"));

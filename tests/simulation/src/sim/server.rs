@@ -44,7 +44,7 @@ pub(super) struct Server {
     pub(super) log: BTreeMap<Index, Arc<Entry>>,
     /// The commit index at the last comparison with the reference log.
     pub(super) commit: Index,
-    /// The local time until which the published state may serve reads, and that state's applied index.
+    /// The local time until which the server may answer reads locally, and the applied index that they see.
     pub(super) readable: Option<(Instant, Index)>,
 }
 
@@ -209,8 +209,8 @@ impl Sim {
         self.drain(node)
     }
 
-    /// Kills a server process between two outputs, closes its peer and client connections, and schedules its
-    /// restart.
+    /// Kills a server process between two outputs of its state machine, closes its peer and client connections, and
+    /// schedules its restart.
     pub(super) fn crash(&mut self, node: u32, fate: DiskOutcome) -> Outcome {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(()) };
         if server.replica.take().is_none() {

@@ -41,7 +41,7 @@ impl Sim {
         Ok(())
     }
 
-    /// The later of `least` and the last time that a leader settled.
+    /// The later of the time `least` and the last time that a new leader committed its initial log.
     pub(super) fn last_leader_since(&self, least: u64) -> u64 {
         self.world.settled.map_or(least, |(_, at)| at.max(least))
     }
@@ -74,5 +74,5 @@ impl Sim {
 
 /// Microseconds within which a server that resumes from a pause must close its stale client connections.
 const WAKE_DELAY: u64 = 100_000;
-/// Allowance in microseconds for clock drift, detecting a lost peer connection and committing the expiry.
+/// Allowance in microseconds for clock drift, detecting a lost peer and committing a session's expiry.
 const SLACK: u64 = 1_200_000;

@@ -11,19 +11,19 @@ use super::disk::Disk;
 /// Pending background storage work.
 #[derive(Default)]
 pub(super) struct SnapshotThread {
-    /// Whether a step is scheduled.
+    /// Whether a step of background storage work is scheduled.
     pub(super) planned: bool,
     job: Option<SnapshotJob>,
     writing: Option<SnapshotWriter<Memory>>,
     spare: bool,
     obsolete: Vec<String>,
-    /// Segment rollovers since the counter was last read. `written` counts snapshots in the same way.
+    /// Journal segment rollovers since the counter was last read. `written` counts snapshots in the same way.
     pub(super) rolled: u64,
     pub(super) written: u64,
 }
 
 impl Disk {
-    /// Collects background work from the journal. Returns whether a step must be scheduled.
+    /// Collects snapshot and cleanup work from the journal. Returns whether a run of it must be scheduled.
     pub(super) fn plan_step(&mut self) -> bool {
         let Some(journal) = self.journal.as_mut().filter(|_| !self.broken) else { return false };
         let thread = &mut self.snapshot_thread;
@@ -41,7 +41,7 @@ impl Disk {
         work && !std::mem::replace(&mut thread.planned, true)
     }
 
-    /// Performs one step of background work.
+    /// Performs one step of background storage work, such as writing part of a snapshot.
     pub(super) fn step(&mut self) -> Result<(), Failed> {
         self.snapshot_thread.planned = false;
         let Some(journal) = self.journal.as_mut().filter(|_| !self.broken) else { return Ok(()) };
@@ -49,7 +49,7 @@ impl Disk {
         thread.obsolete.append(&mut journal.take_obsolete());
         if self.random.one_in(2) {
             for name in thread.obsolete.drain(..) {
-                // The next start removes any file that cannot be removed here.
+                // Ignore errors: the server's next start removes any obsolete file that is left.
                 let _ = self.folder.remove(&name);
             }
         }

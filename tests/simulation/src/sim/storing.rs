@@ -77,7 +77,8 @@ impl Sim {
         let done = server.disk.step();
         let crashes = server.disk.random.one_in(CRASH_WITHIN);
         match done {
-            // Crash here on purpose, while the step's writes are unsynced. Random crashes rarely hit this window.
+            // Crash on purpose while the background storage writes are unsynced. Random crashes rarely hit this
+            // moment.
             Ok(()) if crashes && self.injecting_faults && self.plan.faults.crash > 0 => {
                 self.note(|| format!("{node} crashes behind its journal"));
                 return self.crash(node, DiskOutcome::Intact);
@@ -207,10 +208,10 @@ impl Sim {
     /// Corrupts a file of a stopped server. Returns whether the disk must be treated as lost.
     ///
     /// If recovery detects the corruption, the server must not start, and its disk counts as lost. Otherwise all
-    /// durable data must survive, except a last group with no marker after it, which is indistinguishable from a
-    /// torn write. The server would then run without data that it acknowledged, which the protocol does not
-    /// tolerate (R26 covers only known losses). Markers keep that window short, and the simulator treats this case
-    /// as a lost disk too.
+    /// durable data must survive, except a last group commit with no durability marker after it, which is
+    /// indistinguishable from a torn write. The server would then run without data that it acknowledged, which the
+    /// protocol does not tolerate (R26 covers only known losses). Markers keep that period short, and the simulator
+    /// treats this case as a lost disk too.
     fn damage_disk(&mut self, node: u32) -> Result<bool, Failure> {
         let Some(server) = self.world.servers.get_mut(&node) else { return Ok(false) };
         let disk = &mut server.disk;

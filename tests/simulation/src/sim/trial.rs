@@ -14,18 +14,18 @@ use super::storing::DiskOutcome;
 use super::{Count, Outcome, Sim};
 use crate::invariants::Event;
 
-/// A partition trial.
+/// A partition trial: a scripted partition of a healthy cluster, to check which servers stay available.
 #[derive(Clone, Debug)]
 pub struct Trial {
-    /// The epoch in which the trial started.
+    /// The leader's epoch when the scripted partition started.
     pub epoch: Epoch,
-    /// The servers that must be serving clients by the end of the trial.
+    /// The servers that must be serving clients by the end of the scripted partition.
     pub working: BTreeSet<u32>,
-    /// How the other servers are cut off.
+    /// How the servers outside `working` are partitioned from those in it.
     pub cut: Cut,
 }
 
-/// The shape of a trial's partition.
+/// The shape of a scripted network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
     /// An even split. The half with the leader must stay available.
@@ -37,7 +37,7 @@ pub enum Cut {
 }
 
 impl Sim {
-    /// Runs the trial that the plan selects, if any.
+    /// Runs the scripted scenario (a partition or absent clients) that the run's parameters select, if any.
     pub(super) fn run_trial(&mut self) -> Outcome {
         self.plan.delay = self.plan.delay.min(QUICK);
         self.plan.fsync = self.plan.fsync.min(QUICK);
@@ -49,7 +49,7 @@ impl Sim {
         }
     }
 
-    /// The leader and its epoch, if all servers follow it, none has promised a later epoch, and it holds its lease.
+    /// The leader and its epoch, if all servers follow it, none has voted in a later epoch, and it holds its lease.
     fn leader_of_all(&self) -> Option<(u32, Epoch)> {
         let mut replicas = self.world.servers.values().map(|server| server.replica.as_ref());
         let first = replicas.next()??;
@@ -110,7 +110,7 @@ impl Sim {
             working.remove(&node);
             if node == leader { Cut::Leader(node) } else { Cut::Follower(node) }
         };
-        // With two servers, the follower can never work alone.
+        // With two servers, the follower can never form a quorum without the leader.
         if matches!(cut, Cut::Leader(_)) && self.plan.members == 2 {
             return None;
         }
@@ -121,7 +121,7 @@ impl Sim {
         });
         let inwards = halves || self.random.one_in(2);
         let outwards = halves || !inwards;
-        // A follower that is cut off only from the leader can still send PROPOSE to the others (R4).
+        // A follower that is cut off only from the leader can still send PROPOSE (a pre-vote) to the others (R4).
         let partial = matches!(cut, Cut::Follower(_)) && self.random.one_in(2);
         for cut_off in all.difference(&working) {
             for other in working.iter().filter(|other| !partial || **other == leader) {
@@ -230,9 +230,9 @@ impl Sim {
     }
 }
 
-/// Maximum network delay and fsync duration during trials, in microseconds.
+/// Maximum network delay and fsync duration during the scripted final scenarios, in microseconds.
 const QUICK: u64 = 2_000;
-/// The reader index in the read ids of probes, which no client or subscriber uses.
+/// The index that marks a read id as a probe client's. No regular client or subscriber has this index.
 const PROBES: u64 = READERS / 2 - 1;
-/// The base for the connection ids of probes, above those of all clients.
+/// The first connection id of the probe clients that check availability, above those of regular clients.
 const PROBE_LINKS: u64 = 1 << 40;

@@ -1,7 +1,8 @@
 //! Simulated subscribers. Each subscribes on one server, resumes on another with its last revision, and must
 //! receive every change once (R36, R37).
 //!
-//! The server side mirrors the shards of `rollcall-server`, with a short history so that gaps occur.
+//! The server side mirrors the client-serving threads (shards) of `rollcall-server`, with a short history so that
+//! subscribers sometimes fall behind it.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ enum Phase {
     /// Not connected to any server.
     #[default]
     Disconnected,
-    /// The subscribe request is waiting for a read point.
+    /// The subscribe request is waiting for a read point (read index).
     Subscribing {
         node: u32,
         read: ReadId,
@@ -55,7 +56,7 @@ enum Feed {
 pub(super) struct Front {
     /// The most recent changes.
     history: History,
-    /// Subscriptions whose read point has been reached.
+    /// Subscriptions that can start, because the server has applied up to their read point (read index).
     ready: Vec<ReadId>,
 }
 
@@ -94,7 +95,7 @@ impl<W: World> Sim<W> {
         }
     }
 
-    /// Subscribes on a random running server, which always obtains a read point first.
+    /// Subscribes on a random running server, which always obtains a read point (read index) first.
     fn subscribe(&mut self, watcher: usize) -> Outcome {
         let Some(node) = self.any_running() else { return Ok(()) };
         self.last_read += 1;
@@ -106,7 +107,7 @@ impl<W: World> Sim<W> {
         W::submit(self, node, ClientInput::Read { read })
     }
 
-    /// Marks a subscription's read point as reached. It starts once the server's outputs are drained.
+    /// Marks a subscription's read point (read index) as reached. It starts once the server's outputs are polled.
     pub(super) fn watcher_may_begin(&mut self, node: u32, read: ReadId) {
         if let Some(front) = self.fronts.get_mut(&node) {
             front.ready.push(read);
@@ -118,8 +119,8 @@ impl<W: World> Sim<W> {
         read.0 % READERS >= WATCHERS
     }
 
-    /// Starts the ready subscriptions. The server's outputs must be drained, so that its history ends at its
-    /// current revision.
+    /// Starts the subscriptions whose read index is applied. The server's pending outputs must have been processed,
+    /// so that its event history ends at its current revision.
     pub(super) fn begin_subscriptions(&mut self, node: u32) -> Outcome {
         while let Some(read) = self.fronts.get_mut(&node).and_then(|front| front.ready.pop()) {
             let watcher = usize::try_from(read.0 % READERS - WATCHERS).unwrap_or(0);
@@ -264,5 +265,5 @@ impl<W: World> Sim<W> {
 const MOVES: u64 = 12;
 /// One in this many reconnecting subscribers discards its last revision.
 const FORGETS: u64 = 5;
-/// The first reader index of subscribers in read ids, above those of clients.
+/// The first subscriber's index, as encoded in read ids. Clients have lower indexes.
 const WATCHERS: u64 = READERS / 2;

@@ -1,4 +1,5 @@
-//! The ledger's rules for messages: their content, and which ones a new or resuming subscriber must receive.
+//! The consistency checker's rules for messages: their content, and which ones a new or resuming subscriber must
+//! receive.
 //!
 //! Revisions, order and uniqueness are checked by the code shared with registrations.
 
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Feed, Ledger, Step, Verdict, Write, WriteKind, check, name_in, number};
 
 impl Ledger {
-    /// Starts the next message from a username.
+    /// Records that a username is about to send its next message, and returns that write.
     pub fn send_message(&mut self, name: &str) -> Write {
         self.next_write(WriteKind::Message, name)
     }
@@ -71,8 +72,8 @@ impl Ledger {
     }
 }
 
-/// Encodes a value as message data of varying length. [`RETAINED`] of them fit in one reply, because the subscriber
-/// does not handle multi-part replies.
+/// Encodes a write's counter value as message data of varying length. [`RETAINED`] such messages fit in one reply,
+/// because the subscriber does not handle multi-part replies.
 pub(super) fn data_of(value: u64) -> Value {
     json!([value, "x".repeat(value as usize % 200)])
 }

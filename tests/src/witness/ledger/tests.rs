@@ -1,4 +1,4 @@
-//! Tests that each ledger rule accepts correct histories and rejects incorrect ones.
+//! Tests that each rule of the consistency checker accepts correct histories and rejects incorrect ones.
 
 use super::{messages::RETAINED, *};
 
@@ -24,7 +24,7 @@ fn push(kind: &str, value: u64, revision: u64) -> Value {
     json!({ "type": kind, "payload": payload })
 }
 
-/// A ledger in which `ann` wrote the values 1, 2, … at the given revisions.
+/// A consistency checker that has recorded `ann` writing the values 1, 2, … at the given revisions.
 fn written(revisions: &[u64]) -> Ledger {
     let mut ledger = Ledger::default();
     for revision in revisions {
@@ -71,7 +71,7 @@ fn lookup_must_include_previously_observed_writes() {
     let mut ledger = written(&[10, 20]);
     let early = ledger.lookup();
     let write = ledger.write("ann");
-    // A lookup may see a write in flight, after which no later lookup may miss it.
+    // A lookup may see a write in flight, after which no later lookup may miss that write.
     ledger.check_lookup(&early, &snapshot(2, 20, 20)).expect("it is current");
     ledger.check_lookup(&early, &snapshot(3, 30, 30)).expect("it is newer");
     ledger.check_lookup(&early, &snapshot(2, 20, 25)).expect("both were sent at once");
@@ -204,7 +204,7 @@ fn resubscribed(messages: impl IntoIterator<Item = Value>, revision: u64, lost: 
     payload
 }
 
-/// A ledger in which `ann` sent one message at each of `revisions`.
+/// A consistency checker that has recorded one message from `ann` at each of `revisions`.
 fn with_messages(revisions: impl IntoIterator<Item = u64>) -> Ledger {
     let mut ledger = Ledger::default();
     for revision in revisions {

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use rollcall_tests::rng::SeededRng;
 use serde_json::{Value, json};
 
-/// The steps of all clients.
+/// The generated, timed actions of all test clients.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Trace {
     pub(crate) clients: Vec<Vec<Step>>,
@@ -48,7 +48,7 @@ pub(crate) struct Registration {
 }
 
 impl Trace {
-    /// Generates the steps of `clients` clients over the duration `length`.
+    /// Generates the timed actions of `clients` clients over the duration `length`.
     pub(crate) fn new(seed: u64, clients: usize, length: Duration) -> Self {
         let part = |index| {
             // Each client has its own random sequence, independent of the others.
@@ -88,12 +88,12 @@ impl Trace {
     }
 }
 
-/// All usernames that a trace can contain.
+/// All usernames that the generated client actions can use.
 pub(crate) fn usernames() -> Vec<String> {
     (0..NAMES).map(username).collect()
 }
 
-/// The generator of one client's steps.
+/// The generator of one test client's random actions.
 struct StepGenerator<'a> {
     rng: &'a mut SeededRng,
     index: usize,

@@ -112,7 +112,7 @@ async fn lagging_server_refuses_a_revoked_token() {
     assert!(reply.as_ref().is_none_or(|it| it["type"] == "Error"), "{reply:?}");
     reader.close_code().await;
     assert_eq!(reader.unread().find(|it| it["type"] != "Error"), None);
-    // A later write through the same server commits after the join.
+    // This write commits after the earlier join through the same server, so the lookup would see that join.
     cluster.wait_ready().await;
     log_in(cluster.server(3), &backend()).await.register("marker", 1).await;
     assert!(!app.is_online("team/ann").await);
@@ -180,8 +180,8 @@ async fn a_revoked_token_does_nothing_while_the_cluster_restarts() {
     socket.submit("Hello", json!({ "token": eve })).await;
     let last = socket.submit("Publish", json!({ "room": "team", "data": 3 })).await;
     let restart = async {
-        // Without a quorum, `/readyz` returns once a read point has failed, while the other requests are still
-        // waiting.
+        // Without a quorum, `/readyz` returns once its read point (read index) request has failed, while the other
+        // requests are still waiting.
         get(cluster.server(1), "/readyz").await;
         cluster.restart_all(&[2, 3]).await;
     };

@@ -1,4 +1,4 @@
-//! The kinds of channels, client events, sign-in and native participants.
+//! Pusher compatibility: the kinds of channels, client events, sign-in, and native Rollcall clients in channels.
 
 use rollcall_tests::pusher::Socket;
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! Native clients reach an app's channels only with a permission that names the reserved prefix.
+//! Native (non-Pusher) clients reach a Pusher app's channels only with a permission that names the reserved
+//! `$pusher/` prefix.
 
 use rollcall_tests::{
     api::{self, Events, JSON},
@@ -102,7 +103,7 @@ async fn wide_filters_room_lists_and_webhooks_omit_channels() {
     publish(&mut backend, "presence-a", json!(1)).await;
     let sent = backend.call("Publish", json!({ "room": ROOM, "data": 2 })).await;
     backend.call("DeleteMessage", json!({ "room": ROOM, "revision": sent["revision"] })).await;
-    // These names sort directly before and after the reserved ones.
+    // These usernames sort directly before and after those with the reserved `$pusher/` prefix.
     let visible = ["$pusher./a", "$pusher0/a"];
     let mut root = log_in(&server, "root").await;
     root.register(visible[0], 1).await;

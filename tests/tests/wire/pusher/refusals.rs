@@ -1,4 +1,4 @@
-//! Bad frames and limits: each gets its error, applies nothing and leaves the socket open.
+//! Invalid and over-limit Pusher messages: each gets its error, changes nothing and leaves the socket open.
 
 use rollcall_tests::pusher::Socket;
 use serde_json::{Value, json};

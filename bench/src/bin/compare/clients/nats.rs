@@ -16,9 +16,9 @@ use crate::{
 pub(super) struct Nats {
     /// An incomplete NATS operation. The protocol ignores WebSocket message boundaries.
     partial: Vec<u8>,
-    /// While reconnecting: the publishes to send afterwards.
+    /// The messages published during a reconnect, to be sent once it completes.
     buffered: Option<String>,
-    /// The step that the next `PONG` confirms.
+    /// The progress (connected or joined) to report when the server's next `PONG` arrives.
     on_pong: Option<Action>,
     next_ping: Duration,
     consumer: Consumer,
@@ -27,7 +27,7 @@ pub(super) struct Nats {
 /// An ordered consumer, which the client recreates after a gap or two missed heartbeats.
 #[derive(Default)]
 struct Consumer {
-    /// Counts recreations, and is the subscription id. Subscription 0 receives responses.
+    /// How often the consumer was recreated. Also its NATS subscription id; subscription 0 receives responses.
     serial: usize,
     was_created: bool,
     stream_sequence: usize,
@@ -134,7 +134,7 @@ impl Nats {
         self.set_timer(context);
     }
 
-    /// Handles the first operation and returns its length, if it is complete.
+    /// Handles the first NATS protocol message in `bytes` and returns its length, if it is complete.
     fn decode(&mut self, context: &mut Context, bytes: &[u8]) -> Result<Option<usize>> {
         let Some(end) = memchr(b'\n', bytes) else { return Ok(None) };
         let line = str::from_utf8(&bytes[..end])?;
@@ -217,7 +217,8 @@ fn is_jetstream(context: &Context) -> bool {
     context.plan.system == System::Jetstream
 }
 
-/// With the 30 s of nats.js, a consumer on the killed server would not recover before the measurement ends.
+/// The JetStream consumer's heartbeat interval. With the 30 s of nats.js, a consumer on the killed server would not
+/// recover before the failover measurement ends.
 fn heartbeat(context: &Context) -> Duration {
     Duration::from_secs(if context.plan.workload == Workload::Failover { 1 } else { 30 })
 }

@@ -113,7 +113,8 @@ impl Rollcall {
                     context.push(Action::Fail(format!("a server advertised the unknown URL {url}")))
                 }
             },
-            // The client libraries request small parts, but this workload is about the largest responses.
+            // The client libraries ask for responses in small chunks, but this workload measures the largest
+            // responses.
             Output::Send { link, text } if context.plan.workload == Workload::Memory => {
                 let mut request: Map<_, _> =
                     serde_json::from_str(&text).expect("requests are JSON objects");
@@ -127,7 +128,7 @@ impl Rollcall {
                     context.deliver(data.as_str().as_bytes());
                 }
             }
-            // Only the results of a join are checked here. A failed message counts as lost in the ledger.
+            // Only the results of a join are checked here. A failed message shows up as a lost delivery.
             Output::Event(Event::Done { call, result })
                 if [self.registering, self.subscribing].contains(&Some(call)) =>
             {
@@ -155,12 +156,12 @@ struct Bypass {
     resumes: usize,
     /// The last message's revision. Tracked only in the resume workload.
     revision: usize,
-    /// The time of traffic that the session has not been notified of.
+    /// When data last arrived that bypassed the client session, if the session has not been notified yet.
     received: Option<Duration>,
 }
 
 impl Bypass {
-    /// Returns whether the input was room traffic.
+    /// Handles `input` if it is room traffic, which bypasses the client session. Returns whether it was.
     fn handle(&mut self, context: &mut Context, input: Input<'_>) -> bool {
         match input {
             Input::Publish(payload) => {
@@ -256,7 +257,7 @@ fn instant(time: Duration) -> Instant {
 
 /// The session derives its request ids from this time.
 const UNIX_MS: u64 = 1_800_000_000_000;
-/// Bypass request ids start here, above all of the session's request ids.
+/// Ids of requests that bypass the client session start here, above all of the session's own request ids.
 const BYPASS_IDS: usize = 2_000_000_000_000_000;
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio_postgres::{Client, Error};
 
-/// Overrides the defaults of the server, the database and the role. Poolers reject these as startup options.
+/// Applies the PostgreSQL session settings that the log needs, overriding the defaults of the server, the database
+/// and the role. Connection poolers reject these as startup options.
 pub(super) async fn configure(client: &Client) -> Result<(), Error> {
     client.batch_execute(SETTINGS).await
 }

@@ -88,7 +88,8 @@ fn a_leader_starts_a_new_epoch_for_a_stuck_follower() {
     assert!(committed && next > index, "server 1 follows again");
 }
 
-/// R12a for a leader that is a commit quorum by itself, and so receives no acknowledgements.
+/// R12a: a leader starts a new epoch for a follower that promised a higher one, even if the leader is a commit
+/// quorum by itself and receives no acknowledgements.
 #[test]
 fn a_leader_of_two_starts_a_new_epoch_for_a_stuck_follower() {
     let mut world = World::started(2);

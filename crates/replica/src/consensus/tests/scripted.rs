@@ -44,7 +44,7 @@ const CLUSTER: ClusterId = ClusterId(77);
 /// A chunk size so small that a snapshot of a few clients has many chunks.
 const PIECE_BYTES: usize = 700;
 
-/// The boot id that the INIT entry lists for a server.
+/// The disk id (boot id) that the bootstrap entry, INIT, lists for a server.
 const fn first_boot(node: u32) -> Boot {
     Boot(10 + node as u64)
 }
@@ -99,7 +99,7 @@ impl Scripted {
         std::mem::take(&mut self.sent)
     }
 
-    /// The settled leader of epoch 0 in a three-server cluster that is in use.
+    /// The leader of epoch 0, with its log on a quorum, in a three-server cluster that is in use.
     fn leader() -> Self {
         let mut scripted = Self::new(3, 3, first_boot(3));
         for peer in [1, 2] {

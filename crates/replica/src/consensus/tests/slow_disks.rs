@@ -14,7 +14,7 @@ use crate::consensus::timers::Random;
 const STALLS_MS: [u64; 6] = [150, 300, 600, 1_000, 3_000, 9_000];
 const HUNG_MS: u64 = 1_000_000_000;
 
-/// The cost of one failover, until the new leader is settled.
+/// The cost of one failover, until a quorum has the new leader's log.
 #[derive(Debug)]
 struct Cost {
     /// The number of epochs that had a candidate.
@@ -41,7 +41,7 @@ fn slow_down(world: &mut World, ids: impl IntoIterator<Item = u32>, millis: u64)
     }
 }
 
-/// Runs until a leader of a later epoch than 0 is settled.
+/// Runs until a quorum has the log of a leader in an epoch after 0.
 fn await_successor(world: &mut World) -> Cost {
     let mut epochs = BTreeSet::new();
     for millis in (0..120_000).step_by(10) {

@@ -46,16 +46,16 @@ pub enum Call {
     Restrict {
         /// The session's client.
         client: ClientId,
-        /// The log position of the revocation. A session is checked once for each.
+        /// The log position of the token revocation. A session's registrations are checked once per revocation.
         revoked_at: Generation,
         /// The usernames whose registrations end.
         usernames: Vec<Username>,
-        /// Whether this call completes the check.
+        /// Whether this is the last of the writes that check the session's registrations after the revocation.
         is_last: bool,
     },
-    /// Declares all webhook endpoints of the sender's configuration.
+    /// Declares all webhook endpoints that are configured on the server that delivers webhooks.
     SetWebhooks(Vec<Endpoint>),
-    /// Advances an endpoint's cursor.
+    /// Records that a webhook endpoint has received all events up to a revision.
     AckWebhook {
         /// The endpoint's name.
         name: String,
@@ -69,9 +69,9 @@ pub enum Call {
 /// A client's idempotency key and the request that it covers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Idempotency {
-    /// The key's scope; `None` on a server without authentication.
+    /// The token subject that the idempotency key belongs to; `None` on a server without authentication.
     pub subject: Option<Subject>,
-    /// The key as the client sent it.
+    /// The idempotency key as the client sent it.
     pub key: Vec<u8>,
     /// A hash of the request body.
     pub digest: [u8; 32],
@@ -89,9 +89,9 @@ pub enum Called {
     },
     /// Sequence numbers were allocated.
     Numbers {
-        /// The first allocated number.
+        /// The first allocated sequence number.
         first: u64,
-        /// How many numbers were allocated.
+        /// How many sequence numbers were allocated.
         count: u32,
     },
     /// The message was deleted.
@@ -105,31 +105,31 @@ pub enum Called {
     NotFound,
     /// The idempotency key was used with another body; not applied.
     Conflict,
-    /// A limit on keys, revocations, endpoints or prefixes is reached; not applied.
+    /// Not applied: a limit on idempotency keys, revocations, webhook endpoints or reserved prefixes is reached.
     Full,
     /// An earlier entry revoked the call's token; not applied. Only a call with a [`Token`] has this result.
     Revoked,
 }
 
-/// Identifies a call across its retries.
+/// Identifies a call (a write outside a session) across its retries.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct CallId {
     /// A random number that the server process chose at its start.
     pub origin: u64,
-    /// A counter that increases with each call of the origin process.
+    /// A counter that increases with each call (write outside a session) of the sending process.
     pub number: u64,
 }
 
-/// One attempt of a call, as the log stores it.
+/// One attempt of a call (a write outside a session), as the log stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Submitted {
     /// The call's id, which is the same in all attempts.
     pub id: CallId,
-    /// The origin's lowest unanswered call number. Results below it can be dropped.
+    /// The sending process's lowest unanswered call number. Results stored for lower numbers can be dropped.
     pub floor: u64,
-    /// The last command that the origin had applied before the first attempt.
+    /// The index of the last command that the sending server had applied before its first attempt.
     pub since: Index,
     /// The time in Unix milliseconds, set by the leader or the gateway.
     pub at_ms: u64,
@@ -151,7 +151,7 @@ pub struct Token {
 
 impl Token {
     /// The first format in which every write carries its token. With an older format, the server that accepts a
-    /// write must check the token for revocation at a read point.
+    /// write must check the token for revocation with a linearizable read.
     pub const SINCE: Format = Format(5);
 }
 

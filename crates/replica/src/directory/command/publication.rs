@@ -5,7 +5,7 @@ use rollcall_shared::meta::Data;
 use rollcall_shared::wire::{self, Error};
 use serde::{Deserialize, Serialize};
 
-/// A message that needs no registration.
+/// A published message: one whose sender need not be registered in the room.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Publication {
     /// `<room>/<from>`, or only `<from>` for a message to a subject.

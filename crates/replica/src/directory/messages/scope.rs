@@ -23,7 +23,7 @@ pub enum Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// The entries for the histories that the scope and the inbox cover, each once.
+    /// The values in `histories` for the rooms that this scope or the recipient `inbox` selects, each once.
     pub(crate) fn select<'m, T: Clone>(
         self,
         histories: &'m OrdMap<Arc<str>, T>,
@@ -31,7 +31,8 @@ impl Scope<'_> {
     ) -> impl Iterator<Item = &'m T> {
         let mut keys: BTreeSet<Cow<'_, str>> = match self {
             Self::Usernames(names) => names.iter().map(|it| room_of(it.as_str()).into()).collect(),
-            // A prefix can end in the middle of a member's name.
+            // A subscription's prefix can end in the middle of a member's name, so include the room that contains
+            // it.
             Self::Prefix(prefix) => [room_of(prefix).into()].into(),
             Self::Room(room) => [format!("{room}/").into()].into(),
             Self::User(subject) => [subject_key(subject).into()].into(),
@@ -73,5 +74,5 @@ pub(super) fn subject_key(subject: &Subject) -> String {
     format!(" {subject}")
 }
 
-/// A key that sorts after every subject's key, and not after any username.
+/// A message history key that sorts after the keys of all token subjects, and not after any username.
 const AFTER_SUBJECTS: &str = "!";

@@ -35,7 +35,7 @@ pub enum BadPiece {
     Order,
     /// A revision, index or sequence number is impossible: it exceeds its counter or is used twice.
     Number,
-    /// A session's stored results are not a valid result window.
+    /// A session's stored write results are out of order, or too many or too few.
     Results,
     /// A registration's session is missing or has ended.
     Holder,
@@ -244,7 +244,8 @@ impl Builder {
     }
 
     pub(super) fn check_revision(&self, revision: Revision) -> Result<(), BadPiece> {
-        // A restored state keeps revisions from its earlier incarnation, which may precede `first`.
+        // A state restored from a backup keeps its old revisions, which may precede this cluster's `first`
+        // revision.
         let is_above_first = self.directory.first < revision || self.directory.earlier_entries > 0;
         let fits = is_above_first && revision <= self.directory.revision();
         if fits { Ok(()) } else { Err(BadPiece::Number) }

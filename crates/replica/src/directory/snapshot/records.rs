@@ -1,5 +1,5 @@
-//! The snapshot records that calls create: call results, idempotency keys, revocations, reserved prefixes and
-//! webhooks.
+//! The snapshot records that calls (writes outside a session) create: call results, idempotency keys, revocations,
+//! reserved prefixes and webhooks.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::directory::keys::{Key, KeyRecord};
 use crate::directory::revocations::Revocation;
 use crate::webhooks::{Endpoint, EventTypes, Progress, Recorded};
 
-/// The order of the variants is part of the stored format.
+/// A snapshot record created by writes outside a session. The variant order is part of the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Record {
     Evicted(Index),
@@ -65,7 +65,8 @@ impl Directory {
         &'a self,
         place: &'a RecordPlace,
     ) -> impl Iterator<Item = Record> + 'a {
-        // A section resumes at the cursor if that is inside it, and stops at once if it lies before the cursor.
+        // Each kind of record resumes at the cursor if it points into that kind; kinds before the cursor yield
+        // nothing.
         let is_due = move |record: &Record| record.place() > *place;
         macro_rules! section {
             ($variant:ident($key:ty), $map:expr) => {{

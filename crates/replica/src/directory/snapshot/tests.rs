@@ -108,7 +108,8 @@ proptest! {
         damage in proptest::collection::vec((any::<prop::sample::Index>(), 1_u8..4), 1..4),
     ) {
         let mut bytes = postcard::to_allocvec(&split_into_chunks(&state(&commands), usize::MAX)).unwrap();
-        // Small increments keep integers small and letters valid, so the bytes usually still decode.
+        // Corrupt bytes by small increments, which keep integers small and letters valid, so they usually still
+        // decode.
         for (at, by) in damage {
             let at = at.index(bytes.len());
             bytes[at] = bytes[at].wrapping_add(by);
@@ -264,7 +265,7 @@ fn builder_rejects_numbers_beyond_the_counters() {
     assert_eq!(session(A, |s| s.generation = Generation(0)), number);
     assert_eq!(session(A, |s| s.generation = Generation(10)), number);
     assert_eq!(session(C, |s| s.ended_at = Some(Index(10))), number);
-    // The session would have ended before it was opened.
+    // Invalid snapshot: the session ended before it was opened.
     assert_eq!(session(C, |s| s.generation = Generation(10)), number);
     assert_eq!(session(C, |s| s.generation = Generation(9)), number);
     // The session would have been opened by an entry that opened another one.
@@ -395,7 +396,7 @@ fn builder_accepts_chunks_only_in_sequence() {
         for other in others {
             assert_eq!(builder.push(other.clone()), Err(BadPiece::OutOfSequence));
         }
-        // Reject a next cursor that is not at the chunk's last item.
+        // A snapshot chunk is rejected if its continuation cursor does not point at its last item.
         for next in [&piece.from, &pieces[0].from, &Cursor(Place::End)] {
             let piece = Piece { next: Some(next.clone()), ..piece.clone() };
             assert_eq!(builder.clone().push(piece), Err(BadPiece::Order));

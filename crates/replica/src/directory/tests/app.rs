@@ -34,7 +34,7 @@ impl App {
         super::apply(&mut self.directory, format.read(&bytes).unwrap().0, &mut self.effects)
     }
 
-    /// Builds a call attempt from an origin that has no other call pending.
+    /// Builds the command for a sessionless write from server process `origin`, which has no other one pending.
     pub(super) fn attempt(&self, origin: u64, call: Call) -> Command {
         let (since, at_ms) = (self.directory.applied(), self.now_ms);
         let id = CallId { origin, number: since.0 };
@@ -89,7 +89,7 @@ impl App {
         );
     }
 
-    /// Advances the clock and applies what a leader would propose.
+    /// Advances the clock and applies the retention and expiry commands that a leader would propose.
     pub(super) fn wait(&mut self, ms: u64) {
         self.now_ms += ms;
         for command in

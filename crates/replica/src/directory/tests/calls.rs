@@ -1,4 +1,4 @@
-//! Retries, idempotency keys, revocations and the format gate.
+//! Tests of writes outside a session: retries, idempotency keys, revocations and the log format they require.
 
 use rollcall_shared::id::{Revision, Subject, Username};
 use rollcall_shared::time::Instant;
@@ -119,7 +119,7 @@ fn uncovered_registrations_end_once_after_each_revocation() {
     assert_eq!((due.len(), app.users().registrations()), (2, 2));
     let Some(Effect::Changed(Change { event, .. })) = app.effects.last() else { panic!() };
     assert_eq!(*event, Event::Disconnected { reason: Reason::Expired, online: false });
-    // A late check from another connection must not undo a newly granted join.
+    // A late post-revocation check from another connection must not undo a join that a new token allowed.
     app.join("ann", "0/x");
     app.call(due[0].clone());
     assert_eq!((calls(&app, "ann").len(), app.users().registrations()), (0, 3));

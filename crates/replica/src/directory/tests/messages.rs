@@ -138,7 +138,7 @@ fn eviction_tracking_is_limited_to_a_fixed_number_of_rooms() {
         messages.evict_before(revision + 1);
     }
     assert_eq!(messages.evictions_by_room(Bound::Unbounded).count(), MAX_TRACKED_EVICTIONS);
-    // The first ten rooms are no longer tracked individually and share the eviction floor.
+    // Evictions in the first ten rooms are no longer tracked per room, but by one revision shared by all.
     assert!(has_gap(&messages, "room-3/", 9) && !has_gap(&messages, "room-3/", 10));
     assert!(!has_gap(&messages, "other/", 10));
 }

@@ -47,7 +47,7 @@ pub(in crate::directory) fn any_commands() -> impl Strategy<Value = Vec<Command>
     })
 }
 
-/// A random step, with its generation and request id relative to earlier steps.
+/// A random test operation, with its session generation and request id relative to earlier operations.
 #[derive(Clone, Debug)]
 enum Step {
     Open { client: usize, subject: Option<usize> },
@@ -63,7 +63,7 @@ enum Number {
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
-    // Client a writes most, so that its writes fill the window.
+    // Client `a` writes most, so that its writes fill the session's cache of results for retries.
     let client = || prop_oneof![4 => Just(0), 2 => Just(1), 1 => Just(2), 1 => Just(3)];
     let generations_ago = || prop_oneof![20 => Just(0_usize), 1 => 1_usize..3];
     // Usually use the client's normal principal: a and b share a subject, c has another, and d has none.
@@ -297,7 +297,7 @@ fn copy(users: &Users) -> Copied {
     all.map(|(name, user)| (name.clone(), user.devices().iter().cloned().collect())).collect()
 }
 
-/// Updates `copied` using only the information in `change`.
+/// Updates the test's copy of the registrations, using only the information in `change`.
 fn replay(copied: &mut Copied, change: &Change) {
     let Change { username, device, event, .. } = change;
     let devices = copied.entry(username.clone()).or_default();
@@ -382,7 +382,7 @@ fn run(
     Ok(())
 }
 
-/// Resolves a step into a command, and returns it with the output that the model expects.
+/// Turns a random test step into a command, and returns it with the output that the reference model expects.
 fn resolve(
     step: &Step,
     model: &mut Model,

@@ -1,4 +1,4 @@
-//! History, deletion, and the content and cost of pages.
+//! Tests of message history, message deletion, and the content and cost of paginated reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 

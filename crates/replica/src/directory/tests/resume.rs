@@ -34,7 +34,7 @@ impl Shard {
         }
     }
 
-    /// Checks a resume against a full scan, and returns its cost.
+    /// Checks the events found for a resuming subscription against a full scan, and returns the search's cost.
     fn resume(&mut self, since: Revision, filter: &Filter) -> usize {
         let (history, messages) = (&self.history, self.app.users().messages());
         let interest =
@@ -69,7 +69,7 @@ fn a_resume_costs_the_same_with_a_hundred_times_the_unrelated_events() {
     ];
     let [few, many] = [0..10, 10..1000].map(|rooms| {
         rooms.for_each(|room| shard.join_and_publish(&format!("other/{room}/x")));
-        // The first resume indexes the new presence events for all later ones.
+        // The first subscription to resume indexes the new presence events for all later ones.
         shard.resume(Revision(0), &filters[0]);
         filters.each_ref().map(|filter| shard.resume(Revision(0), filter))
     });

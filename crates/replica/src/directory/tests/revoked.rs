@@ -1,4 +1,4 @@
-//! Writes and calls that follow the revocation of their token in the log (R47).
+//! Tests of writes, with or without a session, that follow the revocation of their token in the log (R47).
 
 use rollcall_shared::id::Revision;
 use rollcall_shared::wire::Presence;

@@ -1,4 +1,4 @@
-//! Session scenarios: generations, principals, retries, the result window and sequence numbers.
+//! Session tests: generations (reopened sessions), owners, retries, stored write results and sequence numbers.
 
 use rollcall_shared::id::{ClientId, RequestId, Revision};
 

@@ -112,7 +112,7 @@ fn each_batch_has_the_cluster_of_its_events() {
         app.directory = app.directory.clone().taken_from(ClusterId(cluster))
     };
     let mut app = App::new();
-    // The backlog has space for four events.
+    // The webhook backlog has space for four events.
     app.call(Call::SetWebhooks(vec![endpoint("app", "", 1400)]));
     take(&mut app, 6);
     for cluster in [7, 8] {

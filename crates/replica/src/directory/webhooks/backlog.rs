@@ -1,4 +1,5 @@
-//! One endpoint's queue, cursor and gap. The events of one revision are queued, sent and dropped together.
+//! One webhook endpoint's event queue, delivery position and range of dropped events. The events of one revision
+//! are queued, sent and dropped together.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ pub struct Backlog {
     bytes: u64,
 }
 
-/// The stored state of a backlog, besides its queue.
+/// The stored state of a webhook endpoint's backlog, besides its event queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Progress {
     cursor: Revision,
@@ -37,7 +38,7 @@ pub(crate) struct Progress {
 /// The events of one webhook request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// JSON objects, in delivery order.
+    /// The webhook events as JSON objects, in delivery order.
     pub events: Vec<String>,
     /// The revision of the last event.
     pub through: Revision,
@@ -46,8 +47,8 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Builds a batch of up to `max_bytes`. A webhook request names one cluster, so the batch ends where the
-    /// events' cluster changes.
+    /// Builds a batch of webhook events of up to `max_bytes`. A webhook request carries one cluster id, so the
+    /// batch ends where that id changes (at a restore from backup).
     fn fill(
         revisions: impl Iterator<Item = (Revision, Vec<String>)>,
         progress: &Progress,
@@ -95,7 +96,7 @@ impl Backlog {
         self.progress.cursor
     }
 
-    /// The revision of the last undelivered event or gap, or else the cursor.
+    /// The revision of the last undelivered or dropped webhook event, or else of the last delivered one.
     #[must_use]
     pub fn newest(&self) -> Revision {
         let dropped = self.gap().map_or(self.progress.cursor, |(_, to)| to);
@@ -132,7 +133,7 @@ impl Backlog {
         self.progress.dropped
     }
 
-    /// When the endpoint went missing from the sender's configuration, in Unix milliseconds.
+    /// When the webhook endpoint went missing from the delivering server's configuration, in Unix milliseconds.
     #[must_use]
     pub const fn missing_since_ms(&self) -> Option<u64> {
         self.progress.missing_since_ms
@@ -148,8 +149,8 @@ impl Backlog {
         Batch::fill(gap.into_iter().chain(queued), &self.progress, max_bytes)
     }
 
-    /// Like [`Self::batch`] with another encoding, which has no gap event and may omit others. An empty batch
-    /// must still be acknowledged.
+    /// Like [`Self::batch`] with a custom event encoding, which does not report dropped events and may omit others.
+    /// An empty batch must still be acknowledged.
     pub fn batch_with(
         &self,
         after: Revision,
@@ -188,7 +189,7 @@ impl Backlog {
         self.progress.missing_since_ms.get_or_insert(now_ms);
     }
 
-    /// Attributes the undelivered events that have no origin yet to `cluster`.
+    /// Marks the undelivered webhook events that have no cluster id yet as having happened in `cluster`.
     pub(super) fn set_origin(&mut self, cluster: ClusterId) {
         let newest = self.newest();
         if !self.is_empty() && self.progress.origin(newest).is_none() {
@@ -219,7 +220,7 @@ impl Backlog {
             && let Some((revision, events)) = self.pop()
         {
             let Progress { gap, dropped, origins, .. } = &mut self.progress;
-            // A gap is attributed to the cluster of its last revision.
+            // A range of dropped webhook events is attributed to the cluster in which its last event happened.
             origins.retain(|(last, _)| *last >= revision);
             *dropped = dropped.saturating_add(events as u64);
             if !planted(Fault::WebhookGapOmitted) {
@@ -228,7 +229,7 @@ impl Backlog {
         }
     }
 
-    /// Removes the oldest revision, and returns it with the number of its events.
+    /// Removes the oldest queued change, and returns its revision and its number of webhook events.
     fn pop(&mut self) -> Option<(Revision, usize)> {
         let (types, recorded) = self.queue.pop_front()?;
         self.events -= types.count();

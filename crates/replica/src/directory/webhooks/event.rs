@@ -92,7 +92,7 @@ impl FromIterator<EventType> for EventTypes {
     }
 }
 
-/// One queued event, for an encoder other than the native one.
+/// One queued webhook event, for a protocol adapter to encode in its own format.
 #[derive(Clone, Copy, Debug)]
 pub struct QueuedEvent<'a> {
     /// The event's type.
@@ -101,13 +101,13 @@ pub struct QueuedEvent<'a> {
     pub username: &'a Username,
     /// The device that joined, left or sent a message.
     pub device: &'a Device,
-    /// Whether a join or leave was the first or last of its name and room.
+    /// Whether a join or leave took the user online or offline, and made the room occupied or empty.
     pub edges: Edges,
     /// The event name and data of a message.
     pub message: Option<(Option<&'a EventName>, &'a Data)>,
 }
 
-/// A change as a backlog stores it. A join or leave can also stand for a room event.
+/// A change as a webhook backlog stores it. A join or leave can also stand for a room becoming occupied or empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Recorded {
     pub(crate) revision: Revision,
@@ -164,7 +164,8 @@ impl Recorded {
         Some(Self { revision, username, device, edges, detail })
     }
 
-    /// The events of this change that `endpoint` receives. Reserved names need a prefix within their reservation.
+    /// The webhook events of this change that `endpoint` receives. Names under a reserved prefix match only if the
+    /// endpoint's own prefix starts with it.
     pub(super) fn select(&self, endpoint: &Endpoint, reserved: &OrdSet<Prefix>) -> EventTypes {
         let prefix = endpoint.prefix.as_ref().map_or("", Prefix::as_str);
         let is_hidden = |name: &str| {
@@ -230,7 +231,7 @@ impl Recorded {
         (FIXED_BYTES + self.username.as_str().len() + self.device.as_str().len() + detail) as u64
     }
 
-    /// All events of this change, in delivery order.
+    /// All webhook event types that this change triggers, in delivery order.
     fn types(&self) -> impl Iterator<Item = EventType> {
         use EventType as Type;
         let types: &[Type] = match self.detail {
@@ -250,7 +251,7 @@ impl Recorded {
         types.iter().copied()
     }
 
-    /// The text that an endpoint's prefix is matched against.
+    /// The username, recipient or room that a webhook endpoint's prefix filter is matched against.
     fn name(&self, kind: EventType) -> &str {
         let username = self.username.as_str();
         match (kind, &self.detail) {
@@ -281,7 +282,7 @@ impl Recorded {
                     .user(user)
                     .add_members(object);
             }
-            // No native endpoint selects transient messages.
+            // Only webhook endpoints of protocol adapters can select transient (unstored) messages.
             Detail::Transient(..) => {}
             Detail::Deleted(room, deleted) => {
                 MessageDeleted::new(room.into(), deleted, revision).add_members(object)
@@ -290,6 +291,6 @@ impl Recorded {
     }
 }
 
-/// The estimated size of a record, its queue slot, and the allocator overhead for it and its strings.
+/// The estimated size of a queued webhook event, its queue slot, and the allocator overhead for it and its strings.
 const FIXED_BYTES: usize = 320;
 const _: () = assert!(2 * size_of::<Recorded>() <= FIXED_BYTES);

@@ -1,4 +1,4 @@
-//! Calls and format 4 writes on gateways.
+//! Gateway tests of calls (writes outside a session) and of writes that need log format 4.
 
 use super::*;
 use crate::command::{Call, CallId, Called, Token};
@@ -69,7 +69,8 @@ fn the_log_refuses_revoked_writes_of_a_lagging_gateway_from_format_5_on() {
             panic!("the write has no result");
         };
         let called = world.gateways[1].gateway.poll_called().unwrap().1.unwrap();
-        // Format 4 cannot store the token, so there the server must check it before it submits.
+        // Log format 4 cannot store a write's token, so there the server must check for revocation before
+        // submitting.
         let is_checked = format == Token::SINCE;
         assert_eq!(
             (written == Written::Revoked, called == Called::Revoked),

@@ -48,7 +48,7 @@ fn many_links_are_reported_in_many_messages() {
     let reports = world.record.take().unwrap();
     let sizes: Vec<_> = reports.iter().filter_map(|frame| attach(&frame.message)).collect();
     assert_eq!(sizes, [1000, 1000, 500]);
-    // No session expires, so the leader received every report.
+    // No session expires, so the leader received every report of client connections.
     world.advance(2 * GRACE);
     assert_eq!(online(&world, 2), MANY);
 }

@@ -204,7 +204,7 @@ fn a_session_that_ended_elsewhere_closes_the_link_that_had_it() {
 #[test]
 fn connection_opened_without_a_leader_gets_its_session_later() {
     let mut world = World::started(3);
-    // A cluster that was never used would wait for all its servers (R26).
+    // Write once first, because a cluster that was never used would wait for all its servers (R26).
     let before = world.link(1, "before");
     sequence(&mut world, 1, before, 1);
     world.crash(3);
@@ -369,7 +369,7 @@ fn log_format_advances_once_all_servers_are_upgraded() {
         }
     }
     assert_eq!(without_address(&mut world, 1), ["connected"]);
-    // The format command is not appended again.
+    // The command that upgrades the log's format is not appended again.
     let last = world.core(1).last();
     world.advance(1_000);
     assert_eq!(world.core(1).last(), last);
@@ -397,7 +397,7 @@ fn changed_limits_do_not_alter_replayed_results() {
         (4, 0..8, 4),
         // The four refused users stay offline, and two new ones join.
         (6, 8..12, 6),
-        // All six stay online although the limit is lower.
+        // All six users stay online although the registration limit is now lower.
         (2, 12..14, 6),
         (7, 14..16, 7),
     ] {
@@ -414,7 +414,7 @@ fn changed_limits_do_not_alter_replayed_results() {
             assert_eq!(*world.replica(id).directory(), state, "server {id}");
         }
     }
-    // All seven survive another replay of the log.
+    // All seven users stay online after another replay of the log.
     let before = world.replica(1).directory().revision();
     restart_with_limit(&mut world, 1);
     assert!((1..=3).all(|id| online(&world, id) == 7));

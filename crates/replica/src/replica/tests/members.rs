@@ -211,7 +211,7 @@ fn check_catch_up(mut world: World, absent: u32, lost: u32) {
 
 #[test]
 fn a_member_that_missed_a_change_catches_up_without_a_leader() {
-    // After 50 writes, the catch-up starts with a snapshot.
+    // With 50 writes, the lagging server needs a snapshot to catch up.
     for (lost, count) in [(2, 1), (3, 1), (2, 50), (3, 50)] {
         for (size, change) in [(2, add(3)), (4, remove(4))] {
             let mut world = World::started(size);

@@ -65,7 +65,7 @@ fn report_for_a_closed_peer_connection_is_dropped() {
     }
     deliver_frames(&mut world, 1, 3);
     poll(&mut world, 3);
-    // Server 1 starts following the leader, but the connection closes before it sends its report.
+    // Server 1 starts following the leader, but the connection closes before it reports its clients.
     deliver_frames(&mut world, 3, 1);
     let fresh = relink(&mut world, 1, 3);
     poll(&mut world, 1);

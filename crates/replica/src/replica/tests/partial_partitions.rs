@@ -12,7 +12,7 @@ fn is_quorum(members: u32, set: &[u32]) -> bool {
     twice > members || (twice == members && set.contains(&members))
 }
 
-/// Every set of disconnected pairs that leaves a fully connected quorum.
+/// Every set of disconnected server pairs that leaves a fully connected quorum.
 fn cuts(members: u32) -> impl Iterator<Item = Vec<Pair>> {
     let pairs: Vec<Pair> =
         (1..=members).flat_map(|a| (a + 1..=members).map(move |b| (a, b))).collect();
@@ -29,8 +29,8 @@ fn cuts(members: u32) -> impl Iterator<Item = Vec<Pair>> {
         .filter(move |cut| sets.iter().any(|set| !cut.iter().any(|pair| parts(set, pair))))
 }
 
-/// Disconnects the pairs, sends a write to each server, and asserts that a quorum of servers responds within
-/// `millis`.
+/// Disconnects the server pairs in `cut`, sends a write to each server, and asserts that a quorum of servers
+/// responds within `millis`.
 #[track_caller]
 fn check(members: u32, cut: &[Pair], noticed: bool, millis: u64) {
     let mut world = World::started(members);
@@ -56,7 +56,7 @@ fn check(members: u32, cut: &[Pair], noticed: bool, millis: u64) {
     assert!(is_quorum(members, &answer), "of {members} without {cut:?} only {answer:?} work");
 }
 
-/// For a silent partition, the half second starts when the silence is detected.
+/// If a partition closes no connections, the half second allowed for a commit starts when it is detected.
 #[test]
 fn connected_quorum_commits_within_half_a_second() {
     let silent = u64::try_from(Timings::default().suspect.as_millis()).unwrap();

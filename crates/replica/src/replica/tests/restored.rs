@@ -159,7 +159,7 @@ fn large_backup_is_copied_from_a_server_that_is_not_leading() {
     assert!((1..=3).all(|id| online(&world, id) == 500));
 }
 
-/// A server that received only INIT would have a different state from one that also received the backup.
+/// A server that received only the bootstrap entry (INIT) would diverge from one that also received the backup.
 #[test]
 fn init_is_never_sent_without_the_backup() {
     let mut world = World::new(3);

@@ -51,7 +51,7 @@ fn with_writes(count: u64) -> World {
     world
 }
 
-/// Drains one round of outputs, with an instant disk.
+/// Polls the replica until it has no more outputs, confirming each disk write at once.
 fn round(replica: &mut Replica, now: Instant, stored: &mut u64) -> Vec<Output> {
     let mut outputs = Vec::new();
     while let Some(output) = replica.poll_output() {
@@ -107,7 +107,7 @@ fn committed_backlog_is_applied_in_rounds() {
     assert!(rounds >= 200 / AT_ONCE, "there were {rounds}");
     assert_eq!(answered, 3, "both links have their sessions, and the read is answered");
     assert_eq!(replica.directory().next_number(), 201);
-    // The snapshot is taken at the last snapshot index within the backlog.
+    // Of the snapshots that fell due among the replayed entries, the last one is taken.
     assert_eq!(replica.consensus().stored().log.snapshot_index(), Index(192));
 }
 

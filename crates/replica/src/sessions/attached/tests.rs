@@ -62,8 +62,8 @@ proptest! {
     ) {
         let mut attached = attached();
         let mut now = 0;
-        // The model: the attached (client, server) pairs, each unattached session's expiry time, and the start of
-        // the quiet period.
+        // The reference model: which clients are connected to which servers, when each session without a connection
+        // expires, and since when no leader change or peer disconnect has occurred.
         let mut attachments = BTreeSet::new();
         let mut ends = [None; 3];
         let mut quiet = None;

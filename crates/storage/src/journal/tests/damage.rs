@@ -27,8 +27,8 @@ impl Closed {
         Self { folder, stored, snapshots: run.server.snapshots.clone(), needed, newest }
     }
 
-    /// Finds a data directory that needs at least three segments and a snapshot, with a final durability marker if
-    /// `marked`. Also returns the state before the last group.
+    /// Searches seeds for a data directory whose recovery needs at least three segments and a snapshot, with a
+    /// final durability marker if `marked`. Also returns the state before the last journal write.
     fn find(marked: bool) -> (Self, Stored) {
         let settings = Settings { segment_bytes: 600, snapshot_after: 900, rewrite_bytes: 0 };
         for seed in 0.. {
@@ -154,11 +154,11 @@ fn without_a_mark_only_the_last_group_may_count_as_torn() {
             }
         }
     }
-    // A flip in any byte of the last frame, except its padding, causes a truncation.
+    // A bit flip in any byte of the journal's last frame, except its padding, makes recovery drop that frame.
     assert!((end - last - 7..=end - last).contains(&cuts), "{cuts} of {}", end - last);
 }
 
-/// Opening the journal writes its first group together with a durability marker.
+/// The first records, written when the journal is opened, are followed at once by a durability marker.
 #[test]
 fn the_group_written_on_opening_never_counts_as_torn() {
     let settings = Settings { segment_bytes: 600, snapshot_after: 900, rewrite_bytes: 1 << 20 };
@@ -201,7 +201,7 @@ fn truncating_needed_data_is_reported() {
             }
             let unused = content.len() - shortest;
             if closed.needed.contains(&name) {
-                // The seal frame is not needed as long as the next segment exists.
+                // A segment's end marker is not needed as long as the next segment exists.
                 let seal =
                     if name.starts_with("journal") && name != closed.newest { 24 } else { 0 };
                 assert_eq!(unused, seal, "{name}");
@@ -236,7 +236,7 @@ fn a_file_that_is_missing_is_noticed_or_was_not_needed() {
                 closed.check_same(&other.stored);
                 assert!(!closed.needed.contains(&name), "{name}");
             }
-            // The seal of the previous segment shows that a newer one must exist.
+            // The end marker of the previous segment shows that a newer one must exist.
             Err(error) if name == closed.newest => {
                 assert!(damage(error).to_string().contains("next journal segment is missing"));
             }

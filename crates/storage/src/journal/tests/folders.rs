@@ -12,7 +12,7 @@ use crate::record::SegmentHead;
 const SETTINGS: Settings =
     Settings { segment_bytes: 4096, snapshot_after: 1 << 20, rewrite_bytes: 0 };
 
-/// Writes a promise for each of these epochs, as one group.
+/// Writes a promise (vote) record for each of these epochs, in a single journal write.
 fn promise(journal: &mut Journal<Memory>, epochs: std::ops::Range<u64>) {
     for epoch in epochs {
         journal.append(Record::Promise(Epoch(epoch))).unwrap();
@@ -20,7 +20,7 @@ fn promise(journal: &mut Journal<Memory>, epochs: std::ops::Range<u64>) {
     journal.write().unwrap();
 }
 
-/// A data directory and its journal after promising epochs 1 to 9.
+/// A data directory and its journal, with records of promises (votes) for epochs 1 to 9.
 fn promised(settings: Settings) -> (Memory, Journal<Memory>) {
     let folder = Memory::default();
     let (mut journal, ..) = open(&folder, settings, 1).unwrap();
@@ -47,7 +47,7 @@ fn recovery_truncates_a_torn_tail_permanently() {
         let settings = Settings { rewrite_bytes, ..SETTINGS };
         let (folder, mut journal) = promised(settings);
         let end = journal.segment.end().offset;
-        // The crash keeps all sectors of this group except one.
+        // The simulated crash keeps all disk sectors of this write except one.
         promise(&mut journal, 1000..1700);
         drop(journal);
         let selection: Vec<_> = (0..8).filter(|sector| *sector != selection).collect();
@@ -75,8 +75,8 @@ fn recovery_truncates_a_torn_tail_permanently() {
 /// The durability marker is not synced, so the next group or the next segment may reach the disk without it.
 #[test]
 fn recovery_tolerates_a_lost_mark() {
-    // Place the marker at each offset within a sector, and lose the first sectors of the marker and of the
-    // following group.
+    // Place the durability marker at each offset within a sector, and lose the first sectors of the marker and of
+    // the following write.
     for (extra, lost) in (0..128).flat_map(|extra| [0, 1, 2].map(|lost| (extra, lost))) {
         let (folder, mut journal) = promised(SETTINGS);
         promise(&mut journal, 500..500 + 4 * extra);
@@ -117,7 +117,7 @@ fn opening_syncs_the_writes_of_a_killed_process() {
     assert_eq!(difference(&found, &before, &run.server.snapshots), None);
 }
 
-/// After each start, the previous segment is sealed, whether or not the new one replaced other segments.
+/// After each start, the previous segment has its end marker, whether or not the new segment replaced others.
 #[test]
 fn a_newest_segment_that_is_missing_is_noticed_after_a_start() {
     for (rewrite_bytes, segments) in [(0, 4), (300, 2)] {
@@ -139,7 +139,7 @@ fn a_newest_segment_that_is_missing_is_noticed_after_a_start() {
     }
 }
 
-/// The server first adopts an empty log. Only the log adopted after that may make it a voter.
+/// The server first adopts (copies) a leader's empty log. Only a log adopted after that may make it a voter.
 #[test]
 fn a_snapshot_makes_no_voter_before_it_was_adopted() {
     let mut tried = 0;
@@ -198,8 +198,8 @@ fn a_file_with_another_boot_id_is_refused() {
         mixed.put(name, content);
         let error = found(&mixed).unwrap_err();
         let OpenError::Refused(Refused::Mixed { file }) = error else { panic!("{name}: {error}") };
-        // The newest segment identifies its predecessor, so if the newest is foreign, the predecessor is reported
-        // as the mismatch.
+        // The newest segment identifies its predecessor, so if the newest comes from another data directory, the
+        // predecessor is reported as the mismatch.
         let newest = files.last() == Some(name);
         assert_eq!(&file, if newest { &files[files.len() - 2] } else { name });
     }

@@ -65,8 +65,8 @@ fn snapshots_keep_a_journal_short() {
     assert!(largest > 1000 && most <= bound, "{most} of {bound}, snapshot {largest}");
 }
 
-/// A spare segment is used, and a group larger than a segment gets a larger one. A full disk is therefore detected
-/// before the group is written.
+/// A preallocated segment file is used, and a write larger than a segment gets a larger one. A full disk is
+/// therefore detected before the records are written.
 #[test]
 fn segments_are_preallocated() {
     let settings = Settings { segment_bytes: 1000, snapshot_after: 1 << 20, rewrite_bytes: 0 };

@@ -1,4 +1,4 @@
-//! The replica's output of one round, grouped by recipient.
+//! The replica's output from one event loop iteration, grouped by recipient.
 
 use rollcall_replica::Output;
 use rollcall_replica::consensus::StopReason;
@@ -10,7 +10,7 @@ use crate::backend::RoundOutput;
 use crate::backend::cluster::peers::ToPeer;
 
 pub(super) struct Round {
-    /// Output for the shards.
+    /// State changes and responses for the shards, the threads that serve clients.
     pub(super) to_shards: RoundOutput,
     /// Output for peers, with the connection to use.
     pub(super) to_peers: Vec<(NodeId, PeerLink, ToPeer)>,

@@ -42,7 +42,7 @@ impl Stalls {
         self.turn(now, due, "late_wakeup");
     }
 
-    /// Records that the event loop finished a round.
+    /// Records that the event loop finished an iteration.
     pub(super) fn handle_round_end(&mut self, now: Instant) {
         self.turn(now, self.turned, "long_round");
     }

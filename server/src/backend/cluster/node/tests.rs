@@ -76,7 +76,7 @@ async fn a_peer_connection_with_a_full_queue_is_dropped() {
     assert!(matches!(queue.try_recv(), Ok(ToPeer::Frames(_))), "it says HELLO");
     let filler = node.peers[&peer].outbox.queue.try_send(ToPeer::Frames(Vec::new()));
     assert!(filler.is_ok(), "now it is full");
-    // The next heartbeat finds the queue full.
+    // The next heartbeat to the peer finds the connection's send queue full.
     while !node.peers.is_empty() {
         let wait = node.replica.poll_timeout().unwrap().since(clock::now());
         tokio::time::sleep(wait).await;

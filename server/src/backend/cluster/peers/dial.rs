@@ -180,7 +180,7 @@ fn upgrade_error(error: tungstenite::Error) -> DialError {
 
 /// The initial pause between connection attempts.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How often to check whether a connection has become necessary.
+/// How often to check whether a peer that is not being dialled now needs a connection.
 const IDLE: Duration = Duration::from_millis(100);
 /// The maximum pause between connection attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(500);

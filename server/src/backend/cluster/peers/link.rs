@@ -269,11 +269,11 @@ const REFUSED: u16 = 4100;
 const AWAY: u16 = 1001;
 /// Maximum length of a close frame's reason.
 const REASON_BYTES: usize = 123;
-/// Maximum frames per batch for the node.
+/// Maximum number of received peer frames that are passed on as one batch.
 const BATCH_FRAMES: usize = 256;
-/// A batch for the node is closed once it reaches this size.
+/// A batch of received peer frames is passed on once it reaches this many bytes.
 const BATCH_BYTES: usize = 256 * 1024;
-/// Maximum number of the node's batches written before a flush.
+/// Maximum number of outgoing frame batches written to a peer connection before a flush.
 const BATCHES_PER_FLUSH: usize = 64;
 /// Kept small, because the library zeroes this many bytes before every read.
 const READ_BUFFER_BYTES: usize = 8 * 1024;

@@ -122,7 +122,7 @@ pub(crate) struct Disk {
 struct StallDetector {
     /// The [`DiskActivity`] counter at the last check.
     seen: u64,
-    /// Consecutive checks that found the same operation in progress.
+    /// The number of consecutive stall checks that found the same disk operation in progress.
     checks: u32,
 }
 
@@ -163,11 +163,11 @@ impl DiskActivity {
 /// State shared by the node and the storage threads.
 pub(super) struct Shared {
     inbox: Mutex<Inbox>,
-    /// Signals new work in the inbox.
+    /// Signals the journal thread that it has new work.
     has_work: Condvar,
     durable: AtomicU64,
     failed: AtomicBool,
-    /// Wakes the node.
+    /// Wakes the task that drives the replica when the storage has a result for it.
     waker: AtomicWaker,
     /// Disk activity of the journal thread.
     pub(super) writing: DiskActivity,
@@ -245,7 +245,8 @@ impl Disk {
     }
 }
 
-/// The timeout for one disk operation, in stall checks (section 2 of docs/internals/replication.md).
+/// The timeout for one disk operation, as a number of periodic stall checks (section 2 of
+/// docs/internals/replication.md).
 const STALL_CHECKS: u32 = 10;
 /// The interval between stall checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -291,7 +292,7 @@ impl Shared {
         }
     }
 
-    /// Modifies the inbox and wakes the journal thread.
+    /// Modifies the journal thread's pending work and wakes that thread.
     pub(super) fn update_inbox(&self, change: impl FnOnce(&mut Inbox)) {
         change(&mut self.lock());
         self.has_work.notify_one();
@@ -308,7 +309,7 @@ impl Shared {
         if inbox.is_empty() { None } else { Some(inbox.take()) }
     }
 
-    /// Blocks until the inbox has work or the deadline passes.
+    /// Blocks the journal thread until it has work or the deadline passes.
     pub(super) fn wait(&self, deadline: Option<Instant>) -> Inbox {
         let inbox = self.lock();
         let time =

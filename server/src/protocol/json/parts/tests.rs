@@ -77,7 +77,7 @@ fn parts_of(mut response: ListingResponse<ResponseTo>) -> Vec<String> {
     }
 }
 
-/// Decodes one part.
+/// Decodes one part of a multi-part response.
 fn read(text: &str) -> Part {
     Incoming::decode(text).unwrap().read().unwrap()
 }
@@ -124,7 +124,8 @@ fn a_small_response_is_one_message() {
 #[test]
 fn a_large_response_comes_in_parts() {
     assert!(check_lookup(&[1; 600], 400) > 3);
-    // The maximum number of unknown names, each of maximum length and fully escaped, just fits in one part.
+    // A lookup response with the maximum number of unknown names, each of maximum length and fully escaped, just
+    // fits in one message.
     assert_eq!(check_lookup(&[], 1000), 1);
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct ChannelQuery {
     info: Option<Info>,
 }
 
-/// The attributes that `info` selects.
+/// The channel attributes that Pusher's `info` parameter requests.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Info {
     user_count: bool,
@@ -62,7 +62,7 @@ impl ChannelList {
             for (room, _) in users.rooms(&prefix, after.as_ref()).take(ROOMS_PER_PART) {
                 last = Some(room);
                 if let Some(channel) = Channel::of_room(room.as_str()).filter(|it| app.tracks(it)) {
-                    // The name of a tracked channel needs no escaping.
+                    // The name of a channel whose subscribers are counted needs no JSON escaping.
                     part += &format!(
                         r#"{separator}"{channel}":{}"#,
                         info.counts(&app, &channel, &users)
@@ -147,7 +147,7 @@ impl Info {
         if self.subscription_count { check_tracked(app, channel) } else { Ok(()) }
     }
 
-    /// An object with those of the selected counts that the channel has.
+    /// A JSON object with the requested user and subscription counts, as far as they apply to the channel.
     pub(super) fn counts(self, app: &App, channel: &Channel, users: &Users) -> Value {
         let (room, is_presence) = (channel.room(&app.id), channel.kind() == Kind::Presence);
         let mut counts = json!({});

@@ -18,7 +18,7 @@ use crate::protocol::pusher::names::{Channel, Kind, event_name, parse_socket_id}
 #[derive(Default)]
 pub(crate) struct Trigger {
     pub(crate) messages: Vec<Publication>,
-    /// The attributes to report for each message.
+    /// For each triggered message, its channel and the channel attributes to include in the response.
     reports: Vec<(Channel, Info)>,
     is_batch: bool,
 }
@@ -67,7 +67,7 @@ pub(crate) fn batch(app: &App, body: &[u8]) -> Result<Trigger, Error> {
 }
 
 impl Trigger {
-    /// The response, from a state that includes the messages.
+    /// The HTTP response to a Pusher trigger request, given a state that includes the triggered messages.
     pub(crate) fn response(&self, app: &App, users: &Users) -> Value {
         let reports = self
             .reports

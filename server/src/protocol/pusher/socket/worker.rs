@@ -108,7 +108,8 @@ impl Worker<'_> {
                 .await??);
         };
         shard.hub.admit(link, &target.subscription()).map_err(over_limit)?;
-        // A stale state may still list members that have left, so check again after a read point before refusing.
+        // A stale state may still list members that have left, so check again after a linearizable read before
+        // refusing the join.
         let check = || target.check_space(&shard.service.backend.state().users, meta.as_ref());
         if check().is_err() {
             link.charge_extra(REFUSED_JOIN_COST, Instant::now());
@@ -130,7 +131,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// The name and metadata under which the socket joins a channel, if it may.
+    /// The username and metadata under which the socket joins a Pusher channel, if it is allowed to.
     fn registration(
         &self,
         app: &App,
@@ -263,7 +264,7 @@ impl Target {
         self.name.as_ref().filter(|_| self.channel.kind() == Kind::Presence)
     }
 
-    /// Refuses a member before its registration becomes visible to the others.
+    /// Refuses a join that would overfill a presence channel, before the other members can see it.
     fn check_space(&self, users: &Users, meta: Option<&Meta>) -> Result<(), Refusal> {
         let Some(name) = self.member().filter(|name| users.get(name).is_none()) else {
             return Ok(());
@@ -278,7 +279,7 @@ impl Target {
 
     fn start(&self, at: &Position<'_>, link: &Rc<Link>) -> Result<SubscriptionId, Refusal> {
         let users = at.users;
-        // Of the users that passed `check_space` concurrently, the first in the log stay.
+        // If concurrent joins all passed `check_space` and overfilled the channel, the earliest in the log stay.
         if users.room_size(&self.room) > self.max_members
             && let Some(user) = self.member().and_then(|name| users.get(name))
         {

@@ -31,7 +31,7 @@ impl Admission {
         self.deferred_denials.update(|count| count + 1);
         let (service, deferred) = (Arc::clone(&self.service), Rc::clone(&self.deferred_denials));
         spawn_local(async move {
-            // The same time that a new connection has to send its token.
+            // Wait as long for a refreshed token as a new connection has to send its first one.
             sleep(service.context.config.tuning.first_message).await;
             deferred.update(|count| count - 1);
             // Logs the denial only if the latest token lacks the permission too.
@@ -40,7 +40,8 @@ impl Admission {
     }
 }
 
-/// Whether a client would retry this request with a new token. Lists of usernames are too large to retain.
+/// Whether a client would retry this denied request with a new token. Requests that list several usernames are
+/// excluded, being too large to keep until then.
 fn may_be_retried(link: &Link, request: &Request) -> bool {
     let is_retried = match request {
         Request::ConnectUser(_) => true,

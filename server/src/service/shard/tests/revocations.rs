@@ -23,7 +23,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Sends `Hello` and answers its read point request, with success if `is_confirmed`.
+    /// Sends `Hello` and answers the read index request that it causes, with success if `is_confirmed`.
     async fn new(format: Format, is_confirmed: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let [secret, auth] = ["secret", "auth.toml"].map(|name| directory.path().join(name));
@@ -52,7 +52,7 @@ impl Fixture {
         self.backend.call(self.format, call);
     }
 
-    /// Expects that the shard has sent nothing but one read point request, and answers it.
+    /// Expects that the shard has sent nothing but one read index request, and answers it.
     async fn answer_read(&self, is_readable: bool) {
         yield_now().await;
         let [ClientInput::Read { read }] = self.shard.outbox.take()[..] else {

@@ -25,9 +25,9 @@ pub(super) struct World {
 /// Where faults are injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultScope {
-    /// In servers, connections, the cluster's state and the driver's timers.
+    /// Faults are injected in servers, connections, the cluster's state and the driver's timers.
     Everywhere,
-    /// Only in two of the three servers and their connections.
+    /// Faults are injected only in two of the three servers and their connections.
     ElsewhereOnly,
 }
 
@@ -253,7 +253,7 @@ impl World {
         self.session.handle_closed(self.now(), link, code);
     }
 
-    /// Advances time by a few milliseconds, processing outputs, network deliveries and timers.
+    /// Advances time by a few milliseconds, processing the session's actions, network deliveries and timers.
     fn advance(&mut self) {
         self.process_outputs();
         self.now_ms += 1 + self.random.below(20);
@@ -514,7 +514,7 @@ impl World {
             Event::WatchEnded { .. } | Event::SessionReplaced { .. } => {
                 unreachable!("the model never does that")
             }
-            // The differences that follow, up to this revision, are sorted by name instead of revision.
+            // The events that follow a resync, up to this revision, are sorted by name instead of revision.
             Event::Resync { watch } => {
                 let (_, revision) = self.session.view(watch).unwrap();
                 self.app.revisions.insert(watch, (0, revision.0));

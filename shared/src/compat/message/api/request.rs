@@ -1,4 +1,4 @@
-//! The released table of requests, and their payloads.
+//! The request types and their payloads, as frozen by a release.
 
 use super::{Filter, feature};
 use crate::id::{Device, EventName, Prefix, RequestId, Revision, RoomName, Subject, Username};
@@ -147,7 +147,7 @@ impl RequestKind {
 
 impl From<message::RequestKind> for RequestKind {
     fn from(kind: message::RequestKind) -> Self {
-        // Both tables start with the same requests in the same order.
+        // Both `RequestKind` enums start with the same requests in the same order.
         Self::ALL[kind as usize]
     }
 }

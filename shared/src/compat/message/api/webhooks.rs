@@ -27,7 +27,7 @@ objects! {
         pub sender: bool,
         /// The number of requests that this server has attempted.
         pub requests: u64,
-        /// How many of those requests failed.
+        /// The number of webhook requests from this server that failed.
         pub failed_requests: u64,
         /// The number of consecutive failed attempts; 0 unless this server is the sender.
         pub failures: u64,

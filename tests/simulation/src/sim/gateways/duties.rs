@@ -17,11 +17,11 @@ pub(super) struct Obligations {
     links: BTreeMap<LinkId, Link>,
     /// Requests that await a response, by process, with the time at which each started waiting.
     owed: BTreeMap<(u64, PendingResponse), u64>,
-    /// How often a process received each write, and how often it reported the write as not applied.
+    /// How often a gateway process received each write, and how often it reported the write as not applied.
     attempts: BTreeMap<(u64, ClientId, RequestId), (u32, u32)>,
-    /// The process whose batch applied each write.
+    /// The gateway process whose log batch applied each write.
     done_by: BTreeMap<(ClientId, RequestId), u64>,
-    /// The process that joined at each log position.
+    /// The gateway process that registered with the log store at each log position.
     joined: BTreeMap<Position, u64>,
     /// When each client last had a connection that kept its session alive.
     held_until: BTreeMap<ClientId, u64>,
@@ -151,7 +151,7 @@ impl Sim<Gateways> {
     pub(super) fn check_answers(&mut self, node: u32) -> Outcome {
         let Some(machine) = self.world.machines.get(&node) else { return Ok(()) };
         let (process, timeout) = (machine.process, self.world.settings.timeout);
-        // A write can wait one timeout for its session and another for the log.
+        // A write can wait one request timeout for its session to open, and another for the log store.
         let timeout = 2 * u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX) + SLACK;
         let late = |((of, _), since): &(&(u64, PendingResponse), &u64)| {
             *of == process && **since + timeout < self.now
@@ -161,7 +161,7 @@ impl Sim<Gateways> {
         what.map_or(Ok(()), |what| Err(self.failure("every request is answered", what)))
     }
 
-    /// Records that a batch of `gateway` applied a write.
+    /// Records that a write was applied from a batch that `gateway` appended to the log.
     pub(super) fn was_applied(
         &mut self,
         gateway: Position,
@@ -174,7 +174,7 @@ impl Sim<Gateways> {
         if by == process { self.check_not_done(process, &client, request) } else { Ok(()) }
     }
 
-    /// Checks that a process did not apply a write after refusing every attempt of it.
+    /// Checks that a gateway did not apply a write after refusing every attempt of it.
     fn check_not_done(&self, process: u64, client: &ClientId, request: RequestId) -> Outcome {
         let duties = &self.world.duties;
         let key = (client.clone(), request);

@@ -31,7 +31,7 @@ pub(super) struct Machine {
     /// The encoded snapshot on disk and its position. It survives a restart.
     pub(super) snapshot: Option<(Position, Vec<u8>)>,
     pub(super) trimmer: Trimmer,
-    /// The coordinator's running task, and the state when it started.
+    /// The coordinating gateway's running snapshot or trim task, and the replicated state when it started.
     pub(super) task: Option<(Task, State)>,
     /// The snapshot being written to disk.
     saving: Option<(Position, Vec<u8>)>,
@@ -43,7 +43,7 @@ pub(super) struct Machine {
     delivery_scheduled: bool,
     /// Whether the gateway is waiting for a snapshot.
     loads: bool,
-    /// Batches that the store has not acknowledged. The first is in flight.
+    /// Batches of writes that the log store has not acknowledged. The first is in flight.
     pub(super) batches: VecDeque<(u64, Vec<u8>)>,
     /// The gateway receives no log entries until this time.
     pub(super) lags_until: u64,
@@ -139,7 +139,7 @@ impl Sim<Gateways> {
         self.drain(node)
     }
 
-    /// Kills a gateway process between two outputs and schedules its restart.
+    /// Kills a gateway process between two outputs of its state machine and schedules its restart.
     pub(super) fn crash(&mut self, node: u32) {
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
         if machine.gateway.take().is_none() {
@@ -158,7 +158,7 @@ impl Sim<Gateways> {
         self.at(self.now + back, Next::Start { node });
     }
 
-    /// If the process is paused, reschedules `next` and returns `true`. Ends a pause that is over.
+    /// If the gateway is paused, reschedules the event `next` and returns `true`. Ends a pause that is over.
     pub(super) fn defer_if_paused(
         &mut self,
         node: u32,
@@ -237,7 +237,7 @@ impl Sim<Gateways> {
             machine.follows = None;
             self.note(|| format!("{node} is told that what comes after {after} is gone"));
             self.feed_all(node, vec![Input::Trimmed])?;
-            // A gateway that does not request a snapshot receives the remaining entries.
+            // After a log trim, a gateway that does not request a snapshot receives the entries that remain.
             let through = self.world.log.trimmed;
             if let Some(machine) = self.world.machines.get_mut(&node)
                 && machine.runs(process)
@@ -308,7 +308,7 @@ impl Sim<Gateways> {
         let Some(at) = gateway.poll_timeout() else { return Ok(()) };
         let mut at = machine.clock.global(at).max(now);
         if gateway.backlog() > 0 || !gateway.is_between_entries() {
-            // Applying a backlog takes time.
+            // Applying a backlog of log entries takes simulated time.
             at = at.max(now + self.random.below(self.plan.delay));
         }
         machine.spins = if at > now { 0 } else { machine.spins + 1 };
@@ -390,7 +390,7 @@ impl Sim<Gateways> {
         let others = machines.values().filter(|it| it.paused_until.is_none());
         let others = others.filter_map(|it| it.gateway.as_ref());
         let others = others.filter(|it| it.is_between_entries());
-        // Sometimes allow a snapshot that is too old to help.
+        // Sometimes offer the gateway a snapshot that is no newer than its own state.
         let helps = !self.random.one_in(8);
         let others: Vec<_> = others.map(Gateway::state).chain([&self.world.log.snapshot]).collect();
         let newer = |state: &&&State| !helps || Some(state.position) > ours;

@@ -14,11 +14,11 @@ use super::requests::MAX_DELAY;
 use super::{Count, Gateways, Next, Outcome, Sim, World as _};
 use crate::invariants::Event;
 
-/// The gateway and id of each client's second connection.
+/// The gateway and connection id of each client's extra, idle connection.
 pub(super) type SecondLinks = BTreeMap<usize, (u32, LinkId)>;
 
 impl Sim<Gateways> {
-    /// Opens or closes a client's second connection, which sends nothing but `Hello`.
+    /// Opens or closes a client's extra connection to a gateway, which sends nothing but `Hello`.
     pub(super) fn second_link(&mut self, client: usize) -> Outcome {
         let pause = self.random.between(10_000, 3_000_000);
         self.at(self.now + pause, Next::Second { client });
@@ -54,7 +54,7 @@ impl Sim<Gateways> {
         Gateways::submit(self, node, ClientInput::Unlinked { link })
     }
 
-    /// Closes the second connections to a gateway that is isolated from the log store.
+    /// Closes clients' extra, idle connections to a gateway that cannot reach the log store.
     pub(super) fn end_second_links_of(&mut self, node: u32) {
         let links = self.world.second_links.extract_if(.., |_, (there, _)| *there == node);
         let links: Vec<_> = links.collect();
@@ -83,7 +83,7 @@ impl Sim<Gateways> {
             let gateway = gateway.filter(|it| it.joined().is_some() && it.is_between_entries());
             gateway.is_some_and(|it| it.state().position == last) && machine.batches.is_empty()
         };
-        // A dead process keeps its lease for a while, and may even be the coordinator.
+        // A dead gateway keeps its lease in the log store for a while, and may even be the coordinator.
         self.world.log.leases.len() == self.world.machines.len()
             && self.world.machines.values().all(is_done)
             && self.clients.iter().all(|client| client.open.is_none())
@@ -110,11 +110,11 @@ impl Sim<Gateways> {
         )
     }
 
-    /// Disconnects the clients and checks that only sessions with a second connection survive. Then closes those
-    /// too and checks that the log goes idle.
+    /// Closes the clients' main connections and checks that only sessions with an extra connection survive. Then
+    /// closes those too and checks that no more log entries are appended.
     pub(super) fn check_quiescence(&mut self) -> Outcome {
         self.counts.add(Count::Absence);
-        // Sessions abandoned before the grace period was set in the log still use the initial one.
+        // Sessions abandoned before the configured grace period reached the log still use the initial grace period.
         self.pass(u64::try_from(INITIAL_GRACE.as_micros()).unwrap_or(u64::MAX))?;
         for client in 0..self.clients.len() {
             if !self.world.second_links.contains_key(&client) && self.random.one_in(2) {
@@ -156,7 +156,8 @@ impl Sim<Gateways> {
         let last = self.world.log.last();
         self.pass(3_000_000)?;
         let more = self.world.log.after(last).count();
-        // An erasure takes a marker and a report from each gateway. Expiring messages cause one per second at most.
+        // Erasing messages from storage logs one marker entry and one report per gateway. Expiring messages trigger
+        // at most one erasure per second.
         let erasures = if self.plan.compaction().erase_within.as_secs() < 60 { 4 } else { 1 };
         if more > MAX_IDLE_ENTRIES + erasures * (1 + self.world.machines.len()) {
             return Err(self.failure("all comes to rest", format!("{more} entries for nothing")));
@@ -179,11 +180,11 @@ impl Sim<Gateways> {
     }
 }
 
-/// The base for request ids on second connections.
+/// The first request id on clients' extra, idle connections.
 const SECOND: u64 = 1 << 51;
 /// The time allowed for recovery, in microseconds. Leases must expire and lost requests must be retried.
 const BOUND: u64 = 30_000_000;
 /// Allowance in microseconds for timer granularity, log latency and the coordinator's delay.
 const SLACK: u64 = 1_500_000;
-/// Number of entries allowed while idle, for the eviction of old messages.
+/// Number of log entries allowed while the gateways are idle, for the eviction of old messages.
 const MAX_IDLE_ENTRIES: usize = 8;

@@ -1,5 +1,5 @@
-//! A reference implementation of the rules in docs/internals/gateways.md: which batches take effect, and what their
-//! steps do.
+//! A reference implementation of the rules in docs/internals/gateways.md: which of the batches that gateways append
+//! to the log take effect, and what each operation in a batch does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,17 +17,17 @@ use crate::invariants::{Event, Truth, online};
 
 /// The state that the reference implementation derives from the log.
 pub(super) struct Reference {
-    /// The current gateways, each with its join position and last batch number.
+    /// The current gateways, each with the log position at which it joined and the number of its last batch.
     gateways: BTreeMap<NodeId, (Position, u64)>,
-    /// The gateways to which each client is connected, identified by join position.
+    /// The gateways to which each client is connected, identified by the log position at which they joined.
     attached: BTreeMap<ClientId, BTreeSet<Position>>,
-    /// The index of each client's last attach command.
+    /// The index of the last command that attached each client's session to a gateway.
     attached_at: BTreeMap<ClientId, Index>,
     /// Number of commands applied up to each log position.
     after: BTreeMap<Position, Index>,
-    /// The state after each entry, replayed as `rollcall resume` does.
+    /// The state after each log entry, replayed as the `rollcall resume` command does.
     states: BTreeMap<Position, State>,
-    /// The last log position observed for each process.
+    /// The last log position observed for each gateway process.
     passed: BTreeMap<u64, Position>,
 }
 

@@ -24,7 +24,7 @@ struct StoreRequest {
     what: RequestKind,
     /// Number of attempts sent.
     attempts: u32,
-    /// Number of times that the store appended this batch.
+    /// Number of times that the log store appended this request's batch of writes.
     taken: u32,
     is_answered: bool,
 }
@@ -76,7 +76,7 @@ impl Sim<Gateways> {
         let Some(known) = self.world.requests.sent.get_mut(&request) else { return Ok(()) };
         let StoreRequest { machine, process, what, attempts, taken, is_answered } = known.clone();
         let value = match what {
-            // A newer attempt has already released this attempt's lease.
+            // Ignore a stale attempt of a gateway's join request: a newer attempt has already released its lease.
             RequestKind::Join if attempt < attempts || is_answered => return Ok(()),
             RequestKind::Join => self.acquire_lease(machine, process)?.0,
             RequestKind::Append(number, batch) => {

@@ -6,7 +6,7 @@ use super::process::encode_state;
 use super::{Count, Gateways, Next, Outcome, Sim};
 
 impl Sim<Gateways> {
-    /// Starts the coordinator's next task, if one is due.
+    /// Starts the coordinating gateway's next snapshot or log trim, if one is due.
     pub(super) fn maintain(&mut self, node: u32) {
         let Some(machine) = self.world.machines.get_mut(&node) else { return };
         let Some(gateway) = &machine.gateway else { return };
@@ -55,7 +55,7 @@ impl Sim<Gateways> {
         }
     }
 
-    /// Replaces all gateways with empty ones, unless an operator has trimmed the log beyond the snapshot.
+    /// Replaces all gateways with empty ones, unless an operator has trimmed the log beyond the store's snapshot.
     pub(super) fn replace_all(&mut self) {
         if !self.world.log.is_complete() {
             return;

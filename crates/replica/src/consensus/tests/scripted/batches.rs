@@ -1,4 +1,4 @@
-//! Batches of messages under load (R48).
+//! Tests of how the leader batches chat messages for replication under load (R48).
 
 use rollcall_shared::meta::Data;
 
@@ -30,7 +30,7 @@ impl Scripted {
         self.sent_to(1, |it| matches!(it, Message::Append { entries, .. } if !entries.is_empty()))
     }
 
-    /// A leader that holds entry 7 back.
+    /// A leader that delays replicating entry 7 in order to batch it with later entries.
     fn holding() -> Self {
         let mut leader = Self::leader();
         (0..5).for_each(|client| leader.publish(client));

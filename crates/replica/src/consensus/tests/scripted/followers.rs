@@ -38,7 +38,7 @@ fn a_server_superseded_by_a_committed_admission_stops() {
     old.receive(3, heartbeat(0, 5));
 }
 
-/// A blank server makes no promises, but rejects older leaders once it has followed a newer one.
+/// A server with an empty disk casts no votes, but rejects older leaders once it has followed a newer one.
 #[test]
 fn a_blank_server_follows_only_the_newest_leader() {
     let mut blank = Scripted::new(1, 5, Boot(99));

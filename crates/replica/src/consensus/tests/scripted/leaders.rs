@@ -69,7 +69,7 @@ fn only_a_follower_whose_lease_delayed_a_write_is_penalised() {
     }
 }
 
-/// R28: a superseded server does not lead, even if it has the best log.
+/// R28: a server replaced by another with the same id does not lead, even if it has the best log.
 #[test]
 fn a_superseded_server_does_not_lead() {
     let mut old = Scripted::voter(1, 3, 3);

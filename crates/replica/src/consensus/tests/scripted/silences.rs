@@ -57,8 +57,8 @@ fn a_paused_server_does_not_suspect_its_peers() {
     }
 }
 
-/// If all servers are slow, another leader would be no better. But a leader that may have been replaced must not
-/// confirm contact to its followers.
+/// Late acknowledgements do not depose a leader: if all servers are slow, another would be no better. But a leader
+/// that may have been replaced must not assure its followers that they are in contact with a leader.
 #[test]
 fn late_acknowledgements_keep_a_leader_and_old_ones_prove_no_contact() {
     for (late, echoes) in [(SUSPECT * 3 / 2, true), (SUSPECT * 3, false)] {

@@ -161,7 +161,7 @@ fn a_transfer_of_another_snapshot_starts_over() {
     assert_eq!(follower.core.stored().log.snapshot().unwrap().directory, clients(51));
 }
 
-/// Snapshots with different admissions are different, even if everything else matches.
+/// Snapshots that list different admitted voters are different, even if everything else matches.
 #[test]
 fn a_snapshot_with_other_admissions_is_not_resumed() {
     let (_, mut follower) = broken_after(5);
@@ -255,7 +255,7 @@ fn retention_for_an_interrupted_transfer_is_limited() {
     let pieces = relay(&mut leader, &mut follower, 3);
     assert_eq!((pieces, follower.core.resumed_transfers()), (3, 1));
     leader.disconnect(1);
-    // The entries up to the disconnect, plus the retention limit, plus one.
+    // The index just past the retention limit: 2,000 entries at the disconnect, plus 65,536 retained, plus one.
     let last = 2_000 + 65_536 + 1;
     grow(&mut leader, last);
     take_snapshot(&mut leader, last);

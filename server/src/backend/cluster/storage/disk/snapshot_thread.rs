@@ -151,5 +151,5 @@ impl SnapshotThread<'_> {
 
 /// The snapshot thread pauses this many times as long as it has worked.
 const PAUSE_FACTOR: u32 = 3;
-/// The maximum pause between two steps.
+/// The longest that the snapshot thread pauses between two pieces of work.
 const MAX_PAUSE: Duration = Duration::from_millis(100);

@@ -25,7 +25,7 @@ struct Writer<'a> {
     shared: &'a Shared,
     journal: Journal<DiskFolder>,
     tasks: SyncSender<Task>,
-    /// When to request the next spare segment. `None` while a request is pending.
+    /// When to ask for the next journal segment to be preallocated. `None` while a request is pending.
     request_spare_at: Option<Instant>,
     /// When to retry a snapshot or an erasure that failed for lack of disk space.
     retry_snapshot_at: Option<Instant>,
@@ -34,7 +34,7 @@ struct Writer<'a> {
     removing: Option<u64>,
     /// The total size of the obsolete segments that have been removed from disk.
     removed: u64,
-    /// The journal urgency at the last warning.
+    /// The journal's size at the last warning, as a multiple of the size at which a snapshot is due.
     warned_at: u64,
 }
 
@@ -103,7 +103,8 @@ impl<'a> Writer<'a> {
         while (self.journal.buffered() as u64) < group_bytes
             && let Some(record) = records.pop_front()
         {
-            // A record that adopts a snapshot writes it here, reporting progress in steps.
+            // If the record installs a leader's snapshot, this writes the snapshot file. It reports progress, so
+            // that the long write does not count as a disk stall.
             let Self { shared, journal, .. } = self;
             let activity = &shared.writing;
             activity.busy(|| journal.append_in_steps(record, || activity.record_progress()))?;
