@@ -15,7 +15,7 @@ export type Address = {
   meta?: { [key: string]: unknown };
   /** The device's port, 1 to 65535. */
   port?: number;
-  /** The revision of its last change. */
+  /** The revision of the device's last change. */
   revision: Revision;
 };
 
@@ -83,7 +83,7 @@ export type ClientMessage = {
   origin?: string;
   /** Payload of `GetSequenceNumber`. */
   payload?: {
-    /** How many numbers to allocate, 1 to 10,000; defaults to 1. */
+    /** How many sequence numbers to allocate, 1 to 10,000; defaults to 1. */
     count?: number;
   };
 } | {
@@ -98,7 +98,7 @@ export type ClientMessage = {
     deletions?: boolean;
     /** Also deliver direct messages to this username, which the session must have registered. */
     inbox?: Username;
-    /** Also deliver these users' messages, starting with up to this many from the history. */
+    /** Also deliver the selected users' messages, starting with up to this many from the history. */
     messages?: number;
     /** Subscribe to all usernames with this prefix. */
     prefix?: Prefix;
@@ -186,7 +186,7 @@ export type ClientMessage = {
     room?: RoomName;
     /** Whether to retain the message in the history; defaults to true. */
     store?: boolean;
-    /** The subject to publish to. */
+    /** The token subject (user) to publish to. */
     user?: Subject;
   };
 } | {
@@ -308,11 +308,11 @@ export type Message = {
   revision: Revision;
   /** When the message was sent, in Unix milliseconds. */
   sent_at_ms: number;
-  /** `false` if the message is not retained; otherwise absent. */
+  /** `false` if the message is not stored in the history; otherwise absent. */
   store?: boolean;
   /** The recipient of a direct message. */
   to?: Username;
-  /** The subject that the message was published to. */
+  /** The token subject (user) that the message was published to. */
   user?: Subject;
   /** The sender's username. */
   username: Username;
@@ -343,7 +343,7 @@ export type Rights = {
   numbers: boolean;
   /** Rooms that the client may publish to and delete messages from. */
   publish?: string[];
-  /** Subjects that the client may publish to. */
+  /** Token subjects (users) that the client may publish notifications to. */
   publish_users?: string[];
   /** Usernames that the client may register, unregister and send messages from. */
   register: string[];
@@ -400,7 +400,7 @@ export type ServerMessage = {
     resumed: boolean;
     /** The client's permissions; older servers omit them. */
     rights?: Rights;
-    /** The session incarnation. */
+    /** The session's number, which changes when the client's session ends and a new one starts. */
     session: SessionNumber;
     /** How long a session outlives its last connection, in milliseconds. */
     session_grace_ms: number;
@@ -460,13 +460,13 @@ export type ServerMessage = {
   origin: string;
   /** Payload of `Users`: a continuation of a large response. */
   payload: {
-    /** More message history. */
+    /** More messages from the history, continuing the previous part of the response. */
     messages?: Message[];
-    /** Whether another part follows. */
+    /** Whether another part of the response follows. */
     more: boolean;
     /** The requested usernames that are offline. */
     unknown?: Username[];
-    /** More users. A user whose addresses did not fit in the previous part is repeated with the remaining addresses. */
+    /** More users of a multi-part response. A user whose addresses did not fit in the previous part is repeated with the remaining addresses. */
     users: User[];
   };
 } | {
@@ -475,9 +475,9 @@ export type ServerMessage = {
   origin: string;
   /** Payload of `SequenceNumber`: the numbers `first` … `first + count − 1`. */
   payload: {
-    /** How many numbers were allocated. */
+    /** How many sequence numbers were allocated. */
     count: number;
-    /** The first allocated number. */
+    /** The first allocated sequence number. */
     first: number;
   };
 } | {
@@ -494,11 +494,11 @@ export type ServerMessage = {
     more?: boolean;
     /** Whether the changes after `since` are replayed; present if the request had `since`. */
     recovered?: boolean;
-    /** The revision of the `users` snapshot, or `since` if the subscription was recovered. */
+    /** The revision of the `users` snapshot, or `since` if the subscription resumed without a snapshot. */
     revision: Revision;
     /** The subscription id, unique within its connection. */
     subscription: SubscriptionId;
-    /** The matching users; empty if the subscription was recovered. */
+    /** The matching users; empty if the subscription resumed from `since` without a snapshot. */
     users: User[];
   };
 } | {
@@ -527,7 +527,7 @@ export type ServerMessage = {
   payload: {
     /** The device, if the request specified one. */
     device?: Device;
-    /** The revision after the termination. */
+    /** The revision after the user's sessions were terminated. */
     revision: Revision;
     /** The username whose sessions were terminated. */
     username: Username;
@@ -550,7 +550,7 @@ export type ServerMessage = {
     epoch: number;
     /** The leader's id, if known. */
     leader: NodeId | null;
-    /** All servers. */
+    /** The status of every server in the cluster. */
     members: MemberStatus[];
     /** The id of the responding server. */
     node: NodeId;
@@ -720,13 +720,13 @@ export type ServerMessage = {
     revision: Revision;
     /** When the message was sent, in Unix milliseconds. */
     sent_at_ms: number;
-    /** `false` if the message is not retained; otherwise absent. */
+    /** `false` if the message is not stored in the history; otherwise absent. */
     store?: boolean;
     /** The subscription id. */
     subscription: SubscriptionId;
     /** The recipient of a direct message. */
     to?: Username;
-    /** The subject that the message was published to. */
+    /** The token subject (user) that the message was published to. */
     user?: Subject;
     /** The sender's username. */
     username: Username;
@@ -760,7 +760,7 @@ export type ServerMessage = {
   origin: string;
   /** Payload of `GoingAway`. */
   payload: {
-    /** A one-word reason. */
+    /** Why the server is closing the connection, in one word. */
     reason: string;
     /** How long to wait before reconnecting to this server, in milliseconds. */
     retry_after_ms?: number;
