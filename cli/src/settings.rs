@@ -40,7 +40,7 @@ use crate::output::failure::{Failure, redact};
 #[derive(Debug)]
 pub(crate) struct Invocation {
     pub(crate) cli: Cli,
-    /// The subcommand's arguments as parsed by clap, for [`flags`].
+    /// The subcommand's arguments as parsed by clap, for [`flags()`].
     pub(crate) matches: ArgMatches,
     /// All errors in the environment and the configuration file. If there are any, `cli` lacks those values and
     /// must not be run.

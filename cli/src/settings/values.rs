@@ -1,6 +1,6 @@
 //! Value parsers shared by the command line, the environment and the configuration file.
 //!
-//! Each error says what the value must be ("must be …"), so that users need not look it up. [`super::flags`]
+//! Each error says what the value must be ("must be …"), so that users need not look it up. [`mod@super::flags`]
 //! assigns the parsers to settings.
 
 use std::net::{IpAddr, SocketAddr};
