@@ -148,7 +148,8 @@ fn mime(path: &str) -> &'static str {
         "png" => "image/png",
         "ico" => "image/x-icon",
         "woff2" => "font/woff2",
-        // Includes `.d.ts`: browsers display plain text, and editors ignore the MIME type.
+        // TypeScript files, including `.d.ts`, are served as plain text so that browsers display them. Editors
+        // ignore the MIME type.
         "ts" | "txt" | "md" => "text/plain; charset=utf-8",
         _ => "application/octet-stream",
     }

@@ -115,7 +115,7 @@ impl Cli {
     fn log_filter(&self) -> &str {
         let default = if self.command.runs_servers() { "info" } else { "warn" };
         let given = match &self.command {
-            // For these commands, `--log` may name the log store instead of a filter.
+            // For `gateway` and `resume`, `--log` may be the URL of the log store instead of a log filter.
             Command::Gateway(gateway) => gateway.log_level(),
             Command::Resume(resume) => resume.log.log_level.as_deref(),
             _ => self.global.log.as_deref(),

@@ -54,8 +54,8 @@ pub(crate) struct Invocation {
 }
 
 impl Invocation {
-    /// A prefix for an error about `key` that names where it is set, or else the configuration file. Empty for a
-    /// flag.
+    /// Returns the prefix for an error message about the setting `key`. It names the variable or file line that set
+    /// the value, falling back to the configuration file's name. It is empty if a flag set the value.
     pub(crate) fn origin(&self, key: &str) -> String {
         let is_known = self.matches.ids().any(|id| id.as_str() == key);
         let is_flag = is_known && self.matches.value_source(key) == Some(ValueSource::CommandLine);
@@ -146,7 +146,8 @@ fn misspelled(environment: &Environment, settings: &[Setting]) -> Vec<String> {
     let known: Vec<String> =
         settings.iter().flat_map(Setting::variables).map(|it| bare(&it)).collect();
     let unknown = |name: &&String| !known.contains(&bare(name)) && *name != CONFIG;
-    // Kubernetes sets such variables for every service whose name starts with `rollcall`.
+    // Kubernetes sets `_SERVICE_` and `_PORT` variables for every service whose name starts with `rollcall`. They
+    // are not misspelled settings.
     let is_of_kubernetes = |name: &str| name.contains("_SERVICE_") || name.contains("_PORT");
     let suggestion = |name: &String| {
         let near = nearest(&bare(name), known.iter().map(String::as_str))?.to_ascii_uppercase();
@@ -240,7 +241,8 @@ struct Setting {
 enum Kind {
     Boolean,
     Integer,
-    /// An integer in the file, and a duration with a unit in flags and variables.
+    /// A duration. The configuration file gives it in milliseconds as an integer, while flags and environment
+    /// variables accept a unit.
     Milliseconds,
     Text,
     Texts,
@@ -254,7 +256,8 @@ impl Setting {
         let long = arg.get_long().filter(|long| !matches!(*long, "help" | "version"))?;
         let id = arg.get_id().as_str();
         let (table, key, name) = match (command, long) {
-            // A recipient from the environment or a file would silently redirect `publish ROOM`.
+            // `publish --user` can only be set on the command line. A recipient from the environment or a file
+            // would silently redirect messages that are meant for a room.
             ("publish", "user") => return None,
             ("gateway" | "resume", "log-level") => (String::new(), "log", "log"),
             _ => (table(command, id), id, long),
@@ -317,8 +320,8 @@ impl Setting {
             errors.push(format!("environment variable {} must be UTF-8", self.variable));
             return None;
         };
-        // A variable with IP and port is meant for `serve`. Using its IP could expose an unauthenticated dev
-        // cluster.
+        // `dev` ignores a listen address with a port in the environment, because it is meant for `serve`. Using its
+        // IP address could expose an unauthenticated development cluster.
         if self.command == "dev" && self.key == "listen" && text.parse::<SocketAddr>().is_ok() {
             return None;
         }
@@ -465,7 +468,8 @@ struct Assignment {
     origin: String,
 }
 
-/// The keys given on the command line, and the values that lower-precedence sources supply for other keys.
+/// The settings resolved so far: which ones the command line sets, and the values that the environment or the
+/// configuration file supplies for the others.
 struct Resolved {
     groups: Vec<Vec<String>>,
     given: Vec<String>,
@@ -506,7 +510,7 @@ impl Resolved {
         self.defaults.extend(layer);
     }
 
-    /// Whether neither this setting nor a mutually exclusive one has a value yet.
+    /// Whether this setting is still unset, and so is every setting that conflicts with it.
     fn is_unset(&self, key: &str) -> bool {
         let decided = |key: &str| self.defaults.iter().find(|assignment| assignment.key == key);
         let conflicting = |conflicting: &String| {

@@ -68,7 +68,8 @@ pub(crate) enum ResolveWith {
     Payload,
     /// The first of the reserved sequence numbers.
     First,
-    /// The JavaScript object that the given function builds for an accepted subscription.
+    /// Resolve the promise with a JavaScript object for the accepted subscription. The given function builds that
+    /// object.
     Watch(WatchId, Granted),
     Nothing,
 }
@@ -261,7 +262,8 @@ impl Driver {
         self.post(|core, now| core.session.close(now));
     }
 
-    /// Reads the driver's state. Returns `None` while an input is being processed, when no application code runs.
+    /// Reads the driver's state. Returns `None` if the driver is busy processing an input. Application code never
+    /// runs during that time, so it never sees this case.
     pub(crate) fn read<T>(&self, inspect: impl FnOnce(&Core) -> T) -> Option<T> {
         self.0.core.try_borrow().ok().map(|core| inspect(&core))
     }

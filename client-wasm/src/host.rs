@@ -53,8 +53,8 @@ impl Timer {
     }
 }
 
-/// A callback for events and timers. All of them share this type, because each further closure type adds half a
-/// kilobyte of WebAssembly.
+/// A JavaScript callback for events and timers. All callbacks share this type, because each additional closure type
+/// adds half a kilobyte of WebAssembly.
 pub(crate) type Listener = Closure<dyn FnMut(JsValue)>;
 
 pub(crate) fn listener(listen: impl FnMut(JsValue) + 'static) -> Listener {

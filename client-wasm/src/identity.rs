@@ -1,8 +1,8 @@
 //! Chooses the client id. It is random, and kept in the tab's session storage so that a reload resumes the session.
 //!
 //! A duplicated tab inherits the storage, and one page may have several clients, so an id that is in use must not
-//! be taken again. A list tracks the ids in use within a page. Between tabs a Web Lock does, or a ticket where
-//! locks are unavailable.
+//! be taken again. Within a page, a list tracks the ids in use. Between tabs, a Web Lock reserves the id. Where Web
+//! Locks are unavailable, a one-time ticket in session storage is used instead.
 
 mod ticket;
 
@@ -48,8 +48,8 @@ pub(crate) fn choose(given: Option<ClientId>, then: impl FnOnce(Identity) + 'sta
     }
     match stored() {
         Some(client) if is_used(&client) => {
-            // The stored id belongs to another client of this page, which needs it after a reload, so it is not
-            // overwritten.
+            // Another client on this page uses the stored client id, and needs it again after a reload. Use a
+            // random id without storing it.
             then(Identity::new(random(), Guard::None));
         }
         Some(client) => lock(client, Rc::new(RefCell::new(Some(Box::new(then))))),
@@ -57,8 +57,8 @@ pub(crate) fn choose(given: Option<ClientId>, then: impl FnOnce(Identity) + 'sta
     }
 }
 
-/// Generates a replacement for a client id that belongs to another user or tab. The replacement is not stored: the
-/// next page load chooses a lasting id.
+/// Generates a new client id when the current one belongs to another user or tab. The new id is not saved in
+/// session storage, so the next page load chooses another one.
 pub(crate) fn replacement_id() -> ClientId {
     Storage::SESSION.remove(KEY);
     random()
@@ -70,7 +70,8 @@ impl Identity {
         Self { client, guard }
     }
 
-    /// Takes `client` unless another tab may be using it, and a new id otherwise.
+    /// Chooses a client id without Web Locks. Uses `client`, unless another tab may be using it, in which case it
+    /// generates a new id.
     fn without_lock(mut client: ClientId) -> Self {
         if host::global("document").is_undefined() {
             return Self::new(client, Guard::None);
@@ -83,18 +84,20 @@ impl Identity {
         Self::new(client, Guard::Ticket(mark))
     }
 
-    /// The page is being unloaded or cached: the tab's next page may use the id.
+    /// Releases the client id for the tab's next page. Called when this page is unloaded or enters the back/forward
+    /// cache.
     pub(crate) fn suspend(&self) {
         if let Guard::Ticket(mark) = &self.guard {
             mark.clear();
         }
     }
 
-    /// The page is back from the cache. Returns whether the id is still its own.
+    /// Reclaims the client id when the page returns from the back/forward cache. Returns `false` if another tab has
+    /// taken the id.
     pub(crate) fn resume(&self) -> bool {
         match &self.guard {
-            // If the client id is marked as in use, the mark is from the page being left: Chromium restores this
-            // page before it hides that one.
+            // Ignore an in-use mark on the client id. It was set by the page that the user is leaving, because
+            // Chromium restores the cached page before it hides that page.
             Guard::Ticket(mark) if stored().as_ref() == Some(&self.client) => {
                 mark.set() != Previous::Redeemed
             }
@@ -120,7 +123,7 @@ fn take_new(then: OnChosen) {
     lock(client, then);
 }
 
-/// Takes the Web Lock for `client`, or chooses a new id if another tab holds it.
+/// Acquires the Web Lock for the client id `client`. If another tab holds that lock, chooses a new id instead.
 fn lock(client: ClientId, then: OnChosen) {
     let hand_over = |then: &OnChosen, client: &ClientId, release| {
         let callback = then.borrow_mut().take();

@@ -13,7 +13,7 @@ use wasm_bindgen::prelude::*;
 use crate::host::{self, Callback, Settle};
 use crate::types;
 
-/// The unread events of a subscription, or the readers that wait for its next event.
+/// A subscription's event buffer. It holds either unread events or the readers that are waiting for the next event.
 #[derive(Debug)]
 pub(crate) struct Inbox(RefCell<InboxState>);
 
@@ -22,14 +22,15 @@ struct InboxState {
     changes: WatchQueue,
     readers: VecDeque<Settle>,
     end: End,
-    /// The event buffer of a second reader, which receives the same changes.
+    /// The event buffer of the subscription's second reader, which receives the same events.
     twin: Option<Rc<Inbox>>,
 }
 
 #[derive(Debug)]
 enum End {
     NotYet,
-    /// The application unsubscribed. Unread changes are not delivered, and the cursor stays before them.
+    /// The application unsubscribed. Unread events are not delivered, and the resume cursor does not advance past
+    /// them.
     Unsubscribed,
     /// The subscription ends once the application has read the buffered changes.
     Closed,
@@ -47,12 +48,13 @@ impl Inbox {
         }))
     }
 
-    /// The unread changes, with the reader's position.
+    /// The subscription's unread events and the reader's position in the event stream.
     pub(crate) fn queue(&self) -> Ref<'_, WatchQueue> {
         Ref::map(self.0.borrow(), |state| &state.changes)
     }
 
-    /// Records that the subscription missed events. The changes that lead to its new snapshot follow.
+    /// Records that the subscription missed events. The next events bring the reader up to date with the new
+    /// snapshot.
     pub(crate) fn resync(&self, baseline: Baseline) {
         let mut state = self.0.borrow_mut();
         if let Some(twin) = &state.twin {
@@ -66,7 +68,8 @@ impl Inbox {
         if let Some(twin) = &state.twin {
             twin.push(change.clone(), calls);
         }
-        // Use the queue even if a reader is waiting, so that the subscription's resume cursor advances.
+        // Pass the event through the queue even if a reader is waiting, because the queue advances the
+        // subscription's resume cursor.
         state.changes.push(change);
         if !state.readers.is_empty()
             && let Some(change) = state.changes.pop()
@@ -139,5 +142,6 @@ pub(crate) fn done() -> JsValue {
     host::object(&[("value", JsValue::UNDEFINED), ("done", JsValue::TRUE)])
 }
 
-/// How many changes a slow reader may fall behind before they are merged.
+/// The maximum number of unread events that are kept individually. Beyond it, only the net change of each device is
+/// kept.
 const MAX_UNMERGED_CHANGES: usize = 1024;

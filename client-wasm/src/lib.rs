@@ -22,7 +22,7 @@ use driver::{Driver, Granted, ResolveWith};
 use host::promise;
 pub use watch::Watch;
 
-/// The standard library's allocator is four kilobytes larger
+/// The `talc` allocator makes the WebAssembly module four kilobytes smaller than the standard library's
 /// (docs/internals/decisions/0018-size-of-the-browser-client.md).
 #[cfg(target_family = "wasm")]
 #[global_allocator]
@@ -130,7 +130,8 @@ impl Rollcall {
         }
     }
 
-    /// Calls `getToken` once and renews all connections with its result. If that fails, the previous token stays in use.
+    /// Calls `getToken` once and reauthenticates all connections with the new token. If that fails, the previous
+    /// token stays in use.
     #[wasm_bindgen(js_name = refreshToken, unchecked_return_type = "Promise<void>")]
     pub fn refresh_token(&self) -> Promise {
         let (promise, settle) = promise();
@@ -147,7 +148,8 @@ impl Rollcall {
         self.watch(&filter, Watch::granted)
     }
 
-    /// Resolves to two independent readers of one subscription. Internal: rooms use it.
+    /// Subscribes, and resolves to two independent readers of that subscription. This is internal: it is used to
+    /// implement rooms.
     #[wasm_bindgen(js_name = subscribePair, skip_typescript)]
     pub fn subscribe_pair(&self, filter: &JsValue) -> Promise {
         self.watch(filter, Watch::granted_pair)

@@ -23,8 +23,8 @@ struct Inner {
     /// immediately.
     raw: web_sys::WebSocket,
     stream: RefCell<WebSocket>,
-    /// Holds a reference cycle that keeps the socket alive until the stream ends. Dropping the stream earlier would
-    /// leave a listener attached that calls a freed closure.
+    /// The socket's event listener. It forms a reference cycle that keeps the socket alive until its stream ends.
+    /// Dropping the stream earlier would leave a listener attached that calls a freed closure.
     listener: RefCell<Option<Listener>>,
 }
 
@@ -122,8 +122,9 @@ impl Inner {
             Some(match item? {
                 Ok(Message::Text(text)) => SocketEvent::Text(text),
                 Err(WebSocketError::ConnectionClose(event)) => SocketEvent::Closed(event.code),
-                // Chromium fires no close event for a socket that the page's Content-Security-Policy forbids. The
-                // state that waits for that event leaks, a kilobyte per attempt.
+                // Treat an error while opening as a close, because Chromium fires no close event for a socket that
+                // the page's Content-Security-Policy forbids. The state that waits for that event leaks, about a
+                // kilobyte per connection attempt.
                 Err(WebSocketError::ConnectionError) if *opening => {
                     SocketEvent::Closed(NO_CLOSE_FRAME)
                 }

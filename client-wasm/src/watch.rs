@@ -34,7 +34,7 @@ impl Watch {
         host::json(users.as_deref().unwrap_or("[]"))
     }
 
-    /// The revision of `users`, or 0 after the subscription ends.
+    /// The revision that the `users` list reflects, or 0 after the subscription ends.
     #[wasm_bindgen(getter)]
     pub fn revision(&self) -> f64 {
         let revision = self.driver.read(|core| core.session.view(self.id).map(|(_, at)| at.0));
@@ -53,7 +53,8 @@ impl Watch {
         self.inbox.queue().recovered()
     }
 
-    /// How often changes were missed: by a failed resume, a long outage or reading too slowly.
+    /// How many times this subscription has missed events: because resuming failed, an outage was too long, or it
+    /// was read too slowly.
     #[wasm_bindgen(getter)]
     pub fn gaps(&self) -> u32 {
         self.inbox.queue().gaps()
@@ -72,7 +73,7 @@ impl Watch {
         Promise::resolve(&done())
     }
 
-    /// The watch is its own iterator.
+    /// Returns an async iterator over this subscription's events, for use with `for await`.
     #[wasm_bindgen(js_name = "[Symbol.asyncIterator]", skip_typescript)]
     pub fn iterator(&self) -> Self {
         Self::new(self.driver.clone(), self.id, Rc::clone(&self.inbox))

@@ -37,7 +37,7 @@ pub struct Builder {
     lazy: bool,
 }
 
-/// The options that the driver needs and the session does not: CA certificates and the token callback.
+/// The options that only the client's I/O task (the driver) needs: CA certificates and the token callback.
 #[derive(Clone, Default)]
 pub(crate) struct DriverOptions {
     pub(crate) roots: Roots,

@@ -41,7 +41,7 @@ pub(crate) enum Command {
 
 pub(crate) type Done<T> = oneshot::Sender<Result<T, Error>>;
 
-/// An event, or an error that the session retries.
+/// A notification for the application: a session event, or an error after which the client retries by itself.
 pub(crate) type Notice = Result<Event, crate::Error>;
 
 /// The session's status, which the driver publishes to all `Client` handles.
@@ -106,7 +106,7 @@ struct Driver {
     /// Pending calls of the token callback, each for one connection.
     tokens: FuturesUnordered<BoxFuture<'static, (LinkId, Result<String, String>)>>,
     sockets: BTreeMap<LinkId, Socket>,
-    /// The primary connection, whose `Welcome` is published to the handles.
+    /// The primary connection. `Client` handles expose the `Welcome` message that was received on it.
     primary: Option<LinkId>,
     commands: mpsc::Receiver<Command>,
     waiting: HashMap<CallId, PendingCall>,
@@ -380,7 +380,7 @@ impl Driver {
         }
     }
 
-    /// Creates the inbox and initial user list of a subscription that the server accepted.
+    /// Creates the event buffer and the initial user list of a subscription that the server accepted.
     fn start_feed(&mut self, id: WatchId) -> Feed {
         let inbox = Arc::new(Inbox::new(self.session.baseline(id).unwrap_or_default()));
         self.watches.insert(id, Arc::clone(&inbox));

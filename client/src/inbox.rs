@@ -111,5 +111,6 @@ impl Inbox {
     }
 }
 
-/// How many changes a slow reader may fall behind before they are merged.
+/// The maximum number of unread events that are kept individually. Beyond it, only the net change of each device is
+/// kept.
 const MAX_UNMERGED_CHANGES: usize = 1024;

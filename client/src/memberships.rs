@@ -77,7 +77,8 @@ impl Memberships {
         Request::ConnectUser(shared.latest.clone())
     }
 
-    /// Refuses the requests of a room handle that has left, and records changes to its registration.
+    /// Checks a request from a room handle, and refuses it if the handle has left the room. If the request updates
+    /// the registration, records the new details.
     pub(crate) fn admit(
         &mut self,
         handle: &Arc<Membership>,

@@ -115,7 +115,8 @@ impl<T> InOrder<T> {
         Instant::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
     }
 
-    /// Wakes the reader after a state change. It may be another future of the same task.
+    /// Wakes the stream's reader after a state change. This is needed even within one task, where the reader may be
+    /// a different future.
     fn wake(&mut self) {
         if let Some(reader) = self.reader.take() {
             reader.wake();
@@ -139,7 +140,8 @@ impl<T> Stream for InOrder<T> {
             let Some(due) = self.order.poll_timeout() else {
                 return Poll::Pending;
             };
-            // Not `start + due`: a very long timeout for missing messages (`patience`) would overflow `Instant`.
+            // Cap the sleep instead of sleeping until the deadline. With a very long timeout for missing messages
+            // (`patience`), the deadline would overflow `Instant`.
             let wait = due.since(now).min(MAX_SLEEP);
             let at = tokio::time::Instant::now() + wait;
             let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));

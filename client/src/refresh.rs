@@ -41,7 +41,8 @@ impl Client {
         }
     }
 
-    /// Returns a token refresh that started after `earlier`. Concurrent retries share one refresh.
+    /// Returns a token refresh that is newer than the refresh `earlier`, starting one if needed. Requests that
+    /// retry concurrently share one refresh.
     fn refresh_after(&self, earlier: Option<&Refresh>) -> Refresh {
         let mut last = self.lock_last_refresh();
         last.take_if(|last| earlier.is_some_and(|earlier| earlier.ptr_eq(last)));

@@ -127,9 +127,10 @@ pub(crate) fn check_history(history: u32) -> Result<(), Error> {
     Ok(())
 }
 
-/// Renames the invalid field in a server's error to the corresponding argument of [`Client::join`].
+/// Changes the `field` of a server's error to the name of the [`Client::join`] argument that caused the error.
 fn with_argument(mut error: Error, name: &str) -> Error {
-    // The server refuses only invisible characters, which an ASCII name cannot contain.
+    // Decide whether the room or the member name is invalid. After the client's own validation, the server refuses
+    // only invisible characters. An ASCII member name has none, so the room must be the cause.
     let is_room = error.code == Code::Refused(ErrorCode::InvalidArgument) && name.is_ascii();
     let argument = match error.field.as_deref() {
         Some("username" | "inbox") if !is_room => "name",
@@ -284,8 +285,8 @@ impl Room {
         by_name(&self.prefix, users.ok().filter(|_| self.ended().is_none()).unwrap_or_default())
     }
 
-    /// An independent stream with deletions, event names, `meta` and other details.
-    /// It starts with this room's unread events.
+    /// Returns an independent stream of this room's events, starting with the unread ones. It also includes message
+    /// deletions, event names, `meta` and other details.
     #[must_use]
     pub fn events(&self) -> RoomEvents {
         self.events.fork()
@@ -333,7 +334,8 @@ impl Room {
         self.membership.end(self.membership.left_error());
         let handle = Arc::clone(&self.membership);
         match self.client.execute(|done| Command::Leave { handle, done }).await {
-            // After a revocation, the server has already ended the registration.
+            // Leaving also counts as successful if the client is closed or its access was revoked, because the
+            // registration has then already ended.
             Err(Error { code: Code::Closed | Code::Refused(ErrorCode::Forbidden), .. }) => Ok(()),
             result => result,
         }

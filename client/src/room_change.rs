@@ -34,7 +34,8 @@ pub struct RoomChange {
     pub name: String,
     /// The device that caused the event.
     pub device: Device,
-    /// Whether this client's own name caused the event. A published message is never `own`.
+    /// Whether the event comes from the member name under which this client joined the room. Always `false` for a
+    /// message that was published without joining.
     pub own: bool,
     /// The device's `meta`, `ip` and `port`, if it joined or changed.
     pub presence: Presence,
@@ -48,7 +49,7 @@ pub struct RoomChange {
     pub to: Option<String>,
     /// When the message was sent, in Unix milliseconds.
     pub sent_at_ms: u64,
-    /// Whether the message was published rather than sent by a member.
+    /// Whether the message was published without joining the room, rather than sent by a member.
     pub published: bool,
     /// Whether the message was sent with `store(false)`.
     pub transient: bool,

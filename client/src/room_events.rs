@@ -1,4 +1,4 @@
-//! The events of a room, and the member list that follows them.
+//! The events of a room, and the member list that is kept up to date from them.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

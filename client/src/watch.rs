@@ -78,7 +78,8 @@ impl Watch {
         self.inbox.inspect(WatchQueue::recovered)
     }
 
-    /// How often events were missed: by a failed resume, a resync, or reading too slowly.
+    /// How many times this subscription has missed events: because resuming failed, it was resynchronized from a
+    /// new snapshot, or it was read too slowly.
     #[must_use]
     pub fn gaps(&self) -> u32 {
         self.inbox.inspect(WatchQueue::gaps)

@@ -81,7 +81,7 @@ type Digest = [u8; digest::SHA256_OUTPUT_LEN];
 /// The subject, permissions and expiry that a token grants.
 #[derive(Clone, Debug)]
 pub(crate) struct Grant {
-    /// `None` for the operator key and for anonymous clients.
+    /// The token's subject. `None` for the operator key and for anonymous clients.
     pub(crate) subject: Option<Subject>,
     pub(crate) rights: Arc<Permissions>,
     /// The token's expiry, in Unix milliseconds.

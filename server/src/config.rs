@@ -87,8 +87,9 @@ impl Config {
         }
     }
 
-    /// Whether native clients must authenticate, through `[auth]` or the deprecated `--tokens` file. Also true
-    /// if the server is reachable from other machines only for its Pusher apps; it then accepts no token.
+    /// Whether clients of Rollcall's own protocol must authenticate, through `[auth]` or the deprecated `--tokens`
+    /// file. Also true for a server that other machines can reach only so that it can serve Pusher apps. If it has
+    /// no tokens configured, it refuses all such clients.
     #[must_use]
     pub const fn requires_token(&self) -> bool {
         let is_for_pusher =
@@ -190,8 +191,8 @@ impl Log {
 }
 
 impl Config {
-    /// Whether a local process may connect as a peer without the cluster secret. This requires that the server is
-    /// reachable only through loopback, and either has no authentication or has configured peers.
+    /// Whether a local process may connect as a peer without the cluster secret. The server must be reachable only
+    /// through loopback. If it authenticates clients, it must also have peers configured.
     pub(crate) fn trusts_this_machine(&self) -> bool {
         let expects = !self.requires_token() || !self.members.is_empty();
         let is_private = self.is_loopback_only() && !self.is_behind_proxy();
@@ -225,7 +226,7 @@ impl Config {
 }
 
 impl Default for Config {
-    /// Server 1 on [`LISTEN`].
+    /// A configuration with node id 1 and the default listen address, [`LISTEN`].
     fn default() -> Self {
         Self::new(NodeId(1), LISTEN)
     }
@@ -368,7 +369,7 @@ pub const BASE_PORT: u16 = 7101;
 /// How long a server keeps serving after a shutdown signal by default, in milliseconds. Long enough for a load
 /// balancer that polls `/readyz` several times a second, without slowing shutdown much.
 pub const SHUTDOWN_NOTICE_MS: u64 = 500;
-/// The allowed range of the shutdown notice, in milliseconds.
+/// The allowed range for how long a server keeps serving after a shutdown signal, in milliseconds.
 pub const SHUTDOWN_NOTICE_MS_RANGE: RangeInclusive<u64> = 0..=600_000;
 /// The allowed range of a drain's duration, in milliseconds.
 pub const DRAIN_MS_RANGE: RangeInclusive<u64> = 0..=3_600_000;

@@ -124,7 +124,7 @@ impl Context {
         self.access.send_replace(Arc::new(access));
     }
 
-    /// Makes every shard check its connections against the current keys.
+    /// Makes every shard (client thread) check its connections' tokens against the current verification keys.
     pub(crate) fn recheck_grants(&self) {
         self.access.send_modify(|_| {});
     }

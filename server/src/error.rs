@@ -157,7 +157,7 @@ pub enum LogError {
     Open(OpenLogError),
     /// The password file cannot be read.
     Password(PathBuf, io::Error),
-    /// A backup was restored for a directory that already exists in the store.
+    /// A backup was restored, but the log store already holds a log under the configured directory name.
     ThereBefore,
     /// The log was written by a newer version.
     Unreadable,

@@ -43,7 +43,8 @@ fn assess(status: &Status, answered: bool) -> (Health, String) {
     } else {
         let lost = are(&blank, "missing data and cannot vote");
         let advice = if total - blank.len() < majority {
-            // Too few servers still have their data to form a quorum and readmit the others, even if all were up.
+            // Even if all servers were up, too few still have their data to form a quorum. They therefore cannot
+            // readmit the servers that lost theirs.
             let those = named(&present);
             format!(
                 "Keep the data directory of {those}: it may be the only complete copy. If the \

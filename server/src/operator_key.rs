@@ -86,7 +86,7 @@ impl OperatorKey {
 impl Drop for OperatorKey {
     fn drop(&mut self) {
         if self.in_memory.is_none() {
-            // The key is useless once the server stops.
+            // Delete the operator key's files, because the key is useless once the server stops.
             let _ = fs::remove_file(&self.file);
             let _ = fs::remove_file(self.file.with_file_name(DEPRECATED_NAME));
         }
@@ -143,7 +143,8 @@ fn write(folder: &Path, name: &str, secret: &str) -> io::Result<PathBuf> {
 
 /// Reads a key file. The path is untrusted, because it comes from a server that is not authenticated yet.
 fn read(file: &Path) -> io::Result<String> {
-    // Only a file shaped like a key is read, or a fake server could guess the content of any short file.
+    // Read the file only if its size and content look like a key. Otherwise a fake server could name any short file
+    // and test guesses of its content.
     let length = 2 * BYTES;
     if let Some(file) =
         platform::open_if(file, |metadata| metadata.is_file() && metadata.len() == length as u64)?
@@ -225,7 +226,8 @@ mod tests {
         // A server that listens on all interfaces sees IPv4-mapped addresses.
         let mapped = "[::ffff:127.0.0.1]:7101".parse().unwrap();
         assert_eq!(question.key(&answer(&key, mapped), here).unwrap().as_ref(), Some(&key.secret));
-        // An impostor relays the challenge, replays a proof, or names a key file that it cannot read.
+        // Three attacks by a fake server must fail: relaying the challenge, replaying a proof, and naming a key
+        // file that it cannot read.
         assert_eq!(question.key(&honest, other).unwrap(), None);
         assert_eq!(Question::new().unwrap().key(&honest, here).unwrap(), None);
         let mut guessed = answer(&OperatorKey::new(None), here);

@@ -29,8 +29,8 @@ pub(crate) trait Protocol: Sink {
     /// The code and reason of the close frame.
     fn close_frame(&self, code: CloseCode) -> (u16, &'static str);
 
-    /// Removes a closed connection from its shard, immediately or after its last writes. `is_deliberate` means that
-    /// the client started the close with a close frame.
+    /// Removes a closed connection from its shard (client thread), either immediately or after the connection's
+    /// pending writes finish. `is_deliberate` means that the client started the close with a close frame.
     fn release(&self, shard: &Shard, link: &Rc<Link>, _is_deliberate: bool) {
         shard.unlink(link);
     }

@@ -165,7 +165,7 @@ impl Server {
         })
     }
 
-    /// The server's node id in its cluster or among its directory's gateways.
+    /// The server's node id, which is unique among the servers or gateways of its cluster.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.context.node()

@@ -51,7 +51,8 @@ impl Webhooks {
         self.configured.send_replace(configured);
     }
 
-    /// Delays the first successful readiness check until the webhook endpoints are registered.
+    /// Waits until the webhook endpoints are in the replicated state. This delays only the first successful
+    /// readiness check.
     pub(crate) async fn before_ready(&self, backend: &dyn Backend) {
         self.ready.get_or_init(|| self.registered(backend)).await;
     }

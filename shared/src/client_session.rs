@@ -108,7 +108,7 @@ pub struct Session {
     /// All open or opening connections, one per server.
     links: Table<LinkId, Link>,
     last_link: u64,
-    /// The value of `last_link` when the session last changed its client id.
+    /// The id of the newest connection at the time when the session last changed its client id.
     renamed: u64,
     /// The earliest time to open another connection while no server has accepted the session.
     next_open: Instant,
@@ -374,7 +374,8 @@ impl Session {
     /// Reports another frame, such as a WebSocket ping, which shows that the server is alive.
     pub fn handle_alive(&mut self, now: Instant, link: LinkId) {
         self.now = now;
-        // Other connections keep sending `Ping`, which is how they request standby.
+        // A non-primary connection must keep sending `Ping`, because that message requests the slower standby
+        // heartbeat. So other frames do not reset its timer.
         let is_primary = self.primary == Some(link);
         if let Some(ready) = self.ready_mut(link)
             && (is_primary || ready.standby_heartbeat.is_none())

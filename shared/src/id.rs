@@ -426,7 +426,7 @@ mod tests {
         assert!(Username::new("名前").is_ok());
     }
 
-    /// Maps keyed by names are searched with `&str`, so both must sort alike.
+    /// Maps keyed by a name type are searched with `&str`, so name types must sort in the same order as strings.
     #[test]
     fn names_sort_like_strings() {
         let mut texts =

@@ -38,8 +38,8 @@ pub const RESERVED_PREFIX: &str = "$pusher/";
 pub const USERNAMES: usize = 1000;
 /// Maximum sequence numbers that one request can reserve.
 pub const SEQUENCE_COUNT: u32 = 10_000;
-/// The write window: how many write results the cluster remembers per session, and the maximum span of a client's
-/// writes from the oldest unanswered one to the newest.
+/// The size of the write window: the number of write results that the cluster stores per session for retries. A
+/// client may have at most this many writes from its oldest unanswered one to its newest.
 pub const WINDOW: usize = 64;
 /// The largest request id: 2^53−1, the largest integer that every JSON parser represents exactly.
 pub const REQUEST_ID: u64 = (1 << 53) - 1;

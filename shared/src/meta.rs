@@ -73,9 +73,9 @@ impl<const BYTES: usize, const OBJECT: bool> Compact<BYTES, OBJECT> {
             return Err(InvalidMeta::TooDeep);
         }
         let invalid = if OBJECT { InvalidMeta::NotAnObject } else { InvalidMeta::NotJson };
-        // A full parse rejects what the whitespace scan accepts and other JSON parsers do not: out-of-range numbers
-        // and lone surrogates. It reads the original text, because removing whitespace could merge two tokens into
-        // a valid one.
+        // Parse the JSON fully to reject out-of-range numbers and lone surrogates. The earlier scan that strips
+        // whitespace accepts them, but other JSON parsers do not. Parse the original text, because stripping
+        // whitespace could merge two tokens into a valid one.
         if serde_json::from_str::<Readable>(&self.0).is_err() || OBJECT && !text.starts_with('{') {
             return Err(invalid);
         }
@@ -178,8 +178,8 @@ impl<const BYTES: usize, const OBJECT: bool> fmt::Debug for Compact<BYTES, OBJEC
     }
 }
 
-/// Reading does not validate: a server has already validated what it sends, and validates client input with
-/// [`Compact::new`].
+/// Decoding skips validation. JSON from a server is already valid, and servers validate JSON from clients
+/// separately with [`Compact::new`].
 impl<const BYTES: usize, const OBJECT: bool> Json for Compact<BYTES, OBJECT> {
     fn read(text: &str) -> Result<Self, Fault> {
         if !OBJECT || text.starts_with('{') {
@@ -205,8 +205,9 @@ impl<const BYTES: usize, const OBJECT: bool> Serialize for Compact<BYTES, OBJECT
     }
 }
 
-/// The server that received this JSON from a client has validated it. Decoding it from storage or a peer validates
-/// a registration's `meta` again, since it is short, but trusts a message's `data`, which can be long.
+/// This JSON was already validated by the server that received it from a client. When it is decoded from storage or
+/// a peer, a registration's `meta` is validated again, since it is short. A message's `data` can be long, so it is
+/// trusted.
 impl<'de, const BYTES: usize, const OBJECT: bool> Deserialize<'de> for Compact<BYTES, OBJECT> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {

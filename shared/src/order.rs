@@ -71,7 +71,8 @@ impl Default for Config {
 /// The ordering information that accompanies a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag<'a> {
-    /// The sender's name. A sender that has lost its last number, as after a restart, must use a new name.
+    /// The sender's name. A sender that has forgotten its last sequence number, for example after a restart, must
+    /// use a new name.
     pub from: &'a str,
     /// The sequence number of the same sender's previous message, or 0 for its first message.
     pub previous: u64,
@@ -112,8 +113,8 @@ pub enum Event<T> {
     },
     /// The messages in this gap did not arrive in time and are no longer awaited.
     Missing(Gap),
-    /// A message that arrived too late to be delivered in order. It was reported missing, or was still unknown when
-    /// a larger number was delivered or reported.
+    /// A message that arrived too late to be delivered in order. Either it was already reported missing, or the
+    /// buffer had moved past its sequence number without knowing that it existed.
     Late {
         /// The message's sequence number.
         number: u64,
@@ -164,12 +165,14 @@ pub enum Refused {
 pub struct Order<T> {
     patience: Duration,
     capacity: usize,
-    /// Sequence numbers up to this one are ignored. Without `Config::begin`, `None` until the first delivery.
+    /// Sequence numbers up to this one are ignored. If `Config::begin` is not set, this is `None` until the first
+    /// message is delivered.
     base: Option<u64>,
     /// The largest sequence number delivered or reported missing. A message at or below it is late.
     delivered: u64,
     chains: Vec<Chain>,
-    /// The highest sequence number accounted for by any evicted sender. Tracking of a new sender starts here.
+    /// The highest sequence number reached by any sender that was evicted from the reordering buffer. Tracking of a
+    /// new sender starts at this number.
     evicted_through: u64,
     /// Buffered messages, sorted by sequence number.
     held: VecDeque<Held<T>>,
@@ -184,8 +187,8 @@ pub struct Order<T> {
 struct Held<T> {
     number: u64,
     from: Arc<str>,
-    /// When this message or one with a larger sequence number first arrived. The wait for earlier messages times
-    /// out from then, so the other message's timeout also releases this one.
+    /// The earliest arrival time of this message or of any message with a larger sequence number. The timeout for
+    /// missing predecessors starts then, so that this message never delays a later one past its timeout.
     since: Instant,
     message: T,
 }
@@ -275,8 +278,8 @@ impl<T> Order<T> {
         Ok(())
     }
 
-    /// Adds a sender to the reordering buffer. A message then also waits until this sender has reached its sequence
-    /// number. An unknown sender is added by its first message.
+    /// Adds a sender to the reordering buffer. From then on, a message is also held until this sender has reached
+    /// that message's sequence number. An unknown sender is added automatically when its first message arrives.
     pub fn join(&mut self, from: &str) {
         if let Some(chain) = self.chain(from) {
             chain.awaited = true;
@@ -353,8 +356,8 @@ impl<T> Order<T> {
 
     /// Whether the reordering buffer is full, so that it must deliver its oldest message or report its oldest gap.
     fn is_full(&self) -> bool {
-        // The bound on gaps (ranges of missing sequence numbers): one per buffered message, two per sender from its
-        // progress notes, and one per late message until the timeout.
+        // A gap is a range of missing sequence numbers. Each buffered message can add one gap, and each sender's
+        // progress reports can add two. A late message also adds one, until the timeout.
         let gaps: usize = self.chains.iter().map(Chain::gaps).sum();
         self.len() >= self.capacity || gaps > self.capacity.saturating_add(2 * MAX_SENDERS)
     }

@@ -31,8 +31,9 @@ impl<T: Schema + Field> Member for T {
     }
 }
 
-/// Whether a field is optional. Clients may omit any field with a default, except lists, which must not be empty. A
-/// server's field is optional only if its default is not written.
+/// Whether a field is optional in the JSON Schema. In a client's message, any field with a default is optional,
+/// except for lists, which must not be empty. In a server's message, a field is optional only if the encoder omits
+/// its default value.
 fn is_optional<T: Field>(name: &str, from_client: bool) -> bool {
     let empty = Object::read("{}").expect("it is an object");
     let Ok(default) = T::find(&empty, name) else { return false };

@@ -19,7 +19,7 @@ async fn main() {
     let page = Browser::open("picture", &cluster.http(1)).await;
     page.wait_true("the console", "return document.body.dataset.view === 'live'").await;
 
-    // The window size includes its frame.
+    // The browser window's size includes its borders and toolbars, so add their height.
     let frame = page.value("return outerHeight - innerHeight").await.as_u64().unwrap_or(0);
     page.resize(1440, 900 + u32::try_from(frame).expect("a frame is small")).await;
 
@@ -43,7 +43,7 @@ async fn main() {
             .await
             .expect("the name is free");
         clients.push((name, device, client));
-        // Spread the joins over real time, so that the chart of the last minute shows a curve.
+        // Spread the joins over real time, so that the console's chart of the last minute shows a curve.
         sleep(Duration::from_millis(if index < 24 { 40 } else { 900 + 311 * (index as u64 % 5) }))
             .await;
     }

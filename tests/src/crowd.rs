@@ -72,7 +72,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     ending: bool,
-    /// A counter that each wait for progress increments, to recognize the client rounds that start after it.
+    /// Incremented each time the test starts waiting for progress, so that it can tell which of the clients' rounds
+    /// of requests started afterwards.
     phase: u64,
     /// For each workload client, the value of `phase` when it started its last completed round of requests.
     served: Vec<u64>,
@@ -191,7 +192,8 @@ impl Crowd {
         let gone = stay.chain(others.iter().cloned()).filter(|name| !there.contains_key(name));
         failures.extend(gone.map(|name| format!("{name} is gone")));
         assert!(failures.is_empty(), "{} failures:\n{}", failures.len(), failures.join("\n"));
-        // A subscriber that restarted from a snapshot is checked less strictly, so at most half may have done so.
+        // A subscriber that restarted from a snapshot is checked less strictly, so allow this for at most half of
+        // the subscribers.
         let resynced = followed.iter().filter(|one| one.resyncs > 0).count();
         assert!(2 * resynced <= followed.len(), "{resynced} of {} resynced", followed.len());
         let mut waits = state.waits;
@@ -225,8 +227,9 @@ impl Crowd {
 }
 
 impl Outcome {
-    /// Asserts that each write caused exactly one presence change and that the sequence numbers have no gaps. Valid
-    /// only if no other client wrote, and `numbers` includes those issued to other clients.
+    /// Asserts that each write caused exactly one presence change and that the sequence numbers have no gaps. This
+    /// requires that no client outside the workload changed presence. Any sequence numbers issued to such clients
+    /// must be added to `numbers` first.
     #[track_caller]
     pub fn assert_applied_once(&self) {
         assert_eq!(self.applied, self.writes, "changes of the directory, and writes");
@@ -328,9 +331,9 @@ async fn newer(one: u64, other: u64) -> u64 {
     one.max(other)
 }
 
-/// The pause between a workload client's rounds of requests, for about seventy rounds per second in total. Without
-/// it, latencies would measure CPU saturation, and an outage would produce more changes than a client buffers per
-/// subscription (1,024).
+/// The pause between a workload client's rounds of requests, chosen so that all clients together run about seventy
+/// rounds per second. Without the pause, latencies would only measure CPU saturation. An outage would also produce
+/// more presence changes than a client buffers per subscription (1,024).
 fn pace(callers: usize) -> Duration {
     Duration::from_millis(15 * callers as u64).min(Duration::from_secs(4))
 }

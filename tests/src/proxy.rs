@@ -154,8 +154,8 @@ impl Proxy {
         self.state.send_modify(|state| state.generation += 1);
     }
 
-    /// Stalls the existing connections after `bytes` more bytes. The read that reaches the threshold is not
-    /// forwarded.
+    /// Makes the proxy stop forwarding on its existing connections after `bytes` more bytes. The chunk of data that
+    /// reaches this threshold is not forwarded.
     pub fn stall_after(&self, bytes: u64) {
         self.traffic.stall_at.store(self.carried() + bytes, Ordering::SeqCst);
     }

@@ -60,8 +60,8 @@ impl Socket {
         frame["data"].take()
     }
 
-    /// Asserts that no frame is pending from earlier writes or from this socket's own frames, by using a
-    /// subscription as a barrier.
+    /// Asserts that earlier writes and frames sent on this socket left no frame to be received. It subscribes to a
+    /// channel and expects the confirmation to be the next frame.
     pub async fn expect_nothing(&mut self) {
         self.join("barrier", None).await;
     }
@@ -119,7 +119,7 @@ pub async fn upgrade(server: &Server, target: &str, headers: &str) -> (RawLink, 
     (link, head)
 }
 
-/// The close code of a connection that must be closed before its first message.
+/// Opens a Pusher connection that the server must close before sending any message, and returns the close code.
 pub async fn refusal(server: &Server, target: &str, headers: &str) -> u16 {
     let frame = upgrade(server, target, headers).await.0.frame().await.expect("a close frame");
     assert_eq!(frame.opcode, CLOSE, "{}", frame.payload.escape_ascii());

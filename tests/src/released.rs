@@ -93,8 +93,8 @@ impl Recording {
         assert_eq!(first["events"], self.expected["webhooks"]["pusher"]);
     }
 
-    /// Checks the server's state against the recording, except for webhooks. This adds no stored message or user,
-    /// so it can be repeated.
+    /// Checks the server's state against the recorded expected state, except for webhooks. The check stores no new
+    /// message or user, so it can be repeated.
     pub async fn assert_state(&self, server: &Server) {
         let expected = &self.expected;
         for retry in list(&expected["retries"]) {
@@ -118,7 +118,7 @@ impl Recording {
                 Client::anonymous(server).await.refused("Hello", hello, "unauthenticated").await;
             assert!(text(&error["message"]).contains("revoked"), "{error}");
         }
-        // This recorded session holds the username that received direct messages.
+        // Resume the session from the recorded test data that owns the username to which direct messages were sent.
         let mut ann = self.log_in(server, "ann", "ann-early").await;
         for subscription in list(&expected["subscriptions"]) {
             let mut found = ann.call("Subscribe", subscription["filter"].clone()).await;

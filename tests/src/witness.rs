@@ -69,12 +69,12 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// The number of checks for workload progress started so far.
+    /// How many times the test has started waiting for the workload to make progress.
     phase: u64,
-    /// The newest known revision when the latest progress check started.
+    /// The newest known revision when the test last started waiting for the workload to make progress.
     revision: u64,
-    /// For each client, the number of the latest progress check during which it started an operation that
-    /// succeeded.
+    /// Each client's latest progress. The test numbers its waits for progress, and this is the number that was
+    /// current when the client started its last successful operation.
     served: BTreeMap<Worker, u64>,
     reads: u64,
     refused: u64,
@@ -247,7 +247,8 @@ impl Shared {
         self.progress.lock().expect("no holder of the progress panics")
     }
 
-    /// The number of progress checks started so far, or `None` once the workload is stopping.
+    /// How many times the test has started waiting for the workload to make progress, or `None` once the workload
+    /// is stopping.
     fn phase(&self) -> Option<u64> {
         let progress = self.progress();
         (progress.stage == Stage::Working).then_some(progress.phase)

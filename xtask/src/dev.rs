@@ -7,9 +7,9 @@ use crate::process::{Result, Task};
 use crate::workspace::Workspace;
 use crate::{tools, web};
 
-/// The packages of the one unoptimized build. Cargo unifies features over the selected packages, so
-/// any other selection would compile the dependencies again. It omits jemalloc, which takes a minute to
-/// compile and is slow when unoptimized.
+/// The cargo flags that select the packages for unoptimized builds. Cargo unifies features over the selected
+/// packages, so any other selection would compile the dependencies again. The flags omit jemalloc, which takes a
+/// minute to compile and is slow when unoptimized.
 pub(crate) const PACKAGES: &str = "--locked --workspace --exclude xtask --exclude rollcall-client-wasm \
     --exclude rollcall-bench --no-default-features";
 

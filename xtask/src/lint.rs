@@ -14,7 +14,7 @@ pub(crate) fn python(workspace: &Workspace) -> Result {
         .args("-m ruff check --no-cache --config xtask/lint/ruff.toml".split(' '))
         .args(&files)
         .run(&workspace.root)?;
-    // mypy covers the whole client package, its exempt files included.
+    // mypy checks the whole client package, including files that are otherwise exempt from linting.
     let client = "client-python/src";
     let mypy = Task::new(&python)
         .args("-m mypy --strict --python-version 3.10 --cache-dir target/tools/mypy".split(' '));
@@ -77,7 +77,8 @@ fn is_source(file: &str) -> bool {
     !file.split('/').any(|part| matches!(part, "tests" | "packaged" | "lint"))
 }
 
-/// tsc also reports errors in the files that a checked file imports. This drops those of exempt files.
+/// Removes the errors in lint-exempt files from tsc's output. tsc reports them when a checked file imports such a
+/// file.
 fn without_exempt(report: &str) -> String {
     let mut is_included = true;
     let included = report.split_inclusive('\n').filter(|line| {

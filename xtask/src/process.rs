@@ -13,7 +13,8 @@ use std::time::Duration;
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 thread_local! {
-    /// The nice value of this thread's commands, if they run in the background and show their output only on failure.
+    /// The nice value (CPU priority) of the commands that this thread starts. If set, they run in the background
+    /// and show their output only on failure.
     pub(crate) static BACKGROUND: Cell<Option<u8>> = const { Cell::new(None) };
 }
 
@@ -131,7 +132,7 @@ impl Task {
 #[derive(Default)]
 struct Excerpt {
     panics: Vec<String>,
-    /// The number of further lines to keep for the most recent panic.
+    /// How many more output lines to keep as part of the most recent panic message.
     panic_lines_left: usize,
     last: VecDeque<String>,
 }
@@ -141,7 +142,8 @@ impl Excerpt {
         if self.last.len() == LAST_LINES
             && let Some(line) = self.last.pop_front()
         {
-            // Look for panics only in lines that drop out of the last-lines buffer, so that none is printed twice.
+            // A failed command's output is summarized as its panics plus its last lines. Look for panics only in
+            // lines that are no longer among the last, so that none is printed twice.
             if line.contains(" panicked at ") {
                 self.panic_lines_left = PANIC_LINES;
             }
@@ -172,7 +174,7 @@ fn run_capturing(command: &mut Command) -> io::Result<(ExitStatus, String)> {
         let (excerpt, done) = (Arc::clone(&excerpt), done.clone());
         std::thread::spawn(move || {
             forward_output(pipe, &excerpt, is_quiet);
-            // The thread that waits on this channel may have timed out.
+            // Ignore a send error: the thread that waits on this channel may have timed out.
             let _ = done.send(());
         });
     }
@@ -200,9 +202,10 @@ fn forward_output(pipe: impl Read, excerpt: &Mutex<Excerpt>, is_quiet: bool) {
     }
 }
 
-/// The number of final output lines repeated for a failed command, and the limit on panic lines before them.
+/// The number of final output lines that are printed again when a command fails. It also limits the number of panic
+/// lines printed before them.
 const LAST_LINES: usize = 60;
-/// The number of output lines per panic that the report of a failed command repeats.
+/// The number of output lines of each panic that are printed again when a command fails.
 const PANIC_LINES: usize = 8;
 /// How long to wait for a command's remaining output after it exits.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

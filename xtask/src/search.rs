@@ -22,7 +22,8 @@ pub(crate) fn models<A: Into<String>>(names: impl IntoIterator<Item = A>) -> Tas
 
 /// Runs a fixed set of seeds, each twice to check that runs are deterministic.
 pub(crate) fn check_seeds(root: &Path, target: &Path) -> Result {
-    // `cargo run` takes one package only, which would compile `replica` apart from the tests' build.
+    // Build and run separately. `cargo run` selects only one package, so it would recompile `replica` instead of
+    // reusing the tests' build.
     cargo("build", &PACKAGES).args(["--bin", "simulate"]).run(root)?;
     Task::new(target.join("search/simulate").display().to_string())
         .args(["--seeds", "4000", "--twice"])

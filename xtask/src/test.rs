@@ -101,7 +101,7 @@ struct Report {
 }
 
 impl Run<'_> {
-    /// Runs the steps in order, except that each sequence of background steps gets a thread.
+    /// Runs the test steps in order. Each group of consecutive background steps runs on its own thread instead.
     fn with_background(&self, steps: &[Step]) {
         std::thread::scope(|scope| {
             for group in steps.chunk_by(|a, b| a.background == b.background) {

@@ -71,8 +71,8 @@ fn sources(dir: &Path) -> Result<Files> {
     Ok(files)
 }
 
-/// A script with two calls that need no server: one that the WebAssembly module rejects, and one that panics
-/// because the script has broken the global `Promise`.
+/// A script that makes two calls to the client library without a server. The WebAssembly module rejects the first.
+/// The second panics, because the script has broken the global `Promise`.
 const IMPORT: &str = "import { Rollcall } from 'rollcall-client'; \
     const refused = await Rollcall.connect({ servers: [] }).catch((error) => error); \
     console.log(refused.code, refused.field); \

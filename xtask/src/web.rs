@@ -127,7 +127,8 @@ fn bindings(module: &Path) -> Result<Files> {
         return Err("client-wasm brings inline JavaScript; put it into client-wasm/js".into());
     }
     let types = output.ts().and_then(|types| types.split_once("export type InitInput ="));
-    // Drop the types of the init functions, because the entry points load the module themselves.
+    // Drop the type declarations of wasm-bindgen's init functions, because the package's entry points load the
+    // WebAssembly module themselves.
     let (types, _loading) = types.ok_or("wasm-bindgen's types do not end in those of loading")?;
     let types = types.into();
     let mut script = minifier::js::minify(output.js())?.to_string();
@@ -145,8 +146,8 @@ fn bindings(module: &Path) -> Result<Files> {
     ]))
 }
 
-/// Shortens a wasm-bindgen import name to the end of its hash, because hashes do not compress. What remains still
-/// keeps the WebAssembly module from loading with JavaScript bindings that lack the import.
+/// Shortens a wasm-bindgen import name to the last digits of its hash, because hashes compress badly. Those digits
+/// are still enough to make the WebAssembly module fail to load with mismatched JavaScript bindings.
 fn short_import(name: &str) -> Option<String> {
     let (_, hash) = name.strip_prefix("__wbg_")?.rsplit_once('_')?;
     (hash.len() == 16).then(|| format!("_{}", &hash[11..]))

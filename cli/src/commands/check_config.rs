@@ -41,11 +41,12 @@ impl CheckConfig {
             Some(log) => Gateway { log, server: self.serve.server.clone() }.config(),
             None => self.serve.config(),
         };
-        // Root can read every file, but the server runs as the owner of its data directory.
+        // When run as root, switch to the owner of the data directory. The server runs as that user, and may be
+        // unable to read files that root can.
         let owner = config.data_dir.as_deref().filter(|dir| become_owner(dir));
         let mut errors = Server::faults(&config);
         errors.extend(Server::doubts(&config));
-        // The file was first read before privileges were dropped, so check that it is still readable.
+        // The configuration file was read before root privileges were dropped, so check that it is still readable.
         if let Some((file, error)) = file.and_then(|file| Some((file, File::open(file).err()?))) {
             let reason = format!("must be readable: {file}: {error}");
             errors.push(StartError::Config(InvalidConfig { key: "config", reason }));

@@ -45,7 +45,7 @@ pub(super) async fn connect_as_operator(mut args: ClientArgs) -> Result<Client, 
             Ok(_) | Err(OperatorError::Unreachable(_)) => {}
         }
     }
-    // No key was found. Connect anyway, so that the server's error names the missing permission.
+    // No operator key was found. Connect without one, so that the server's error names the missing permission.
     connect(&args).await
 }
 
@@ -260,7 +260,8 @@ impl From<Error> for Failure {
         let code = error.code.as_str();
         let text = match (&error.field, error.message.is_empty()) {
             (_, true) => code.to_owned(),
-            // In an `unauthenticated` error, `field` holds the cause, which the message already names.
+            // Omit `field` for an `unauthenticated` error. There it holds the cause, which the error message
+            // already states.
             (Some(field), _) if code != "unauthenticated" => {
                 format!("{} ({code}, in {field})", error.message)
             }

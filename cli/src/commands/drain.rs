@@ -81,7 +81,7 @@ impl Drain {
             let request = status::check(&roots, &operator.server, operator.token.as_deref());
             current = timeout(request_timeout, request).await.ok().and_then(Result::ok);
             match &current {
-                // The server is no longer draining, so it has already restarted.
+                // The server responds but is no longer draining, so it must have exited and restarted.
                 Some(current) if current.status.ends_in_ms.is_none() => break,
                 Some(_) => failed_polls = 0,
                 None => failed_polls += 1,
@@ -136,7 +136,7 @@ fn availability_warning(status: &message::Status) -> Option<String> {
         (1, _) => {
             Some("this is the only server: the service is unavailable until it restarts".to_owned())
         }
-        // Exactly half of the servers is still a quorum, because that half has the leader.
+        // Exactly half of the servers still form a quorum if the leader is among them, as it is after a drain.
         _ if 2 * others < all => Some(format!(
             "only {others} of {all} servers remain, which is not a quorum: the cluster is \
              unavailable until another server returns"
@@ -147,7 +147,7 @@ fn availability_warning(status: &message::Status) -> Option<String> {
 
 /// The number of consecutive failed polls after which the server counts as stopped.
 const FAILED_POLLS_MAX: u32 = 2;
-/// The shortest interval between status polls. The next constant is the longest.
+/// The shortest interval between status polls.
 const POLL_MIN: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_secs(5);
 

@@ -87,8 +87,8 @@ fn filter_or_url(text: &str) -> Result<String, String> {
 
 impl Gateway {
     pub(crate) fn config(&self) -> Config {
-        // The node id is a placeholder, because a gateway acquires its id from the log store. The port names the
-        // data directory instead.
+        // The node id is a placeholder, because a gateway acquires its id from the log store. The default data
+        // directory is therefore named after the port instead of the id.
         let port = self.server.listen.port();
         let default_dir = || PathBuf::from("rollcall-data").join(format!("gateway-{port}"));
         let mut config = self.server.config(NodeId(1), default_dir);

@@ -140,8 +140,8 @@ struct Screen {
     json: bool,
     /// This client's device. On a terminal its messages are not printed, because the typed line is already visible.
     own: Device,
-    /// On a terminal: the printer that keeps the input line below other output, and the settings to restore on
-    /// exit.
+    /// Set only on a terminal. Holds the printer that writes output above the input line, and the terminal settings
+    /// to restore on exit.
     terminal: Option<(Box<dyn ExternalPrinter + Send>, Termios)>,
     editor: Option<DefaultEditor>,
 }

@@ -148,7 +148,8 @@ async fn request_change(args: &ClientArgs, query: &str) -> Result<(StatusCode, S
     Ok((status, String::from_utf8_lossy(&text).trim().to_owned()))
 }
 
-/// The server's response to an accepted membership change. Released versions of this command compare the text.
+/// The server's response text for an accepted membership change. It must not change, because released versions of
+/// `rollcall member` compare against it.
 const IN_PROGRESS: &str = "it is under way";
 /// How long a membership change may go without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);

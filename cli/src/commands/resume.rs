@@ -1,4 +1,5 @@
-//! `rollcall resume`: resumes service after the gateways' store was rolled back, and the restart of a halted gateway.
+//! `rollcall resume`: resumes service after the gateways' log store was rolled back. This module also restarts a
+//! gateway that halted because of the rollback.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;

@@ -107,8 +107,8 @@ impl Serve {
     pub(crate) fn config(&self) -> Config {
         let mut config = self.server.config(self.id, || default_data_dir(self.id));
         config.members.clone_from(&self.members);
-        // A list shared by all servers includes this one, so remove it. A list with only this server is probably a
-        // mistake, and is left for validation.
+        // The same member list may be given to every server, so remove this server's own entry. A list with only
+        // this server is probably a mistake, so leave it for validation to check.
         if self.members.len() > 1 {
             config.members.retain(|(id, _)| *id != self.id);
         }

@@ -41,7 +41,7 @@ pub(crate) struct Status {
 /// The response to `GET /v1/status`.
 struct Report {
     body: With<Checkup, StatusExtras>,
-    /// Why the token did not unlock the operator fields.
+    /// Why the token gave no access to the status fields that only operators may see.
     token_error: Option<String>,
 }
 

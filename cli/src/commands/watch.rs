@@ -93,7 +93,8 @@ impl Watch {
         loop {
             let change = tokio::select! {
                 change = watch.next_event() => change,
-                // Check for gaps on client events too, because a resync may not be followed by any change.
+                // Also check for missed events whenever the client reports a session event. A subscription that was
+                // resynchronized from a snapshot may yield no event of its own.
                 Some(_) = events.next() => {
                     gaps.warn(&watch);
                     continue;

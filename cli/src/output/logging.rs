@@ -54,8 +54,8 @@ where
     // The filter was validated when the settings were read.
     let parse = |filter: &str| filter.parse::<Targets>().unwrap_or_default();
     let (filter, handle) = reload::Layer::new(parse(filter));
-    // A closed standard error must not stop the process. The layer would report the write error there too, and
-    // panic.
+    // Do not report errors from writing logs. If standard error is closed, the tracing layer would try to report
+    // the error on standard error too, and panic.
     let lines = tracing_subscriber::fmt::layer().log_internal_errors(false);
     let lines = match format {
         LogFormat::Human => lines

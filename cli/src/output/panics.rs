@@ -46,7 +46,8 @@ mod tests {
     use std::net::{SocketAddr, TcpListener, TcpStream};
     use std::process::{Command, Stdio};
 
-    /// Set to a listen address when this test runs itself as the server in a child process.
+    /// The environment variable that makes this test act as the server in a child process. Its value is the listen
+    /// address.
     const LISTEN: &str = "TEST_LISTEN";
 
     /// Without the hook this panic would go unnoticed: the runtime catches it, and the task is never awaited.

@@ -259,9 +259,11 @@ fn sample(key: &str) -> &'static str {
     }
 }
 
-/// The name of the `[auth]` table, and of the setting that names another file with that table.
+/// The name of the `[auth]` table in the configuration file. A setting of the same name points to a separate file
+/// with that table.
 const AUTH: &str = "auth";
-/// The name of the `[[webhooks]]` tables, and of the setting that names another file with them.
+/// The name of the `[[webhooks]]` tables in the configuration file. A setting of the same name points to a separate
+/// file with those tables.
 const WEBHOOKS: &str = "webhooks";
 
 #[cfg(test)]

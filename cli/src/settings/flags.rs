@@ -113,12 +113,13 @@ pub(crate) struct ClientArgs {
     pub(crate) json: bool,
 }
 
-/// Why `--ca` is unusable, if every server needs it. Connecting would report this only after the timeout.
+/// Returns an error message if the `--ca` file is unusable and all server URLs use TLS. Without this check, the
+/// error would appear only after the connection timeout.
 pub(crate) fn ca_error(matches: &clap::ArgMatches) -> Option<String> {
     let file = matches.try_get_one::<PathBuf>("ca").ok()??;
     let is_needed =
         matches.try_get_many::<String>("servers").ok()??.all(|url| url.starts_with("wss:"));
-    // A pipe can be read only once.
+    // Skip the check if the CA file is a pipe, because a pipe can be read only once.
     if !is_needed || file.exists() && !file.is_file() {
         return None;
     }

@@ -1,6 +1,6 @@
-//! Follows the page's lifecycle: wake-ups, network changes and the back/forward cache.
+//! Listens for page lifecycle events: wake-ups, network changes and the back/forward cache.
 //!
-//! Workers and Node.js have only some of these events, or none. Rooms react in `js/membership.js`.
+//! Workers and Node.js have only some of these events, or none. `js/membership.js` handles them for joined rooms.
 
 use rollcall_shared::time::Instant;
 use wasm_bindgen::prelude::*;
@@ -48,7 +48,8 @@ impl Drop for Page {
 }
 
 impl Core {
-    /// Marks the client id as in use again: after Back, the page being left may have overwritten the mark.
+    /// Marks the client id as in use in session storage again. After a Back navigation, the page that the user left
+    /// may have overwritten the mark.
     pub(super) fn confirm_identity(&self) {
         if let (Some(Page { is_cached: false, .. }), Some(identity)) = (&self.page, &self.identity)
         {
@@ -65,8 +66,9 @@ impl Core {
                 page.is_cached = host::property(event, "persisted").is_truthy();
                 identity.suspend();
             }
-            // Chromium answers the servers' pings for a cached page, so the session would never expire.
-            // `freeze` follows all `pagehide` handlers, which may still send.
+            // Close the sockets of a page in the back/forward cache. Chromium would keep answering the servers'
+            // pings, so the session would never expire. Do it on `freeze`, which fires after all `pagehide`
+            // handlers, because those may still send messages.
             Some("freeze") if page.is_cached => {
                 self.sockets.iter().for_each(|(_, socket)| socket.close(NORMAL_CLOSURE));
             }

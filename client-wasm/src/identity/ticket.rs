@@ -1,8 +1,9 @@
 //! Keeps two tabs from using one client id where Web Locks are unavailable (plain HTTP).
 //!
-//! A page marks the stored id as in use, so a duplicate of its tab inherits the mark. When the page stops using
-//! the id, it replaces the mark with a random ticket. The tab may also be duplicated then, so redeemed tickets are
-//! listed in `localStorage`, which all tabs share, and each is valid only once.
+//! A page marks the id as in use in session storage, so a duplicate of its tab inherits the mark. When the page
+//! stops using the id, it replaces the mark with a random ticket, which lets the next page take over the id. A
+//! duplicated tab would inherit that ticket too. Used tickets are therefore listed in `localStorage`, which all
+//! tabs share, and each ticket is valid only once.
 
 use crate::host::Storage;
 
@@ -15,7 +16,8 @@ pub(super) struct Mark(String);
 pub(super) enum Previous {
     /// Session storage held nothing, or an unused one-time ticket: the client id is free.
     Free,
-    /// Another page marked the client id as in use, in this tab or in the one it was duplicated from.
+    /// Another page marked the client id as in use. That page was either in this tab, or in the tab that this one
+    /// was duplicated from.
     Marked,
     /// Session storage held a one-time ticket for the client id, but another tab has already used it.
     Redeemed,
@@ -26,7 +28,8 @@ impl Mark {
         Self([IN_USE, super::random().as_str()].concat())
     }
 
-    /// Marks the stored client id as in use, and redeems the one-time ticket that an earlier page left, if any.
+    /// Marks the stored client id as in use. If an earlier page left a one-time ticket for taking over the id, this
+    /// uses up the ticket.
     pub(super) fn set(&self) -> Previous {
         let found = Storage::SESSION.read(TICKET);
         Storage::SESSION.write(TICKET, &self.0);
@@ -37,7 +40,8 @@ impl Mark {
         }
     }
 
-    /// Allows one later client to use the stored client id, unless another page has marked it as in use already.
+    /// Replaces this page's in-use mark with a one-time ticket, which lets one later client use the stored client
+    /// id. Does nothing if another page has already set its own mark.
     pub(super) fn clear(&self) {
         if Storage::SESSION.read(TICKET).as_ref() == Some(&self.0) {
             Storage::SESSION.write(TICKET, super::random().as_str());
@@ -58,5 +62,6 @@ fn redeem(ticket: &str) -> Previous {
 const TICKET: &str = "rollcall.ticket";
 const IN_USE: &str = "in-use:";
 const REDEEMED: &str = "rollcall.redeemedTickets";
-/// The size limit of the list of used client id tickets: enough for the last few hundred page loads.
+/// The size limit in bytes of the stored list of used tickets. Each ticket lets one page take over a client id. The
+/// limit is enough for the last few hundred page loads.
 const REDEEMED_BYTES: usize = 8192;

@@ -159,7 +159,7 @@ async fn publish<S: Stream, P: Protocol>(
                 flight.sent(number);
                 link.request(&mut protocol);
                 (number, unanswered) = (number + 1, unanswered + 1);
-                // Add any further messages that are due to the same write.
+                // If more messages are already due, send them in the same socket write.
                 let may = unanswered < plan.in_flight && flight.is_due(plan, number);
                 match flight.free.try_acquire() {
                     Ok(permit) if may => permit.forget(),

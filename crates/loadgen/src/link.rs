@@ -13,7 +13,7 @@ pub trait Protocol: Send + 'static {
     /// Appends the request with this number (1, 2, … on each connection). Returns `false` if no requests are left.
     fn request(&mut self, number: u64, to_send: &mut Vec<u8>) -> bool;
 
-    /// Called once all requests of one write are in `to_send`.
+    /// Called after a batch of requests has been appended to `to_send`, before the batch is written to the socket.
     fn complete(&mut self, _to_send: &mut Vec<u8>) {}
 
     /// Parses the first message in the received bytes and returns its length and kind, or `None` if it is

@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(outcome.quantile(0.5).as_micros() / 10, 100);
         assert_eq!(outcome.quantile(1.0).as_micros() / 100, 500);
         assert_eq!(outcome.errors["overloaded"], 1);
-        // The two CPU times are sampled one after the other, so they may differ although the process is the same.
+        // Both CPU times are of this process, but they are sampled at different moments, so do not compare them.
         assert!(outcome.cpu_here.is_some() && outcome.cpu_servers.is_some());
         assert_eq!(Recorder::new(&[]).outcome().cpu_servers, None);
     }

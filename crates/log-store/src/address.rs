@@ -24,10 +24,11 @@ pub struct Address {
     /// `HOST:PORT` of each server listed before the URL's path.
     pub(crate) members: Vec<String>,
     pub(crate) name: String,
-    /// Everything that the URL states, by libpq's keywords.
+    /// The connection parameters given in the URL, keyed by their libpq keywords.
     pub(crate) parameters: Parameters,
-    /// Whether this is a `postgres://` or `postgress://` URL with only hosts and a path. Its port and database have
-    /// fixed defaults, so that a variable meant for another program cannot move a deployment to an empty database.
+    /// Whether this is a `postgres://` or `postgress://` URL with only hosts and a path. Such a URL uses fixed
+    /// defaults for the port and database. Otherwise an environment variable meant for another program could
+    /// redirect a deployment to an empty database.
     pub(crate) has_fixed_defaults: bool,
 }
 
@@ -35,7 +36,7 @@ pub struct Address {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StoreKind {
     Etcd,
-    /// The database is empty if the URL leaves it to the environment.
+    /// PostgreSQL. `database` is an empty string if the URL leaves the database name to the environment.
     Postgres {
         database: String,
     },
@@ -88,7 +89,8 @@ impl FromStr for Address {
 }
 
 impl Address {
-    /// Whether a user name is known without a separate setting. PostgreSQL always has a default.
+    /// Whether the store's URL is enough to determine the user name. This is always true for PostgreSQL, which has
+    /// a default user.
     pub fn has_user(&self) -> bool {
         self.kind != StoreKind::Etcd || self.parameters.get("user").is_some()
     }
@@ -99,7 +101,8 @@ fn take_credentials<'a>(
     text: &'a str,
     parameters: &mut Parameters,
 ) -> Result<&'a str, InvalidAddress> {
-    // A password may contain `?`, and a parameter may contain `@`.
+    // Find the end of the URL's authority carefully: a password may contain `?`, and a query parameter may contain
+    // `@`.
     let ends_authority = |(at, c): &(usize, char)| {
         *c == '/' || *c == '?' && parameters::starts_with_keyword(&text[at + 1..])
     };

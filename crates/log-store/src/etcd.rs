@@ -109,9 +109,10 @@ pub(crate) struct Worker {
     client: Client,
     access: Arc<Access>,
     keys: Keys,
-    /// The random id that tags this writer's log entries. It is dropped after a request with an unknown outcome.
+    /// The random id that tags this writer's log entries. It is replaced after a request with an unknown outcome.
     writer: Option<i64>,
-    /// Log entries up to this etcd revision can no longer be checked for loss in a rollback.
+    /// The etcd revision up to which this process can no longer check whether a rollback of the store lost log
+    /// entries.
     horizon: i64,
 }
 

@@ -1,7 +1,9 @@
-//! The entries that a process has seen in the log, in a form that the store can verify.
+//! Evidence for detecting a rollback of the log store: the entries that a process has seen, in a form that the
+//! store can verify.
 //!
-//! A position alone proves little: after a rollback, new entries take the positions of the lost ones. Every attempt to
-//! append therefore has a random identity. A store that contains such an entry also contains all entries before it.
+//! A log position alone proves little: after a rollback, new entries take the positions of the lost ones. Every
+//! attempt to append therefore has a random id. A store that contains the entry with that id also contains all
+//! entries before it.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +14,15 @@ use serde::{Deserialize, Serialize};
 pub struct Evidence {
     /// The highest log position that this process has seen.
     pub(crate) length: i64,
-    /// Log entries that the store must contain, and that a rollback may separate. Each request adds at most one,
-    /// and its response reduces those that it verified to the newest.
+    /// The log entries that the store must still contain, checked in order to detect a rollback. Each request adds
+    /// at most one. Its response lets all the entries that it verified be dropped, except the newest.
     pub(crate) marks: BTreeSet<Mark>,
-    /// A digest of the log's etcd keys. It detects the rollback of lease expiries, whose log entries have no id.
+    /// A digest of the log's etcd keys. It detects a rollback that undid a gateway's lease expiry, because such log
+    /// entries have no id to check.
     pub(crate) digest: Option<Mark>,
 }
 
-/// A log position and the id of the entry there, which distinguishes it from one written after a rollback.
+/// A log position and the random id of the entry there. The id reveals whether a rollback replaced that entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Mark {
     pub(crate) at: i64,
@@ -27,7 +30,8 @@ pub(crate) struct Mark {
 }
 
 impl Evidence {
-    /// Creates a rollback check that only requires the log to reach `position`, for data that lacks entry ids.
+    /// Creates a rollback check that only requires the log to reach `position`. It is used where no entry ids were
+    /// recorded.
     #[must_use]
     pub fn of_length(position: u64) -> Self {
         Self { length: position.try_into().unwrap_or(i64::MAX), ..Self::default() }
@@ -40,8 +44,9 @@ impl Evidence {
         self.digest = self.digest.max(other.digest);
     }
 
-    /// Records that the store holds both the `verified` entries and the `new` one, so only the last needs checking
-    /// from now on. Entries added by concurrent requests stay: they may be from the other side of a rollback.
+    /// Records that the log store holds the `verified` entries and the `new` one, so future rollback checks need
+    /// only the newest of them. Entries recorded by concurrent requests must still be checked, because a rollback
+    /// may have happened between the requests.
     pub(crate) fn confirm(&mut self, verified: &BTreeSet<Mark>, new: Option<Mark>) {
         let last = verified.last().copied().max(new);
         self.marks.retain(|mark| Some(*mark) == last || !verified.contains(mark));

@@ -9,7 +9,8 @@ use tokio::sync::watch;
 
 use crate::evidence::Evidence;
 
-/// What this process has seen of the log. Once the store contradicts it, no further request is sent.
+/// Detects a rollback of the log store by remembering which log entries this process has seen. Once the store lacks
+/// one of them, no further request is sent.
 #[derive(Debug, Default)]
 pub(crate) struct HistoryVerifier {
     evidence: Mutex<Evidence>,
@@ -42,8 +43,8 @@ impl HistoryVerifier {
         if *self.is_lost.borrow() { Err(Lost) } else { Ok(self.evidence().length) }
     }
 
-    /// Records the newest log position in a response. Halts the log if it is below `before`, which means a
-    /// rollback.
+    /// Records the newest log position that a store response reports. A position below `before`, the highest seen
+    /// before the request, means that the store was rolled back, which halts the log.
     pub(crate) fn check(&self, before: i64, newest: i64) -> Result<(), Lost> {
         if newest < before {
             return Err(self.halt());
@@ -90,7 +91,8 @@ mod tests {
     fn a_shortened_log_stays_halted() {
         let verifier = HistoryVerifier::default();
         assert_eq!(verifier.check(0, 7), Ok(()));
-        // A lower position is no rollback here: this request was in flight at the same time as the first.
+        // The lower log position does not indicate a rollback of the store, because the two requests were
+        // concurrent.
         assert_eq!(verifier.check(0, 5), Ok(()));
         assert_eq!(verifier.before(), Ok(7));
         verifier.record_position(9);

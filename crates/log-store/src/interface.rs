@@ -35,8 +35,8 @@ pub enum Request {
         /// A request id, echoed in the response.
         ticket: u64,
     },
-    /// Trims the log before a position. If this fails or another trim is in progress, a later trim catches up. In
-    /// etcd it is a compaction, which discards the history of *all* keys.
+    /// Deletes the log's entries before a position. If this fails or another trim is in progress, a later trim
+    /// deletes them. In etcd a trim is a compaction, which discards the history of *all* keys.
     Trim {
         /// The oldest position that any gateway may still follow from.
         through: u64,
@@ -79,7 +79,7 @@ pub enum Event {
         /// The log position of the newest batch of writes, or the start of the log if there is none.
         at: u64,
     },
-    /// The entries after the followed position have been trimmed. No entries are delivered until the next
+    /// The next entries to deliver have been trimmed from the log. No entries are delivered until the next
     /// [`Request::Follow`].
     Trimmed,
     /// One kind of request is failing on every server of the store. Retries continue.
@@ -106,8 +106,9 @@ pub enum Entry {
         /// The node id of the departed gateway.
         node: NodeId,
     },
-    /// The current list of gateways. It replaces compacted entries that were only joins and departures, so a
-    /// gateway that has all batches needs no reset when another program compacts etcd.
+    /// The current list of gateways, delivered in place of compacted entries that were only gateway joins and
+    /// departures. A gateway that has missed no batch of writes thus needs no reset when another program compacts
+    /// etcd.
     Members {
         /// All gateways that hold a lease at this position.
         gateways: Vec<Gateway>,

@@ -123,14 +123,14 @@ impl Log {
         self.verifier().evidence().merge(evidence);
     }
 
-    /// Makes all further requests halt the log if the store has a record of this name. Only the first call has an
-    /// effect.
+    /// Sets the name of a fence record. Every further request checks whether the store has that record, and stops
+    /// all use of the log if so. Only the first call has an effect.
     pub fn set_fence(&self, record: String) {
         self.verifier().fence.get_or_init(|| record);
     }
 
-    /// Waits until the store has lost entries or contains the record named in `set_fence`. No request is sent after
-    /// that.
+    /// Waits until use of the log is halted, after which no request is sent. That happens when the store has lost
+    /// entries, or when it contains the marker record named in `set_fence`.
     pub async fn halted(&self) {
         self.verifier().halted().await;
     }
@@ -214,7 +214,7 @@ impl Log {
         events: &Sender<Event>,
     ) {
         let (mut client, mut tickets) = (engine.client("reading"), Vec::new());
-        // One query answers all requests that arrived before it was sent.
+        // One query for the newest log position answers all read index requests that arrived before it was sent.
         while requests.recv_many(&mut tickets, TICKETS).await > 0 {
             let at = client.newest().await.max(self.begins_at);
             for ticket in tickets.drain(..) {
@@ -275,8 +275,8 @@ async fn report(outages: &Outages, events: &Sender<Event>) {
     }
 }
 
-/// Emits `Unreachable` when a rollback of the store halts the log permanently. This is separate from `report`,
-/// because the store may already have been reported as unreachable.
+/// Emits `Unreachable` when a rollback of the store halts the log permanently. The `report` function, which reports
+/// outages, would emit nothing if the store had already been reported as unreachable.
 async fn report_loss(verifier: &HistoryVerifier, events: &Sender<Event>) {
     let why = verifier.halted().await.to_string();
     let _ = events.send(Event::Unreachable { why }).await;

@@ -205,8 +205,8 @@ impl engine::Client for Worker {
             Ok(client.execute_typed(renew, &[(&name, Type::TEXT), (&lease, Type::INT8)]).await?)
         });
         let renewed = renewed.await > 0;
-        // Expire other gateways only after a full lease duration without errors, because no gateway can renew
-        // during an outage.
+        // Expire other gateways' leases only after a full lease duration without database errors, because no
+        // gateway can renew its lease during an outage.
         if self.client.healthy_since.elapsed() > duration {
             let seconds = duration.as_secs_f64();
             let expired = "SELECT lease FROM rollcall.gateway WHERE directory = $1 \
@@ -291,7 +291,8 @@ const REMOVE: &str = "\
     put AS (INSERT INTO rollcall.entry SELECT $1, newest, node, NULL FROM next) \
     SELECT pg_notify('rollcall', $1) FROM next";
 
-/// Whether `schema.sql` has been applied. Restoring a dump of version 0.1 removes the column but leaves the function.
+/// SQL that checks whether `schema.sql` has been applied. It checks the `id` column as well as the `verified_head`
+/// function, because restoring a version 0.1 dump removes the column but leaves the function.
 const IS_CURRENT: &str = "\
     SELECT to_regproc('rollcall.verified_head') IS NOT NULL AND to_regclass('rollcall.record') IS NOT NULL \
     AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('rollcall.entry') AND attname = 'id')";

@@ -9,11 +9,11 @@ use bytes::Bytes;
 
 use crate::{error::reason, etcd, evidence::Evidence, history_verifier::Guard, postgres};
 
-/// A connection for records: named values stored beside the log. Names consist of printable ASCII without spaces or
-/// `~`, and sort bytewise.
+/// A store connection for records: named values stored beside the log. Names consist of printable ASCII without
+/// spaces or `~`, and sort bytewise.
 ///
-/// A write succeeds only while the record last written or [required](Self::require) exists. A failover therefore
-/// cannot keep the end of a series of writes and lose its beginning.
+/// Each write is conditional on the existence of the record last written or [required](Self::require). A database
+/// failover therefore cannot keep the end of a series of writes and lose its beginning.
 #[derive(Debug)]
 pub struct Records {
     worker: Worker,
@@ -142,5 +142,6 @@ impl Records {
     }
 }
 
-/// Attempts per operation: enough to outlast an etcd election, and for timeouts to adapt to a slow store.
+/// The maximum attempts per store operation. They must outlast an etcd election, and let the adaptive timeout grow
+/// to suit a slow store.
 const ATTEMPTS: usize = 6;

@@ -25,7 +25,8 @@ impl Secret {
         } else if text.trim() != text {
             tracing::warn!(file = %path.display(), "store password starts or ends with white space, which is kept");
         }
-        // A pipe can be read only once.
+        // Keep the path for rereading the password only if it is a regular file, because a pipe can be read only
+        // once.
         Ok(Self { text, file: path.is_file().then(|| path.to_owned()) })
     }
 

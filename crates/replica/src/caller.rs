@@ -47,7 +47,8 @@ pub(crate) enum Attempt {
 
 impl Caller {
     pub(crate) fn push(&mut self, now: Instant, id: CallId, call: Call, token: Option<Token>) {
-        // Publishes get half of the memory limit, so a flood leaves space for revocations and webhook progress.
+        // Publish requests may use only half of the memory limit for pending writes. A flood of them thus leaves
+        // space for token revocations and webhook delivery acknowledgements.
         let limit = if matches!(call, Call::Publish { .. }) { MAX_BYTES / 2 } else { MAX_BYTES };
         if self.bytes >= limit {
             return self.answers.push_back((id, Err(Refused::Overloaded)));

@@ -70,8 +70,8 @@ use transfer::Transfers;
 
 /// The maximum number of uncommitted entries.
 pub const MAX_UNCOMMITTED: u64 = 65_536;
-/// The maximum number of entries that await the leader's own disk. Followers can commit entries without the
-/// leader's disk, so this backlog in memory needs its own limit.
+/// The maximum number of entries that the leader has not yet written to its own disk. Entries can commit on the
+/// followers' disks alone, so this in-memory backlog needs its own limit.
 pub const MAX_UNSTORED: u64 = 2 * MAX_UNCOMMITTED;
 
 /// The consensus state machine of one server.
@@ -137,7 +137,8 @@ pub enum RoleKind {
     Blank,
 }
 
-/// The positions in the write-ahead log of records that must be durable before certain actions.
+/// The positions in the write-ahead log of records, such as a vote, that must be durable before this server acts on
+/// them.
 #[derive(Clone, Debug, Default)]
 struct Marks {
     /// The journal position of the first record, which stores the boot id (this disk's random identity).
@@ -286,8 +287,9 @@ impl Consensus {
         }
         loop {
             let mut output = self.outputs.pop_front()?;
-            // Peer messages are numbered only here, so that a follower's report of its client sessions can overtake
-            // queued ones. Messages queued for a connection that has since closed are dropped.
+            // Peer messages get their sequence numbers only as they leave the queue, so that a follower's list of
+            // client sessions can be sent ahead of queued messages. Messages queued for a connection that has since
+            // closed are dropped.
             if let Output::Send { peer, link, frame } = &mut output {
                 let on = self.peers.get_mut(peer).filter(|peer| peer.link == *link);
                 let Some(peer) = on else { continue };

@@ -53,8 +53,8 @@ pub use users::{Holder, Registration, User, Users};
 const ENDED_SESSIONS: usize = 100_000;
 /// The approximate size in bytes of one `Command::Load` chunk, comparable to other log entries.
 pub(crate) const LOAD_BYTES: usize = 8 * 1024;
-/// The maximum total number of write results retained for ended sessions. The per-session maximum for all of them
-/// would take gigabytes, and clients can create sessions at no cost.
+/// The maximum total number of write results retained for ended sessions. A per-session limit alone would allow
+/// gigabytes, and clients can create sessions at no cost.
 const ENDED_RESULTS: usize = 1_000_000;
 
 /// The grace period until a command changes it. It also applies to logs and snapshots from versions without that
@@ -85,14 +85,14 @@ pub struct Directory {
     sessions: OrdMap<ClientId, Arc<Session>>,
     /// Ended sessions, ordered by when they ended. One command may end several.
     ended: OrdSet<(Index, ClientId)>,
-    /// The total number of results retained by ended sessions.
+    /// The total number of write results that are kept for ended sessions, to answer retries.
     ended_results: usize,
     /// The limit on write results kept for ended sessions: [`ENDED_RESULTS`], or fewer in a test.
     max_ended_results: usize,
     live: usize,
     /// The index of the last command applied.
     applied: Index,
-    /// The revision before the first change.
+    /// The directory's initial revision, before any change was applied.
     first: Revision,
     /// The next sequence number.
     next_number: u64,
@@ -223,7 +223,7 @@ impl Directory {
         self.users.revision()
     }
 
-    /// The revision before the first change.
+    /// The directory's initial revision, before any change was applied.
     #[must_use]
     pub const fn first_revision(&self) -> Revision {
         self.first
@@ -314,7 +314,7 @@ impl Directory {
         self.sessions.get(client).map_or(&[], |session| &session.attached)
     }
 
-    /// The index of the last command in which a gateway reported a connection of `client`.
+    /// The log index of the last command in which a gateway reported that `client` is connected to it.
     pub(crate) fn attached_at(&self, client: &ClientId) -> Index {
         self.sessions.get(client).map_or_else(Index::default, |session| session.attached_at)
     }
@@ -417,14 +417,15 @@ impl Directory {
         let Self { first, bounds, grace, .. } = *self;
         let (applied, members) = (Index(0), None);
         *self = Self { users, applied, first, earlier_entries, bounds, grace, members, ..loaded };
-        // Drop the results kept for retries of sessionless writes: their senders belong to the backed-up cluster.
+        // Drop the results kept for retries of sessionless writes. Only servers of the cluster that was backed up
+        // could retry them.
         self.call_results = CallResults::default();
         self.clear_attachments();
         true
     }
 
-    /// Forgets which gateways have each session's connections after a restore: their ids are positions in another
-    /// log.
+    /// After a restore from a backup, forgets which gateways each session was connected to. Gateways are identified
+    /// by log positions, which are meaningless in the new log.
     fn clear_attachments(&mut self) {
         let linked = self.sessions.iter().filter(|(_, session)| session.attached_at > Index(0));
         let linked: Vec<ClientId> = linked.map(|(client, _)| client.clone()).collect();
@@ -480,7 +481,8 @@ impl Directory {
         let Some(session) = self.sessions.get(client) else {
             return Written::NotCurrent;
         };
-        // R23 specifies the order of these checks on a session's write, starting with whether it is a retry.
+        // Replication rule R23 specifies the order of these checks on a session's write. The first is whether it is
+        // a retry.
         match session.results.lookup(request) {
             Lookup::Known(result) if result.kind() == write.kind() => {
                 return Written::Applied(result.clone());
@@ -492,8 +494,8 @@ impl Directory {
         if !session.is_live() || session.generation != generation {
             return Written::NotCurrent;
         }
-        // Older versions apply out-of-order writes, so refuse them only from format 4: the same entry on every
-        // replica.
+        // Older versions apply out-of-order writes, so refuse them only from log format 4 on. The format is
+        // replicated, so every replica starts refusing them at the same log entry.
         if self.format() >= Format(4)
             && let Some(refusal) = session.results.out_of_order(request, &write)
         {

@@ -64,7 +64,8 @@ fn concerns_messages(directory: &Directory, command: &Command) -> bool {
         | Command::EvictMessages(_) => true,
         Command::SetMessageRetention(_) => !users.messages().is_empty(),
         Command::Call(it) if matches!(it.call, Call::Publish { .. } | Call::Delete { .. }) => true,
-        // An acknowledgement, an expiry or any event can remove a message from a webhook backlog.
+        // Any other command may remove a message from a webhook backlog, by acknowledging it, expiring it or
+        // displacing it with a new event.
         _ => users.messages().total_bytes() > 0 && users.webhooks().iter().any(|it| !it.is_empty()),
     }
 }

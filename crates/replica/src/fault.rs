@@ -9,104 +9,107 @@
 pub enum Fault {
     /// Injected bug: an entry commits once all connected servers have it, even if they are not a quorum.
     CommitWithoutQuorum,
-    /// Any set of promises elects a leader, even without a quorum.
+    /// Injected bug: any set of promises (votes) elects a leader, even without a quorum.
     ElectWithoutQuorum,
-    /// A leader answers reads without a lease, for as long as it believes it is the leader.
+    /// Injected bug: a leader answers reads without a lease, for as long as it believes it is the leader.
     ReadsWithoutLease,
-    /// Servers accept messages from lower epochs.
+    /// Injected bug: servers accept messages from lower epochs.
     OldEpochsAccepted,
-    /// Injected bug: half of the servers can elect a leader if they include the leader known to their least
-    /// informed member.
+    /// Injected bug: exactly half of the servers can elect a leader if that half includes the last leader known to
+    /// its least up-to-date member.
     TieByPresumedLeader,
-    /// A restarted process loses its promises.
+    /// Injected bug: a restarted server forgets its promises (votes).
     PromisesForgotten,
-    /// Injected bug: half of the servers can elect a leader if they include the leader of the highest known epoch,
-    /// even a merely promised one.
+    /// Injected bug: exactly half of the servers can elect a leader if that half includes the leader of the highest
+    /// known epoch, even an epoch that has only received votes.
     TieByKnown,
-    /// Injected bug: half of the servers can elect a leader if they include the leader of the newest epoch whose
-    /// log one of them holds, regardless of later promises.
+    /// Injected bug: exactly half of the servers can elect a leader if that half includes the leader of the newest
+    /// epoch whose log one of them holds. Votes for later epochs are ignored.
     TieByEstablished,
-    /// A server stores only its highest promise instead of all pending epochs.
+    /// Injected bug: a server stores only the highest epoch that it has voted in, instead of all epochs whose
+    /// election is unresolved.
     HighestPromiseOnly,
-    /// Entries that a follower received on an earlier connection still count toward its read lease.
+    /// Injected bug: entries that a follower received on an earlier connection still count toward its read lease.
     ReceiptOutlivesLink,
-    /// A server applies a commit index from any epoch to its current log.
+    /// Injected bug: a server applies a commit index from any epoch to its current log.
     CommitOfOtherEpoch,
-    /// All removals caused by one session expiry share a revision.
+    /// Injected bug: all registrations removed by one session expiry get the same revision.
     ExpirySharesRevision,
-    /// A follower acknowledges entries as durable before they are.
+    /// Injected bug: a follower acknowledges entries as durable before they are.
     AckBeforeDurable,
-    /// A promise is sent before it is durable.
+    /// Injected bug: a server sends its promise (vote) before the promise is durable.
     PromiseBeforeDurable,
-    /// The leader treats entries as committed as soon as it appends them.
+    /// Injected bug: the leader treats entries as committed as soon as it appends them.
     ReplyBeforeCommit,
-    /// A follower treats entries as committed as soon as it receives them.
+    /// Injected bug: a follower treats entries as committed as soon as it receives them.
     PushBeforeCommit,
-    /// The leader's lease starts when acknowledgements arrive instead of when the heartbeat was sent.
+    /// Injected bug: the leader's lease starts when acknowledgements arrive instead of when the heartbeat was sent.
     LeaseFromReceipt,
-    /// An election selects the log by the epoch of its last entry.
+    /// Injected bug: an election chooses among the servers' logs by the epoch of each log's last entry.
     LogByLastEntry,
-    /// A restarted leader continues to lead its old epoch.
+    /// Injected bug: a restarted leader continues to lead its old epoch.
     RestartResumesEpoch,
-    /// Snapshots omit the stored results that deduplicate retries.
+    /// Injected bug: snapshots omit the stored results that deduplicate retries.
     DedupeLostInSnapshot,
-    /// Snapshots omit the retained messages.
+    /// Injected bug: snapshots omit the retained messages.
     MessagesLostInSnapshot,
-    /// A session expires although its client has reconnected.
+    /// Injected bug: a session expires although its client has reconnected.
     ExpiryOfAttached,
-    /// A sequence number is assigned when the request arrives instead of when it is applied.
+    /// Injected bug: a sequence number is assigned when the request arrives instead of when it is applied.
     NumberAtArrival,
     /// Injected bug: a server with an empty disk votes before it has been admitted as a voter.
     BlankVotes,
-    /// A follower's read grant may outlast the leader's own lease.
+    /// Injected bug: a follower's read lease may outlast the leader's own lease.
     GrantBeyondLease,
-    /// A new leader commits while leases from earlier epochs may still be valid.
+    /// Injected bug: a new leader commits while leases from earlier epochs may still be valid.
     NoWaitForOldLeases,
-    /// A commit does not wait for followers that hold a read lease.
+    /// Injected bug: a commit does not wait for followers that hold a read lease.
     NoWaitForLeaseHolders,
     /// Injected bug: a server's acknowledgement counts toward committing the entry that makes it a voter.
     AdmitCountsItself,
-    /// The promise of a replaced server counts toward an election.
+    /// Injected bug: the promise (vote) of a server that has since been replaced counts toward an election.
     SupersededPromise,
-    /// A server keeps its read lease after promising a higher epoch.
+    /// Injected bug: a server keeps its read lease after voting in a higher epoch.
     LeaseOutlivesPromise,
     /// Injected bug: local reads use the applied state although the log has later entries that may be committed.
     PublishedWithoutTail,
-    /// A snapshot transfer resumes from the chunks of a different snapshot.
+    /// Injected bug: a snapshot transfer resumes from the chunks of a different snapshot.
     ResumesOtherSnapshot,
-    /// A server sends chunks of its newest snapshot instead of the one being transferred.
+    /// Injected bug: a server sends chunks of its newest snapshot instead of the one being transferred.
     PieceOfNewest,
     /// Injected bug: writes that waited for their connection's session to open are submitted last one first.
     LastWriteFirst,
-    /// The restored backup can be copied only from the leader of epoch 0.
+    /// Injected bug: servers can copy a restored backup only from the cluster's first leader (epoch 0).
     RestoredByLeaderOnly,
-    /// The log advances to a format that not every server supports.
+    /// Injected bug: the log advances to a format that not every server supports.
     FormatBeforeAll,
-    /// A gateway applies its batch when it sends it, without waiting to read it from the log.
+    /// Injected bug: a gateway applies its batch when it sends it, without waiting to read it from the log.
     AppliedWhenSent,
-    /// A gateway applies every duplicate of a batch in the log.
+    /// Injected bug: a gateway applies every duplicate of a batch in the log.
     BatchTwice,
-    /// A gateway applies batches from a departed gateway.
+    /// Injected bug: a gateway applies write batches from a gateway that has left the cluster.
     DepartedBatchApplied,
-    /// A gateway continues reading past unread entries that were trimmed from the log.
+    /// Injected bug: a gateway continues reading past unread entries that were trimmed from the log.
     GapSkipped,
-    /// The coordinator trims the log beyond the snapshot in the store.
+    /// Injected bug: the coordinator trims log entries that the snapshot in the log store does not cover yet.
     TrimBeforeSnapshot,
-    /// Servers use clocks that time synchronization slews by up to 1/12 (R20).
+    /// Injected bug: servers use clocks that time synchronization can speed up or slow down by up to 1/12 (R20).
     SlewedClocks,
-    /// Writes and reads continue under the old member list after the log has named a new one.
+    /// Injected bug: writes and reads continue under the old member list after a membership change was appended to
+    /// the log.
     ClosedLogContinues,
-    /// A server votes under a new member list without the log that precedes it.
+    /// Injected bug: a server votes under a new member list although it lacks the log entries that precede the
+    /// membership change.
     VoteWithoutLog,
-    /// A removed server still counts toward a quorum.
+    /// Injected bug: a removed server still counts toward a quorum.
     RemovedCounts,
     /// Injected bug: a server's retry of a call (a write outside a session) is applied again.
     CallAppliedTwice,
     /// Injected bug: an idempotency key is not recorded.
     KeyForgotten,
-    /// A full webhook backlog drops events without reporting a gap.
+    /// Injected bug: a full webhook backlog drops events without reporting a gap.
     WebhookGapOmitted,
-    /// A session's write is applied although an earlier entry revoked its token.
+    /// Injected bug: a session's write is applied although an earlier entry revoked its token.
     RevokedWriteApplied,
     /// Injected bug: a write outside a session is applied although an earlier entry revoked its token.
     RevokedCallApplied,

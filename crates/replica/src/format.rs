@@ -17,8 +17,8 @@ pub struct Format(pub u32);
 impl Format {
     /// The original format, from before formats were numbered.
     pub const FIRST: Self = Self(1);
-    /// The newest format, which this version may extend. Once a release writes it (`tests/data` has samples), the
-    /// next addition needs a new number.
+    /// The newest encoding format. It may be extended until a release writes it (`tests/data` has samples of
+    /// released formats). After that, any addition needs a new format number.
     pub const NEWEST: Self = Self(5);
 
     /// All formats that this version supports, newest first.
@@ -48,10 +48,10 @@ impl Format {
         if self.0 == 2 { Self(3) } else { self }
     }
 
-    /// Reads all values of one checksummed frame of a file.
+    /// Decodes all values in one checksummed frame of a file.
     ///
-    /// Some builds stored registrations in the layout of format 3 under the number 2, and release 4d150c8
-    /// reads those files. That layout is tried if the frame as a whole does not fit format 2.
+    /// Some builds stored registrations in the layout of format 3 but labeled the file as format 2, and release
+    /// 4d150c8 reads those files. If a frame does not decode as format 2, that layout is therefore tried too.
     ///
     /// # Errors
     /// The bytes are not a sequence of such values.
@@ -95,14 +95,15 @@ impl fmt::Display for Format {
 }
 
 thread_local! {
-    /// The format being encoded or decoded. It is thread-local because serde cannot pass context to a value's
-    /// fields.
+    /// The format version in use by the current encoding or decoding call. It is thread-local because serde cannot
+    /// pass context to a value's fields.
     static CURRENT: Cell<Format> = const { Cell::new(Format::NEWEST) };
     /// Whether [`Format::read_all`] is trying the second layout of format 2.
     static IS_EXTENDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `read` on the part of a value that has two possible layouts in storage format 2.
+/// Runs the decoder `read` for a field that has two possible layouts in storage format 2, using the layout that is
+/// currently being tried.
 pub(crate) fn read_extended<T>(read: impl FnOnce() -> T) -> T {
     if IS_EXTENDED.get() { Format(3).within(read) } else { read() }
 }
@@ -178,7 +179,7 @@ impl<const N: u32> OptionalSince<N> {
     }
 }
 
-/// The content of a variant that exists from format `N` on: `#[serde(with = "OnlySince::<N>")]`.
+/// Marks the content of an enum variant that was added in format `N`: `#[serde(with = "OnlySince::<N>")]`.
 pub(crate) struct OnlySince<const N: u32>;
 
 impl<const N: u32> OnlySince<N> {

@@ -62,7 +62,7 @@ pub enum Input {
     },
     /// Entries that this gateway has not read were trimmed from the log.
     Trimmed,
-    /// The state up to this position is saved and survives a restart of this gateway.
+    /// This gateway's state up to this log position is saved and survives a restart.
     Saved(Position),
 }
 
@@ -82,7 +82,7 @@ pub enum Output {
     Append(u64, Vec<u8>),
     /// Request the log's latest position under this request number, retrying until the log store responds.
     RequestReadPoint(u64),
-    /// No gateway needs the entries up to this position. Pass it to [`trimmer::Trimmer::request`].
+    /// No gateway needs the log entries up to this position. Pass the position to [`trimmer::Trimmer::request`].
     Trim(Position),
     /// Join the set of gateways again, because this gateway was removed from it or is giving up its lease.
     Join,
@@ -122,7 +122,7 @@ pub struct Gateway {
     has_diverged: bool,
     /// Requests that wait for their connection's session, each with its deadline.
     unanswered: VecDeque<(Instant, LinkId, RequestId)>,
-    /// The position up to which the state is saved and survives a restart.
+    /// The log position up to which this gateway's state is saved and survives a restart.
     saved_position: Position,
     /// The log position up to which this gateway must save its state and report the save, so that discarded
     /// messages can be erased from disk (G17).
@@ -336,12 +336,13 @@ impl Gateway {
         if !self.state.directory.users().revocations().is_empty() {
             self.outputs.push_back(Output::Client(ClientOutput::Revoked { subject: None }));
         }
-        // Requests may be waiting for the rest of a partly applied batch.
+        // The snapshot replaces a partly applied batch, so requests that wait for the rest of that batch get an
+        // unknown outcome.
         let applying = self.applying.take();
         self.resolve_as_unknown(applying.into_iter().flat_map(|it| it.waiters).collect());
         let own = self.state.gateways.values().find(|member| Some(member.joined) == self.me);
-        // If the snapshot shows that this gateway left the cluster, any of its batches may have been applied before
-        // then.
+        // If the snapshot shows that this gateway has left the cluster, the outcome of every batch that it sent is
+        // unknown: each may have been applied before it left.
         let is_gone = own.is_none() && self.me.is_some_and(|me| me <= self.state.position);
         let last = if is_gone { u64::MAX } else { own.map_or(0, |member| member.batch) };
         let skipped = self.queue.skip_through(last);
@@ -428,7 +429,8 @@ impl Gateway {
                 let is_own = self.me == Some(head.gateway);
                 let waiters = if is_own { self.queue.read_back(head.number) } else { Vec::new() };
                 if is_own && head.number == self.last_sent.0 {
-                    // Everything that the log contained when this batch was sent has been applied.
+                    // The gateway has read its own batch back from the log, so its state includes every entry that
+                    // existed when it sent the batch.
                     self.reads.confirm_current(self.last_sent.1);
                 }
                 let (steps, waiters) = (steps.into_iter(), waiters.into_iter());
@@ -455,8 +457,9 @@ impl Gateway {
         }
     }
 
-    /// Gives up the lease because the log store accepts no batches or delivers nothing. This keeps the queue from
-    /// growing and lets another gateway become the coordinator. The gateway rejoins when it can.
+    /// Gives up this gateway's lease, because the log store has stopped accepting writes or delivering entries.
+    /// This keeps the outgoing queue from growing and lets another gateway become the coordinator. The gateway
+    /// rejoins when it can.
     fn give_up_lease(&mut self) {
         if self.me.take().is_some() {
             let sent = self.queue.skip_through(u64::MAX);
@@ -569,7 +572,9 @@ impl Gateway {
 
 /// How often timeouts are checked.
 const TICK: Duration = Duration::from_millis(100);
-/// A gateway reports its saved position once it has advanced by this many entries, even with no steps to send.
+/// A threshold, in log entries. Once a gateway's saved state has advanced this far, the gateway reports it through
+/// the log even if it has nothing else to append.
 const REPORT_SAVED_EVERY: u64 = 1_000;
-/// After reading this many bytes of the log, a gateway reports any progress in saving its state.
+/// A threshold, in bytes of log read. Beyond it, a gateway reports through the log any advance of its saved state,
+/// however small.
 const REPORT_SAVED_EVERY_BYTES: u64 = 64 << 20;

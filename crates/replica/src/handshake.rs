@@ -39,8 +39,8 @@ pub struct Introduction {
     pub node: NodeId,
     /// The random id of the server's current process.
     pub process: ProcessId,
-    /// The cluster members known to the server. The previous version compares them in the handshake; this version
-    /// compares them in HELLO (R42).
+    /// The cluster members known to the server. The previous release compares them during the handshake. This
+    /// release compares them in the connection's first message, HELLO (R42).
     pub members: Vec<NodeId>,
 }
 
@@ -65,7 +65,7 @@ pub enum Refusal {
     },
     /// The peer has this server's own id.
     SameId(NodeId),
-    /// The peer dialed although it has the lower id.
+    /// The peer opened the connection, but only the server with the higher id may do so.
     Direction(NodeId),
     /// Another live process with the peer's id is already connected.
     AlreadyConnected(NodeId),

@@ -11,7 +11,7 @@ use crate::directory::{Change, Event, Messages, StoredMessage};
 
 /// An element of a `History`: a change, possibly with data that the history's owner derived from it.
 pub trait HistoryItem: Clone {
-    /// The directory change that this history element wraps.
+    /// The change to the replicated state that this history element wraps.
     fn change(&self) -> &Change;
 
     /// The element's approximate memory usage in bytes.
@@ -64,8 +64,9 @@ impl<C: HistoryItem> History<C> {
         self.newest
     }
 
-    /// Adds the next change and evicts the oldest ones beyond either limit. Messages only advance the revision:
-    /// they are retained in the replicated state, and must not displace presence events.
+    /// Adds the next change, and evicts the oldest changes while the count or byte limit is exceeded. A published
+    /// message is not stored here and only advances the revision. Messages are retained in the replicated state
+    /// instead, so that they cannot displace presence events.
     ///
     /// # Panics
     /// If `change` does not have the next revision, because subscribers would see a gap.

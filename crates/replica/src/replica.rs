@@ -45,19 +45,19 @@ pub struct Config {
     pub snapshot_every: u64,
     /// The snapshot triggers besides `snapshot_every`.
     pub compaction: Compaction,
-    /// How many committed entries are applied before other input is handled. With a large backlog, 1/16 of it is
-    /// applied instead.
+    /// How many committed entries are applied before other input is handled. If 1/16 of the waiting entries is more
+    /// than this, that many are applied instead.
     pub apply_at_once: u64,
     /// The message retention limits, which apply to the cluster while this server leads.
     pub messages: MessageBounds,
 }
 
 impl Config {
-    /// The default for `apply_at_once`: a few milliseconds of work.
+    /// The default number of committed entries applied before other input is handled: a few milliseconds of work.
     pub const APPLY_AT_ONCE: u64 = 2_048;
     /// The default request timeout.
     pub const TIMEOUT: Duration = Duration::from_secs(1);
-    /// The default for `snapshot_every`.
+    /// The default number of log entries between snapshots.
     pub const SNAPSHOT_EVERY: u64 = 32_768;
 }
 
@@ -132,8 +132,8 @@ pub enum Output {
     Client(ClientOutput),
     /// The directory changed.
     Changed(Change),
-    /// The directory was replaced without the intermediate changes, by bootstrap or a snapshot install.
-    /// Subscriptions at an earlier revision have a gap.
+    /// The replicated state was replaced as a whole, by bootstrap or a snapshot install. Subscriptions at an
+    /// earlier revision have missed the events in between.
     Installed {
         /// The revision of the new directory, from which changes continue.
         revision: Revision,
@@ -164,15 +164,15 @@ pub struct Replica {
     applied: Index,
     /// The last entry known to be committed.
     committed: Index,
-    /// How many more entries may be applied in this round.
+    /// How many more log entries may be applied before other input is handled.
     apply_budget: u64,
     links: Links,
     writes: Writes,
     caller: Caller,
     /// The session attachments and timers, present while this server leads.
     leading: Option<Attached>,
-    /// The epoch in which a quorum has this leader's log, and the entry to apply before taking up a leader's
-    /// duties.
+    /// Set once a new leader's log has reached a quorum. Holds the leader's epoch, and the log index that it must
+    /// apply before it starts managing sessions.
     settles: Option<(Epoch, Index)>,
     following: Option<Following>,
     /// The last known time of contact with a leader (R34).
@@ -316,12 +316,12 @@ impl Replica {
         Relayed { reads: self.consensus.read_point_requests(), ..self.relayed }
     }
 
-    /// The time until which the applied state may answer reads without consulting the replica: the end of this
-    /// server's lease, if its read point is applied (R19).
+    /// The time until which reads may be answered from the applied state without consulting the replica. This is
+    /// the end of this server's read lease, provided that the lease's read index has been applied (R19).
     ///
-    /// The driver must publish this deadline together with the current state, and publish any later value before
-    /// sending outputs polled after it. Those outputs may rely on the lease having ended, or on this server having
-    /// newer entries.
+    /// The driver must publish this deadline to readers together with the current state. When the deadline changes,
+    /// the driver must publish the new one before it sends any output polled afterwards. Such outputs may rely on
+    /// the lease having ended, or on this server having newer entries.
     #[must_use]
     pub fn readable_until(&self, now: Instant) -> Option<Instant> {
         let (point, end) = self.consensus.read_lease(now)?;
@@ -509,7 +509,8 @@ impl Replica {
     }
 }
 
-/// The divisor that gives the share of a large backlog of committed entries to apply in one round.
+/// When many committed entries are waiting, their number is divided by this value to get how many are applied
+/// before other input is handled.
 const BACKLOG_DIVISOR: u64 = 16;
 
 #[cfg(test)]

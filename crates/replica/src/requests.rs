@@ -68,7 +68,7 @@ pub enum ClientOutput {
         request: RequestId,
         /// The session's number.
         session: SessionNumber,
-        /// A request id above all that the session has applied.
+        /// A request id higher than that of every write applied in this session.
         next_id: RequestId,
     },
     /// The response to [`ClientInput::Write`].
@@ -118,11 +118,12 @@ pub enum ClientOutput {
         /// The connection to close.
         link: LinkId,
     },
-    /// This server has been without a leader for so long that its clients should move: close all connections that
-    /// have a session or subscription (R34). Any connection of a known client may have a session without having
-    /// requested one (R29).
+    /// This server has been without a leader for so long that its clients should move to another server. Close all
+    /// connections that have a session or subscription (R34). This includes every connection that has identified
+    /// its client, because it may have a session without having requested one (R29).
     CutOff,
-    /// The client may have lost its active connection: a standby connection must respond or close (R31a).
+    /// The client may have lost its active connection. Probe its standby (spare) connection, and close that if it
+    /// does not respond (R31a).
     CheckStandby {
         /// The standby connection to check, or `None` for all of them.
         link: Option<LinkId>,

@@ -1,6 +1,7 @@
 //! Finds the events that a resuming subscription missed, without visiting those of other rooms (R39).
 //!
-//! The result is a list of revisions, so the subscription can read it over many turns while the state changes.
+//! The result is a list of revisions, so the subscription can fetch the events a few at a time while the state
+//! changes.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -27,17 +28,17 @@ pub struct Interest<'a> {
 #[derive(Debug, Default)]
 pub struct ResumeIndex {
     rooms: OrdMap<Arc<str>, Vec<Revision>>,
-    /// The number of indexed changes, including those that the history has evicted.
+    /// The number of presence changes in the room index, including those that the history has since evicted.
     len: usize,
     newest: Revision,
 }
 
 impl ResumeIndex {
-    /// The next revisions after `after` that may match the subscription, in order, and the number of rooms or
-    /// changes visited to find them.
+    /// Returns the next revisions after `after` that may match the subscription, in order. Also returns the
+    /// search's cost, as the number of rooms or changes visited.
     ///
     /// The caller filters the events and calls again until it has reached [`History::newest`], which is always
-    /// listed. The list is empty while the index is being extended.
+    /// listed. The list is empty while the room index is still being built.
     pub fn next_revisions<C: HistoryItem>(
         &mut self,
         history: &History<C>,
@@ -67,7 +68,7 @@ impl ResumeIndex {
                 .revisions_by_room(after, interest.messages, interest.inbox)
                 .for_each(|it| merge.add(it));
         }
-        // Listing as many revisions as rooms were visited keeps the amortized cost per event constant.
+        // Return about one revision per room visited, so that the amortized search cost per event stays constant.
         let (visited, limit) = (merge.visited, merge.visited.clamp(MIN_LISTED, MAX_LISTED));
         let mut revisions: VecDeque<_> = merge.by_ref().take(limit).collect();
         if merge.heads.is_empty() && *revisions.back().unwrap_or(&after) < history.newest() {
@@ -125,9 +126,10 @@ impl Iterator for Merge<'_> {
 
 /// A resuming subscription that missed at most this many events scans them instead of using the room index.
 const SCANNED: usize = 16;
-/// The maximum number of changes indexed in one call.
+/// The maximum number of presence changes added to the room index in one call.
 const INDEXED_AT_ONCE: usize = 1024;
-/// The maximum length of a revision list for a subscription that covers few rooms.
+/// The maximum number of revisions that one search returns to a resuming subscription that covers few rooms.
 const MIN_LISTED: usize = 512;
-/// The maximum length of a revision list for a subscription that covers many rooms (128 KiB).
+/// The maximum number of revisions that one search returns to a resuming subscription that covers many rooms. They
+/// take 128 KiB.
 const MAX_LISTED: usize = 16_384;

@@ -310,7 +310,7 @@ mod tests {
         assert!(!is_empty(&names) && !names.contains(&names::READMITTED.to_owned()));
     }
 
-    /// If the removal is interrupted, the remaining files must not form an older state.
+    /// If deleting a data directory is interrupted, the remaining files must not look like a valid older state.
     #[test]
     fn the_newest_segment_is_removed_last() {
         let names =

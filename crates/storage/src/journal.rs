@@ -245,8 +245,8 @@ impl<F: Folder> Journal<F> {
         self.is_short_of_space = false;
     }
 
-    /// Records that the disk has no space to preallocate a segment. A snapshot is then due as soon as it would free
-    /// one.
+    /// Records that the disk has no space to preallocate a segment. A snapshot is then due as soon as it would
+    /// allow an old segment to be deleted.
     pub const fn spare_refused(&mut self) {
         self.is_short_of_space = true;
     }

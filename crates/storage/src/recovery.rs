@@ -388,12 +388,14 @@ impl Replay {
         }
         self.last = Index(keep.0 + entries.len() as u64);
         let entries = entries[self.skipped(keep.next(), entries.len())..].to_vec();
-        // Entries that the snapshot includes can be neither kept nor truncated.
+        // Entries covered by the snapshot are no longer in the log, so the log cannot be truncated to a point
+        // before the snapshot.
         let last = keep.max(self.base);
         let voter = self.stored.voter;
         let (base, none) = (Base::Keep(last), Vec::new());
         self.stored.apply(&Record::Adopt(Adopt { epoch, base, entries: none }));
-        // The snapshot is installed before replay starts, but must not make this server a voter until `finish`.
+        // Recovery loads the snapshot before it replays the journal. The snapshot must not make this server a voter
+        // until `finish` ends the replay.
         self.stored.voter = voter;
         self.stored.apply(&Record::Append { first: last.next(), entries });
         Ok(())

@@ -99,7 +99,8 @@ pub(crate) fn make<F: Folder>(
     let Preamble { format, salt } = preamble;
     let encode =
         |head: &SegmentHead| format.write(head, Vec::new()).expect("it says nothing newer");
-    // Measure the header with the largest length value, so that the actual value is sure to fit.
+    // The header stores the segment's length. Measure it with the largest possible length, so that the header with
+    // the actual length is sure to fit.
     head.bytes = u64::MAX;
     let initial_bytes =
         frame::PREAMBLE + frame::size(encode(&head).len()) + frame::size(group.len());

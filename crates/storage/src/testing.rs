@@ -121,8 +121,9 @@ impl Server {
         }
     }
 
-    /// The record that gives an empty server its first log. The cluster's first entry (INIT) may or may not list
-    /// the server, and arrives by an append, a copy of the leader's log or a snapshot.
+    /// Generates the record that gives an empty server its first log. The cluster's bootstrap entry (INIT) lists
+    /// this server only in some runs. It arrives in one of three ways: an append, a copy of the leader's log, or a
+    /// snapshot.
     fn first_log(&mut self, boot: Boot) -> Record {
         let epoch = self.stored.established;
         let mine = if self.random.one_in(2) { boot } else { Boot(1) };

@@ -45,7 +45,7 @@ impl Rules {
         let rights = rights.map_err(|cause| format!("claim `{name}`: {cause}"))?;
         claim("nbf").past_time(now_ms)?;
         let issued_at_s = claim("iat").past_time(now_ms)?;
-        // Checked last, so that a token reported as expired has no other defect.
+        // Expiry is checked last, so that a token reported as expired has no other defect.
         let exp = claim("exp");
         let expires_at_ms = exp.time_ms()?.ok_or_else(|| exp.expected(UNIX_TIME))?;
         if expires_at_ms <= now_ms {

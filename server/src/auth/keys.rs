@@ -43,7 +43,7 @@ impl KeySet {
         if text.lines().any(|line| line.starts_with("-----BEGIN")) {
             return Self::collect(pem::keys(&text));
         }
-        // Read verbatim, so that errors have the file's line numbers.
+        // Read the key file again without altering its text, so that parse errors have the right line numbers.
         let text = rollcall_config_files::read_text(file).map_err(|error| error.to_string())?;
         Self::collect(json_keys(&text)?)
     }
@@ -144,7 +144,8 @@ impl Key {
 /// Reads a shared secret: the only line of a text file, or else all bytes without a final newline.
 pub(super) fn read_secret(file: &Path) -> Result<Vec<u8>, String> {
     let bytes = rollcall_config_files::read_bytes(file).map_err(|error| error.to_string())?;
-    // Random bytes can look like UTF-16.
+    // A binary secret can look like UTF-16 by chance, so treat the file as text only if it is UTF-8 or decodes to
+    // ASCII.
     let is_text = |text: &String| text.is_ascii() || str::from_utf8(&bytes).is_ok();
     let text = rollcall_config_files::decode(&bytes).ok().filter(is_text);
     if text.as_ref().is_some_and(|text| text.contains("-----BEGIN") || text.contains("\"kty\"")) {

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use super::quoted;
 
-/// Permissions as written. An unknown one is an error, because a typo could leave a permissive default in force.
+/// Permissions as written in a token or the configuration, before defaults apply. An unknown permission is an
+/// error, because a typo could leave a permissive default in force.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "an object of permissions")]
 pub(super) struct Claimed {
@@ -33,7 +34,8 @@ pub(super) struct Claimed {
     revoke: Option<bool>,
 }
 
-/// Go and claim templates write an empty value as `null`, which must not bring back the default permissions.
+/// Treats a `null` permission as empty, so that it does not fall back to the default permissions. Go programs and
+/// identity providers' claim templates write an empty value as `null`.
 fn null_as_empty<'de, D, T>(permission: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,
@@ -44,7 +46,8 @@ where
 
 impl Claimed {
     pub(super) fn from_json(claim: &Value) -> Result<Self, String> {
-        // serde would assign the elements of an array to the fields in order. PHP encodes an empty map as `[]`.
+        // Reject non-empty arrays, because serde would assign their elements to the struct's fields in order. Allow
+        // `[]`, which is how PHP encodes an empty map.
         let is_list = claim.as_array().is_some_and(|it| !it.is_empty());
         Self::deserialize(claim).ok().filter(|_| !is_list).ok_or_else(|| {
             // serde does not name the field of an invalid value.
@@ -85,7 +88,8 @@ pub(crate) struct Permissions {
     /// Rooms that the subject may join and read, without their nested rooms.
     pub(crate) rooms: Option<BTreeSet<RoomName>>,
     pub(crate) revoke: bool,
-    /// Which of `register`, `look_up`, `watch` and `numbers` follow `default_rights`.
+    /// For each of the permissions `register`, `look_up`, `watch` and `numbers`: whether the token omitted it, so
+    /// that the setting `default_rights` applies.
     defaulted: [bool; 4],
 }
 
@@ -108,7 +112,8 @@ impl Permissions {
         stated.with_defaults(defaults)
     }
 
-    /// Every permission over usernames, as the deprecated `--tokens` file grants them.
+    /// Permissions to register, look up and watch any username and to request sequence numbers. Tokens in the
+    /// deprecated `--tokens` file get these.
     pub(super) fn for_all_names() -> Self {
         let all = || vec!["*".to_owned()];
         Self { register: all(), look_up: all(), watch: all(), numbers: true, ..Self::default() }
@@ -140,7 +145,8 @@ impl Permissions {
         self
     }
 
-    /// Whether a `register` pattern allows arbitrary member names, as for a back end that registers many users.
+    /// Whether the token's `register` permission allows any member name in a room. That marks an application back
+    /// end, which registers many users.
     pub(crate) fn registers_others(&self) -> bool {
         let mut members = self.register.iter().filter_map(|pattern| pattern.rsplit('/').next());
         members.any(|member| member.contains('*') && !member.contains(SUBJECT))
@@ -151,7 +157,7 @@ impl Permissions {
         self.rooms.as_ref()?.get(name)
     }
 
-    /// The permissions as `Welcome` lists them.
+    /// The permissions in the form sent to clients in the `Welcome` message.
     pub(crate) fn to_wire(&self) -> wire::Rights {
         let if_any = |patterns: &[String]| (!patterns.is_empty()).then(|| patterns.to_vec());
         wire::Rights::new(

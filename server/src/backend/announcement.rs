@@ -32,7 +32,8 @@ impl HistoryItem for Announcement {
     }
 
     fn memory_bytes(&self) -> usize {
-        // The cached encoding holds the change's data a second time, plus field names.
+        // Count the change's data twice, because its cached encoding is a second copy. The constant covers that
+        // encoding's field names.
         2 * self.0.change.memory_bytes() + ENCODED_BYTES
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct WebhookView {
 /// The node's end of the channel for sessionless writes.
 pub(crate) struct CallPort {
     requests: mpsc::Receiver<Request>,
-    /// The request that woke the node.
+    /// The request that woke the backend's task and has not been processed yet.
     first: Option<Request>,
     last: CallId,
     callers: HashMap<CallId, oneshot::Sender<Result<Called, Refused>>>,

@@ -142,8 +142,8 @@ impl Source for Member {
                 changes,
             };
             let node = Node::new(published, replica, storage, shards, port, stopped).run(inbox);
-            // Sharing a thread lets the node read peer input before it checks a deadline that the input would have
-            // met.
+            // The node (the task that drives the replica) shares a thread with the peer connections. It can
+            // therefore read a peer's pending messages before deciding that the peer has timed out.
             async move { _ = tokio::join!(links, node) }.boxed_local()
         }))
     }
@@ -264,9 +264,9 @@ fn read_data_dir(
     if stored.readmitted && consensus.members.count() == 1 {
         return Err(StartError::NobodyToCopyFrom(path.to_owned()));
     }
-    // The configuration defines the members at the first start. After that the log does, and it also holds their
-    // addresses once the membership has changed. A non-voter may be missing from the list because it can still
-    // join.
+    // The configuration defines the cluster's members at the first start. After that the replicated log defines
+    // them. Once the membership has changed, the log also holds their addresses. If this server is not a voter yet,
+    // it may be missing from the stored member list, because it can still join.
     let unknown = stored.members().filter(|found| {
         let known = |id| consensus.members.contains(id) || found.number() > 0;
         !found.ids().all(known) || (stored.voter && !found.contains(consensus.me))
@@ -336,7 +336,7 @@ fn replica_config(config: &Config) -> Result<(rollcall_replica::Config, u64), St
         timeout: rollcall_replica::Config::TIMEOUT,
         snapshot_every: rollcall_replica::Config::SNAPSHOT_EVERY,
         compaction: Compaction {
-            // This keeps the newest snapshot at most one journal segment behind the log.
+            // This limit keeps the newest snapshot at most one journal segment behind the log.
             bytes: Compaction::default().bytes.min(config.tuning.journal_bytes / 4),
             erase_within: config.tuning.erase_within(),
         },

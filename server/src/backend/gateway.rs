@@ -115,8 +115,9 @@ impl JoinedLog {
             return Ok(None);
         }
         known.retain(|known| known.directory == checkpoint.directory);
-        // Use only the last two checkpoints; this gateway's own come last. Each adds conditions to etcd
-        // transactions, and those of all peers together could exceed etcd's limit.
+        // Check the log store against only the last two checkpoints (records of how far a gateway saw the log).
+        // This gateway's own are at the end of the list. Each checkpoint adds conditions to etcd transactions, so
+        // using those of all peers could exceed etcd's limit.
         for known in known.iter().rev().take(2) {
             log.adopt(&known.evidence);
             checkpoint.next_number = checkpoint.next_number.max(known.next_number);

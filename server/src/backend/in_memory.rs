@@ -68,7 +68,8 @@ impl InMemory {
         self.call(Format::NEWEST, Call::Reserve(prefix.parse().unwrap()));
     }
 
-    /// Applies a sessionless write, after raising the log's format version to at least `format`.
+    /// Applies a write that belongs to no client session, after raising the log's format version to at least
+    /// `format`.
     pub(crate) fn call(&self, format: Format, call: Call) {
         self.apply(Command::Format(format));
         let since = self.directory.lock().unwrap().0.applied();

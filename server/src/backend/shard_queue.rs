@@ -86,8 +86,8 @@ pub(in crate::backend) async fn wait_for_space(shards: &[ShardQueue]) {
     }
 }
 
-/// Maximum total weight (about one per event) of the changes held back for one shard (client thread). Beyond it
-/// they are dropped, and the shard is told that a snapshot was installed.
+/// The limit on state changes buffered for one slow shard (client thread), where a typical event counts as 1.
+/// Beyond it they are dropped, and the shard is told that a snapshot was installed.
 const MAX_BACKLOG_WEIGHT: usize = 65_536;
 
 #[cfg(test)]

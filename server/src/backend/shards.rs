@@ -1,4 +1,5 @@
-//! Distributes the output of each of the node's rounds to the shards.
+//! Distributes the backend's state changes and responses to the shards (client threads), once per event loop
+//! iteration.
 
 use std::sync::Arc;
 

@@ -113,7 +113,8 @@ pub(crate) fn positive(value: &DeValue<'_>, max: u64) -> Result<u64, String> {
         .ok_or_else(|| format!("must be a whole number from 1 to {max}"))
 }
 
-/// Quotes an offending value, unless it is a secret in the wrong place.
+/// Quotes an invalid configuration value for an error message. A value that looks like a webhook secret is
+/// redacted.
 pub(crate) fn quote(text: &str) -> String {
     format!("{:?}", if text.contains("whsec_") { "whsec_…" } else { text })
 }

@@ -15,7 +15,8 @@ use rollcall_shared::limits;
 pub struct Tuning {
     /// Deprecated: use `[auth]`. Require authentication and accept the tokens in this TOML file: a table `[tokens]`
     /// of `"TOKEN" = "SUBJECT"` or `"TOKEN" = { sub = "SUBJECT" }`. They allow any username and never grant `admin`
-    // Not a field of `Config`: all fields there are public, so another one would break struct literals.
+    // This setting is not in `Config`, because all fields there are public and adding one would break callers'
+    // struct literals.
     #[arg(long, value_name = "FILE")]
     pub(crate) tokens: Option<PathBuf>,
     /// Send events to the endpoints in the `[[webhooks]]` tables of this TOML file. The leader's endpoints apply
@@ -212,9 +213,9 @@ fn millis(
     move |text| whole(text).map(Duration::from_millis)
 }
 
-/// The range of a rate limit, per second.
+/// The allowed values of a rate limit setting, per second.
 const RATE: RangeInclusive<u64> = 1..=1_000_000;
-/// The range of a limit in bytes per second.
+/// The allowed values of a rate limit setting in bytes per second.
 const BYTE_RATE: RangeInclusive<u64> = 1 << 10..=1 << 40;
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use rollcall_shared::time::Instant;
 
 use super::table::Entry;
 
-/// A rate limit: a cost per second, and a burst given as the time it takes to accumulate.
+/// A token bucket rate limit. `per_second` is the refill rate, and `burst` is the time that an empty bucket takes
+/// to fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rate {
     per_second: u64,

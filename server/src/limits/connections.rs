@@ -75,17 +75,19 @@ impl ConnectionSlots {
         while permit.is_none() {
             self.crowded.notify_one();
             let free = Arc::clone(&self.free).acquire_owned();
-            // The notified connection may be busy with a request. After the timeout, notify the next one.
+            // The connection that was asked to give up its slot may be busy with a request. After the timeout, ask
+            // the next one.
             permit = timeout(EVICTION_TIMEOUT, free).await.ok().and_then(Result::ok);
         }
-        // Clear a notification that no connection has consumed, because a slot was found.
+        // A slot was found, so cancel any eviction request that no connection has acted on yet.
         let _ = self.crowded.notified().now_or_never();
         Slot { slots: Arc::clone(self), _permit: permit.expect("the loop ends with one") }
     }
 }
 
 impl Slot {
-    /// Completes when another connection needs this slot and this one has had time to send a request.
+    /// Completes when this HTTP connection should close to free its slot for a new one. It first gets a grace
+    /// period in which to send a request.
     pub(crate) async fn evicted(&self) {
         sleep(EVICTION_GRACE).await;
         self.slots.crowded.notified().await;

@@ -27,8 +27,8 @@ pub(crate) struct Quotas {
     refused_tokens: Rate,
     requests: Rate,
     registrations: Rate,
-    /// Message rate limits per session. The key includes the subject, because a client can claim the client id of
-    /// another.
+    /// Message rate limits per session. The key includes the token subject, because one client could claim another
+    /// client's id.
     messages: Accounts<(Option<Subject>, ClientId)>,
     transient: Accounts<(Option<Subject>, ClientId)>,
     writes: Mutex<WriteLimits>,
@@ -143,8 +143,9 @@ impl Quotas {
         (self.bytes.load(Ordering::Relaxed), self.buffer_bytes)
     }
 
-    /// Whether a connection whose subscriptions take `held` bytes may add `bytes`, in total and for this
-    /// address and subject. An eighth of each budget is reserved for requests and responses.
+    /// Whether a connection whose subscriptions use `held` bytes of memory may use `bytes` more. Checks three
+    /// memory budgets: the server's, the IP address's and the token subject's. An eighth of each is reserved for
+    /// requests and responses.
     pub(crate) fn has_capacity(
         &self,
         from: IpAddr,
@@ -179,12 +180,13 @@ impl Quotas {
         accounts.take((subject.cloned(), client), 1)
     }
 
-    /// Charges a write to the limits that span sessions.
+    /// Charges a write to the rate limits that apply across sessions: per user, and per IP address or application
+    /// back end.
     pub(crate) fn write(&self, payer: Payer, cost: Cost) -> Result<(), Exceeded> {
         self.writes.lock().unwrap_or_else(PoisonError::into_inner).charge(payer, cost, clock::now())
     }
 
-    /// Charges published messages to the subject, or else to the address.
+    /// Charges published messages to the token subject's rate limit, or to the IP address's if there is no subject.
     pub(crate) fn publish(
         &self,
         subject: Option<&Subject>,
@@ -226,8 +228,8 @@ impl Quotas {
         used_by(&mut self.used(), from, now).health.take(self.requests, 1, now)
     }
 
-    /// Counts a registration against its IP address's rate limit while the cluster is near its registration limit,
-    /// or returns how long to wait.
+    /// Charges a registration to its IP address's rate limit, or returns how long to wait. This limit applies only
+    /// while the cluster is near its maximum number of registrations.
     pub(crate) fn register(&self, from: IpAddr) -> Result<(), Duration> {
         let Some(from) = charged_address(from) else { return Ok(()) };
         let now = clock::now();
@@ -338,14 +340,15 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// How much of a connection's subscription memory counts against the budgets. Every ordinary user holds some for as
-/// long as they are connected, so it is rounded down: the connection limits bound the remainder.
+/// How much of a connection's subscription memory counts against the memory budgets. The amount is rounded down,
+/// because every ordinary client holds a little for as long as it is connected. The limits on the number of
+/// connections bound the uncounted remainder.
 pub(crate) const fn counted_subscription_bytes(bytes: usize) -> usize {
     bytes / SMALL_BYTES * SMALL_BYTES
 }
 
-/// The usage entry of an address. Adding one may evict idle entries, because a proxy can name any number of
-/// addresses.
+/// The usage record of an IP address, created if missing. Creating one may evict idle records, because a proxy can
+/// report any number of client addresses.
 fn used_by(all: &mut HashMap<IpAddr, Used>, from: IpAddr, now: Instant) -> &mut Used {
     if all.len() > MAX_ADDRESSES && !all.contains_key(&from) {
         all.retain(|_, used| !used.is_idle(now));
@@ -353,26 +356,31 @@ fn used_by(all: &mut HashMap<IpAddr, Used>, from: IpAddr, now: Instant) -> &mut 
     all.entry(from).or_default()
 }
 
-/// The burst of the message rate limits, in seconds of their rate.
+/// The burst of the message rate limits: this many seconds' worth of messages may be sent at once.
 const MESSAGE_BURST: Duration = Duration::from_secs(4);
 /// Memory is counted in multiples of this many bytes. Smaller amounts are not counted.
 const STEP: usize = 4 * 1024;
-/// A connection that uses less memory than this is subject only to the budgets of its own IP address and subject.
-/// Other clients that exhaust the server's total budget therefore cannot get it closed.
+/// The memory threshold below which a connection is exempt from the server's total memory budget. The budgets of
+/// its IP address and token subject still apply. Other clients therefore cannot get it closed by exhausting the
+/// total.
 const SMALL_BYTES: usize = 32 * 1024;
-/// The burst of new connections per address, in seconds of the rate. All clients behind one address reconnect at
-/// once when a server fails.
+/// The burst of the rate limit on new connections per IP address: this many seconds' worth may arrive at once. All
+/// clients behind one address reconnect together when a server fails.
 const CONNECT_BURST: Duration = Duration::from_secs(10);
-/// The burst of requests per connection or per HTTP client address, in seconds of the rate.
+/// The burst of the request rate limit, which applies per connection or per HTTP client address: this many seconds'
+/// worth of requests may arrive at once.
 pub(crate) const REQUEST_BURST: Duration = Duration::from_secs(5);
-/// Sets the per-address registration rate for a nearly full directory: filling the whole directory at that rate
-/// takes this many seconds, about three days.
+/// Determines the registration rate limit per IP address that applies when the cluster is near its maximum number
+/// of registrations. At that rate, one address would need this many seconds (about three days) to go from zero to
+/// the maximum.
 const SCARCE_FOR_S: u64 = 250_000;
-/// The burst of registrations per address in a nearly full directory, in seconds of the rate.
+/// The burst of registrations per IP address while the cluster is near its registration limit: this many seconds'
+/// worth of the rate limit may be used at once.
 const REGISTRATION_BURST: Duration = Duration::from_secs(30);
-/// The burst of failed authentications per address, in seconds of the rate. Each costs a signature check.
+/// The burst of the rate limit on failed authentications per IP address: this many seconds' worth may occur at
+/// once. Each failure costs a signature check.
 const REFUSED_TOKEN_BURST: Duration = Duration::from_secs(30);
-/// Above this many addresses, idle ones are evicted.
+/// The size of the per-IP-address usage table above which idle entries are evicted.
 const MAX_ADDRESSES: usize = 100_000;
 
 #[cfg(test)]

@@ -56,8 +56,8 @@ impl<K: Eq + Hash, V: Entry> Table<K, V> {
     }
 }
 
-/// The capacity of each rate limit table. An entry can be evicted milliseconds after its request, so filling a
-/// table takes millions of admitted requests per second.
+/// The maximum number of entries in each rate limit table. An entry becomes evictable milliseconds after the
+/// request that created it, so only millions of admitted requests per second could fill a table.
 pub(super) const CAPACITY: usize = 500_000;
 const FIRST_SWEEP: usize = 1024;
 /// The shortest time between two scans of a full rate limit table for evictable entries.

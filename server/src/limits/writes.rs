@@ -1,8 +1,9 @@
 //! Rate limits on presence writes and message bytes, which a client cannot evade by opening more sessions or
 //! connections.
 //!
-//! A user has one allowance. An address or a back end stands for many users: it has a larger, shared allowance, and
-//! each of its usernames also has a user's allowance, so that one of them cannot use up the rest.
+//! A user has one allowance. An IP address or an application back end stands for many users, so it has a larger,
+//! shared allowance. Each of its usernames is also limited like a single user, so that no one of them can use up
+//! the shared allowance.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use super::account::{Account, Rate, charged_address};
 use super::table::{CAPACITY, Entry, Table};
 use crate::config::Tuning;
 
-/// The allowances of all users, addresses and back ends on one server.
+/// The write rate limit state of all users, IP addresses and application back ends on one server.
 #[derive(Debug)]
 pub(crate) struct WriteLimits {
     user: Rates,
@@ -35,7 +36,7 @@ pub(crate) enum Cost {
     Join(usize),
     /// A presence write other than a new registration, with this many bytes of `meta`.
     Update(usize),
-    /// A member's message with this many bytes of data.
+    /// A message sent by a room member, with this many bytes of data.
     Message(usize),
     /// Published messages with this many bytes of data. `publish_messages_s` limits their number.
     Published(usize),
@@ -53,8 +54,9 @@ pub(crate) struct Exceeded {
 enum Key {
     User(Subject),
     Group(Group),
-    /// The rate limit key of one username behind a shared IP address or back end. It includes that address or back
-    /// end, so that other clients cannot spend the allowance by using the name.
+    /// The rate limit key of one username that writes through a shared IP address or application back end. The key
+    /// includes that address or back end, so that clients elsewhere cannot use up the allowance by claiming the
+    /// same name.
     Member(Group, Username),
 }
 
@@ -73,8 +75,8 @@ struct Rates {
     bytes_limit: &'static str,
 }
 
-/// The rate limit accounts of one key. Joins have their own, so that updates cannot delay restoring registrations
-/// after a reconnect.
+/// The rate limit state of one user, IP address or application back end. Joins are limited separately from updates,
+/// so that heavy updating cannot delay a client that registers again after a reconnect.
 #[derive(Clone, Copy, Debug, Default)]
 struct Accounts {
     joins: Account,
@@ -123,13 +125,14 @@ impl WriteLimits {
 }
 
 impl Payer {
-    /// A subject that stands for one user.
+    /// The rate limit key for a token subject that stands for a single user.
     pub(crate) fn user(subject: &Subject) -> Self {
         Self { user: Some(Key::User(subject.clone())), shared: None }
     }
 
-    /// The rate limit keys for a write as `name` by a back end (a subject that stands for many users), or else by
-    /// an IP address. Loopback has no shared limit, and without a subject no limit at all.
+    /// The rate limit keys for a write on behalf of the user `name`. The shared limit is that of the token subject
+    /// (an application back end), or of the IP address if there is no subject. Writes from loopback have no shared
+    /// limit. If they also have no subject, they are not limited at all.
     pub(crate) fn group(
         subject: Option<&Subject>,
         from: IpAddr,
@@ -162,11 +165,13 @@ impl Entry for Accounts {
     }
 }
 
-/// Each burst constant is a duration: the burst is what its rate limit allows in that time.
+/// The bursts of the write rate limits. Each is a duration: a client may use that many seconds' worth of its rate
+/// at once.
 const UPDATE_BURST: Duration = Duration::from_secs(10);
 const BYTES_BURST: Duration = Duration::from_secs(8);
 const USER_JOIN_BURST: Duration = Duration::from_secs(30);
-/// By default, this burst is enough to restore all registrations that a subject may have.
+/// The burst of joins for an application back end or IP address. At the default rate, it lets a token subject
+/// restore its maximum number of registrations at once.
 const SHARED_JOIN_BURST: Duration = Duration::from_secs(100);
 /// A smaller message counts as this many bytes, so the byte rate also limits the number of messages.
 const MIN_MESSAGE_BYTES: usize = 1024;
@@ -227,7 +232,7 @@ mod tests {
         check((3000, 0), Cost::Join(META_BYTES), &|_| user("ann"));
         // 500 users behind one address move their cursors at 30 Hz.
         check((500 * 30 * 10, 10), Cost::Message(100), &|n| member(None, NAT, n % 500));
-        // A back end restores all its registrations.
+        // An application's back end registers all its users again at once.
         let all = (SUBJECT_REGISTRATIONS as u64, 0);
         check(all, Cost::Join(META_BYTES), &|n| member(Some("app"), NAT, n));
     }

@@ -75,8 +75,8 @@ impl Frames {
         self.buffer_bytes + self.joined_capacity
     }
 
-    /// The most bytes that tungstenite may read next. An enlarged buffer gets nothing beyond the current
-    /// frame, so it is empty at the end of a message.
+    /// The most bytes that tungstenite may read next. Once its buffer has grown, reads stop at the end of the
+    /// current frame, so that the buffer is empty when a message ends.
     pub(crate) fn read_limit(&self) -> usize {
         match self.position {
             _ if self.buffer_bytes == 0 => usize::MAX,
@@ -86,7 +86,8 @@ impl Frames {
         }
     }
 
-    /// Whether the read buffer is enlarged and holds no input.
+    /// Whether the WebSocket read buffer has grown beyond its initial size and is now empty, so that it can be
+    /// freed.
     pub(crate) fn is_releasable(&self) -> bool {
         self.buffer_bytes > 0 && self.position == Position::Start && !self.is_message_open
     }
@@ -124,19 +125,20 @@ impl Frames {
     }
 }
 
-/// Follows the TLS records of a client.
+/// Tracks the TLS record boundaries in a client's input, to estimate the size of rustls's buffer.
 ///
-/// rustls enlarges its buffer until a record or a handshake message is complete. It shrinks the
-/// buffer only when a read finds it empty.
+/// rustls enlarges its buffer until a record or a handshake message is complete. It shrinks the buffer only when a
+/// read finds it empty.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     /// How many bytes of the current TLS record header have been read. Its last two bytes are the length.
     header_bytes: u8,
-    /// The number of bytes left in the current record.
+    /// The number of bytes left in the current TLS record.
     left: u16,
-    /// Bytes read since the buffer was last empty.
+    /// Bytes read from the socket since rustls's input buffer was last empty.
     buffered: u32,
-    /// Whether the latest input produced plaintext, which rules out an incomplete handshake message.
+    /// Whether TLS decrypted application data from the latest input. If so, it is not buffering an incomplete
+    /// handshake message.
     has_plaintext: bool,
 }
 
@@ -178,8 +180,9 @@ impl Records {
 /// The size of tungstenite's initial read buffer, and of each of its reads. Every connection keeps the
 /// buffer, and it is zeroed before each read, so 4 KiB would cost memory and time.
 pub(crate) const READ_BUFFER_BYTES: usize = 512;
-/// WebSocket frames up to this size count as needing no extra buffer. The size is two socket reads, one before and
-/// one after a frame; a longer frame never ends in the read that has its header.
+/// The largest WebSocket frame that is assumed to need no extra buffer memory. It equals two socket reads, which is
+/// the most that can be buffered around a frame (one read before it and one after). A longer frame therefore never
+/// arrives in the same read as its header.
 const SMALL_FRAME_BYTES: usize = 2 * READ_BUFFER_BYTES;
 const MASK_BYTES: usize = 4;
 const FINAL: u8 = 0x80;

@@ -28,8 +28,8 @@ use crate::net::stream::{Socket, Stream};
 
 /// The loaded cluster secrets and the TLS configurations for peer connections.
 pub(crate) struct ClusterSecret {
-    /// HMAC keys for the cluster secret (two during rotation), followed by keys for the unstripped lines that older
-    /// releases use ([`verbatim`]).
+    /// HMAC keys for the cluster secret (two during rotation). They are followed by keys for older releases, which
+    /// treat a byte order mark or trailing comment as part of the secret ([`verbatim`]).
     keys: Vec<hmac::Key>,
     server: Arc<ServerConfig>,
     connector: TlsConnector,
@@ -168,8 +168,9 @@ fn secret_in(line: &str) -> &str {
     }
 }
 
-/// The lines that hold these secrets together with a byte order mark or a trailing comment. Older releases use such a
-/// line as the secret, so accepting it keeps a cluster connected during a rolling upgrade.
+/// The unstripped lines of the secret file that contain one of `secrets` plus a byte order mark or a trailing
+/// comment. Older releases use the whole line as the secret, so accepting it keeps a cluster connected during a
+/// rolling upgrade.
 fn verbatim<'a>(bytes: &'a [u8], secrets: &[&str]) -> Vec<&'a str> {
     let lines = str::from_utf8(bytes).unwrap_or_default().lines().map(str::trim);
     let holds_secret =

@@ -21,11 +21,13 @@ pub(crate) struct Metered {
     is_drained: bool,
     /// Bytes of [`Metered::send`] that the socket has not accepted yet. They precede any later write.
     backlog: Bytes,
-    /// The size of the whole buffer that `backlog`, the unsent remainder, keeps allocated.
+    /// The allocated size of the buffer behind `backlog` (the unsent bytes), including the part that was already
+    /// sent.
     backlog_capacity: usize,
     /// Total bytes received.
     pub(crate) received: u64,
-    /// The total cost of input read under a read budget: its bytes plus [`FRAME_BYTES`] per frame.
+    /// The total cost of the input read so far while a read budget applied. The cost is the number of bytes plus
+    /// [`FRAME_BYTES`] for each WebSocket frame.
     pub(crate) work: u64,
     pub(crate) frames: Frames,
     /// Total bytes accepted by the socket.
@@ -58,7 +60,8 @@ impl Metered {
         }
     }
 
-    /// Writes what the socket accepts and keeps the rest for `poll_flush`, which must have completed.
+    /// Writes as many bytes as the socket accepts, and keeps the rest for `poll_flush`. The previous send must have
+    /// been flushed completely.
     pub(crate) fn send(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> io::Result<()> {
         assert!(self.backlog.is_empty(), "the previous send was flushed");
         let written = match self.poll_counted(cx, bytes)? {
@@ -70,8 +73,8 @@ impl Metered {
         Ok(())
     }
 
-    /// Whether the last read found nothing and nothing has arrived since, in which case input wakes the task.
-    /// This is much cheaper than a read through the WebSocket and TLS layers.
+    /// Whether the last read found no data and none has arrived since. If so, the task is woken when data arrives.
+    /// This check is much cheaper than a read through the WebSocket and TLS layers.
     pub(crate) fn awaits_input(&mut self, cx: &mut Context<'_>) -> bool {
         self.is_drained && !self.stream.is_readable(cx)
     }
@@ -80,8 +83,8 @@ impl Metered {
         self.backlog.len()
     }
 
-    /// The bytes allocated for this connection here, by TLS and by the WebSocket library, in addition to
-    /// those of an idle connection.
+    /// The bytes that this connection has allocated beyond what an idle one needs. Counts this stream's buffers,
+    /// TLS and the WebSocket library.
     pub(crate) fn allocated(&mut self) -> usize {
         let backlog = if self.backlog.is_empty() { 0 } else { self.backlog_capacity };
         backlog + self.ahead.len() + self.frames.allocated() + self.stream.allocated()
@@ -137,8 +140,8 @@ impl AsyncRead for Metered {
         if this.ahead.is_empty() && limit == buffer.remaining() && limit >= READ_BYTES {
             std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
         } else if this.ahead.is_empty() {
-            // The caller's buffer is small because idle connections keep it. Read into a larger one on the stack
-            // and save what does not fit.
+            // The caller's buffer is small, because every idle connection keeps one allocated. Read into a larger
+            // buffer on the stack, and save what does not fit in the caller's for the next read.
             let mut scratch = [MaybeUninit::uninit(); READ_BYTES];
             let mut read = ReadBuf::uninit(&mut scratch);
             std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;

@@ -16,7 +16,7 @@ pub(crate) struct Remote {
     /// Whether the connection arrived at `listen_inside`, the address for peers and operators.
     pub(crate) is_inside: bool,
     pub(crate) channel: Channel,
-    /// Holds the connection's slot.
+    /// Keeps this connection counted against the limit on HTTP connections.
     pub(crate) _slot: Arc<Slot>,
     /// Counts the connection against its address's limit.
     pub(crate) permit: Arc<Option<ConnectionPermit>>,

@@ -29,7 +29,7 @@ pub(crate) struct Socket {
 
 #[derive(Debug, Default)]
 enum Tcp {
-    /// Registered with this thread's runtime.
+    /// A socket that is registered with this thread's Tokio runtime.
     Attached(TcpStream),
     /// Deregistered, while the socket moves from one thread's Tokio runtime to another's.
     Detached(std::net::TcpStream),

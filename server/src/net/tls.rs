@@ -80,7 +80,8 @@ pub(crate) fn load(cert: &Path, key: &Path) -> Result<Identity, Vec<TlsError>> {
     Ok(Identity { config: Arc::new(config), validity_error, expires_at })
 }
 
-/// The earliest expiry in the chain. Verifying at a far future time yields an error that contains it.
+/// The earliest expiry time in a certificate chain. It is read from the error that results from verifying each
+/// certificate at a time far in the future.
 fn earliest_expiry(
     chain: &[CertificateDer<'static>],
     provider: &Arc<CryptoProvider>,
@@ -106,7 +107,8 @@ fn check_validity(
         roots.add(certificate.clone()).ok()?;
         let verifier =
             WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(provider)).build();
-        // The verifier checks the validity period first, so the dummy name does not matter.
+        // Only the certificate's validity period matters here. The verifier checks that first, so a dummy server
+        // name is enough.
         match verifier.ok()?.verify_server_cert(certificate, &[], &name, &[], now) {
             Err(Error::InvalidCertificate(
                 why @ (CertificateError::Expired

@@ -39,7 +39,8 @@ impl PrivateFile {
     }
 }
 
-/// There is no `O_PATH`, so the file is checked again after opening, in case it was swapped.
+/// Opens a file if `accept` approves its metadata. macOS has no `O_PATH`, so the metadata is checked again after
+/// opening, in case the file was swapped.
 pub(crate) fn open_if(path: &Path, accept: impl Fn(&Metadata) -> bool) -> io::Result<Option<File>> {
     if !accept(&path.metadata()?) {
         return Ok(None);

@@ -61,7 +61,8 @@ impl Protocol for Native {
         };
         let Incoming { id, kind, after, part_bytes, .. } = incoming;
         let ticket = Ticket { id, kind, after, started };
-        // Publishing has its own rate limit, so only a rejected `Publish` is charged here.
+        // Publishing has its own rate limit, so a `Publish` counts against the general request limit only if it is
+        // rejected.
         let is_publish = kind == RequestKind::Publish;
         let charged = if is_publish { Ok(()) } else { charge() };
         // Rate limit, session and authentication errors take precedence over errors in the payload.
@@ -72,8 +73,9 @@ impl Protocol for Native {
         if kind == RequestKind::Hello && request.is_ok() {
             self.part_bytes.set(part_bytes);
         } else if kind == RequestKind::Ping {
-            // Note the ping even if it is rate limited, or a connection that the client has just made its primary
-            // would still be treated as a standby.
+            // A ping tells the server whether this is the client's active connection or a spare one for failover.
+            // Record that even if the ping is rate limited, or a newly active connection would still be treated as
+            // a spare.
             shard.sessions().note_ping(link, started, incoming.standby);
         }
         let is_admitted = request
@@ -133,8 +135,8 @@ impl Sink for Native {
     }
 }
 
-/// A page of results that is encoded only when the socket can take it, because a few of them would fill the send
-/// queue.
+/// A page of results that is encoded only when the socket is ready to send it. If encoded in advance, a few pages
+/// would fill the send queue.
 struct Page<T>(ResponseTo, &'static str, T);
 
 impl<T: Json + Send> Parts for Page<T> {

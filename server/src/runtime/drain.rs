@@ -35,9 +35,9 @@ impl Drain {
         (self.duration / u32::try_from(links).unwrap_or(u32::MAX).max(1)).max(SHORTEST_PACE)
     }
 
-    /// How long a client that is disconnected now should wait before reconnecting to this server. If other servers
-    /// exist, it is the drain's full duration, so clients return as evenly as they left and only after the drain.
-    /// With a single server, clients return as soon as the drain ends.
+    /// How long a client that a drain disconnects now should wait before reconnecting to this server. If other
+    /// servers exist, each client waits for the drain's full duration. Clients then return after the drain, spread
+    /// out as evenly as they left. With a single server, clients return as soon as the drain ends.
     pub(crate) const fn reconnect_delay(self, now: Instant, is_alone: bool) -> Duration {
         if is_alone { self.left(now) } else { self.duration }
     }

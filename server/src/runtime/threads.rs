@@ -97,8 +97,8 @@ impl Threads {
             set_thread_nice(NICE);
             let source = run();
             async move {
-                // The event loop sees all of this shard's clients as one task, which regularly yields to the node
-                // and the peers.
+                // Group this thread's client connections into one task. That task regularly yields, so the replica
+                // and the peer connections get their turn.
                 let clients =
                     spawn_local(async move { LocalSet::new().run_until(first_shard()).await });
                 source.await;
@@ -170,8 +170,8 @@ async fn run_shard(
     first: Option<FirstShard>,
     channels: ShardChannels,
 ) {
-    // Client connections must be spawned through this set. The thread then sees them as one task, which yields to
-    // others, such as the node, after polling a few of them.
+    // Client connections must be spawned on this `LocalSet`, so that the runtime schedules them as one task. That
+    // task yields after polling a few connections, which lets replication work on the same thread run.
     let links = LocalSet::new();
     links.run_until(serve_shard(&links, service, number, first, channels)).await;
 }
@@ -231,7 +231,8 @@ async fn serve_shard(
     }
     arrived.close();
     while let Some(arrival) = arrived.recv().await {
-        // Serve connections that were upgraded in the meantime, so that they are told to move to another server.
+        // Serve WebSockets that were upgraded just as shutdown began, so that their clients are told to move to
+        // another server.
         if let NewConnection::Link(link) = arrival {
             links.spawn_local(link.serve(Rc::clone(&shard)));
         }
@@ -243,17 +244,17 @@ async fn serve_shard(
     if timeout(CLOSE_TIMEOUT, shard.links.sockets_closed()).await.is_err() {
         tracing::debug!("shutdown timed out; dropping the remaining connections");
     }
-    // Keep receiving deliveries until the node reports that it has handed over and stopped.
+    // Keep receiving updates from the backend until it reports that it has transferred leadership and stopped.
     let _ = timeout(HAND_OVER_TIMEOUT, shard.stopped()).await;
     outbox.abort();
     inbox.abort();
 }
 
-/// The nice value of the node's thread. At 0, ten competing processes per CPU delayed it by up to 270 ms. The
-/// thread also serves clients, and at -10 other threads wait longer.
+/// The nice value (scheduling priority) of the thread that runs replication. At 0, ten competing processes per CPU
+/// delayed the thread by up to 270 ms. At -10 it makes other threads wait longer, because it also serves clients.
 const NICE: i32 = -5;
-/// How many tasks a thread runs before it polls for I/O again. All client connections on the main event loop count
-/// as one task, which polls about sixty of them.
+/// How many tasks a thread runs before it polls for I/O again. On the main event loop, all client connections
+/// together count as one task. That task polls about sixty connections each time it runs.
 const EVENT_INTERVAL: u32 = 8;
 /// How long in-flight requests may take once shutdown has begun.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_millis(100);

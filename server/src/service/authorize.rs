@@ -1,4 +1,5 @@
-//! Checks a caller's permissions before a request leaves the shard. The backend knows nothing of them.
+//! Checks a caller's permissions before a request is passed to the backend (the replicated state), which knows
+//! nothing of permissions.
 //!
 //! A refusal never depends on whether a name or room exists.
 
@@ -28,7 +29,7 @@ pub(super) fn check(service: &Service, link: &Link, request: &Request) -> Result
     decide(service, link, request).map_err(|it| denied(service, link, request.kind().as_str(), it))
 }
 
-/// Like [`check`], without logging.
+/// Checks a request's permissions like [`check`], but without logging.
 pub(super) fn decide(service: &Service, link: &Link, request: &Request) -> Result<(), Error> {
     require_token(service, link, request.kind())?;
     let result = match &link.state().grant {
@@ -71,8 +72,8 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
     let may_publish = |room: &RoomName| by(&rights.publish, "room", room.as_str(), "`publish`");
     match request {
         Request::ConnectUser(connect) => may_register(grant, "username", &connect.username),
-        // Only the replicated state knows which session holds the username; `hide_holder` keeps errors from
-        // revealing it.
+        // Allow the request here, because only the replicated state knows which session holds the username.
+        // `hide_holder` keeps errors from revealing that session.
         Request::DisconnectUser(_) if !grant.is_anonymous() => Ok(()),
         Request::DisconnectUser(leave) => may_register(grant, "username", &leave.username),
         Request::GetUserAddress(lookup) => {
@@ -114,7 +115,8 @@ fn may(service: &Service, grant: &Grant, request: &Request) -> Result<(), Error>
     }
 }
 
-/// The single room to subscribe to instead of a prefix, if only the token's `rooms` permission allows that prefix.
+/// Narrows a subscription to the prefix `room/` down to that single room. This applies if the token's `rooms`
+/// permission lists the room but the token may not watch the whole prefix.
 pub(super) fn narrow(grant: &Grant, filter: &Filter) -> Option<Filter> {
     let Filter::Prefix(prefix) = filter else { return None };
     let room = grant.rights.room(prefix.as_str().strip_suffix('/')?)?;

@@ -99,7 +99,7 @@ pub(crate) fn unsupported() -> Error {
     Error::new(ErrorCode::UnknownType, "this server does not support the request")
 }
 
-/// The target's room, for a request that this server supports only for rooms.
+/// Returns the room that a request targets, or an error if the target is not a room.
 pub(crate) fn room_of(target: &Target) -> Result<&RoomName, Error> {
     target.room().ok_or_else(unsupported)
 }

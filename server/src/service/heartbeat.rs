@@ -1,7 +1,8 @@
-//! Decides when a WebSocket is pinged, reported as silent, and closed. Pure.
+//! Decides when the server pings a WebSocket, reports it as silent, and closes it. This module does no I/O.
 //!
-//! A standby connection may stay silent for longer, because the client's active connection is watched in its
-//! place. When that one fails, a check returns the standby connection to the normal interval (R31a).
+//! A client has one active connection, and may have standby (unused backup) connections to other servers. A standby
+//! connection may stay silent for longer, because the active one is monitored instead. When the active one fails,
+//! the standby connections return to the normal interval (R31a).
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ pub(crate) struct Heartbeat {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Role {
-    /// The client has no standby connections that rely on this connection's heartbeat.
+    /// The connection is monitored on its own: none of the client's standby (unused backup) connections rely on its
+    /// heartbeat.
     #[default]
     Independent,
     /// The client's active connection. Its standby connections are checked if this one fails.
@@ -33,12 +35,13 @@ enum Role {
     Standby,
 }
 
-/// The driver's next step.
+/// The heartbeat action that the connection's socket task must take next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Wait(Instant),
     Ping,
-    /// Have the client's standby connections checked.
+    /// Report this active connection as silent, so that the other servers check the client's standby (unused
+    /// backup) connections.
     Report,
     Close,
 }
@@ -81,13 +84,15 @@ impl Heartbeat {
 
     /// Gives a standby connection one heartbeat interval to respond. Returns whether its deadlines changed.
     pub(crate) fn handle_check(&mut self, now: Instant) -> bool {
-        // The client may take this long to notice that its active connection has failed.
+        // Refuse the slower standby heartbeat for three intervals, since the client may take that long to notice
+        // that its active connection has failed.
         self.no_standby_before = now + 3 * self.interval;
         if self.role != Role::Standby {
             return false;
         }
         self.no_close_before = self.closes_at().min(now + self.interval);
-        // A client that is closing or failing over needs no ping, and a failover needs the CPU.
+        // Delay the next ping briefly. The client may be closing or failing over, in which case a ping only takes
+        // CPU time from the failover.
         self.no_ping_before = now + self.interval / 10;
         self.role = Role::Independent;
         true
@@ -135,7 +140,8 @@ impl Heartbeat {
 const LONGEST_STANDBY: Duration = Duration::from_secs(25);
 /// How late a client's heartbeat may be: a hidden tab runs its timers once a second.
 const MARGIN: Duration = Duration::from_secs(2);
-/// Ping deadlines are rounded down to this many instants per interval, so that connections share wake-ups.
+/// The number of time slots per heartbeat interval. Ping deadlines are rounded down to a slot, so that connections
+/// share timer wake-ups.
 const SLOTS: u64 = 20;
 
 #[cfg(test)]

@@ -313,7 +313,7 @@ impl Hub {
             || !self.deferred.borrow().is_empty();
         if !is_needed && self.interest.is_on() {
             self.interest.disable();
-            // Drop the old state, which would hold memory that newer states no longer share.
+            // Drop the shard's old state snapshot. Keeping it would retain data that newer states have replaced.
             self.work.borrow_mut().clear();
             *self.applied.borrow_mut() = State::empty(&self.service.context.config);
         }
@@ -350,7 +350,8 @@ fn memory_of(subscribe: &Subscribe) -> usize {
 
 /// The overhead of a name: its pointer, reference counts and allocator padding.
 const NAME_BYTES: usize = 48;
-/// An index entry with one subscriber: a hash table slot and a B-tree leaf.
+/// The estimated memory, in bytes, of a subscription index entry with one subscriber: a hash table slot and a
+/// B-tree leaf.
 const INDEX_ENTRY_BYTES: usize = 400;
 /// Maximum number of large responses that a shard encodes at the same time.
 const LARGE_RESPONSES: usize = 2;

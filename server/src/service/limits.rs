@@ -22,7 +22,7 @@ pub(super) fn charge_writes<'a>(
     now: Instant,
 ) -> Result<(), Error> {
     let (mut published, mut published_bytes) = (0, 0);
-    // Per-user limits are charged after per-session ones, so a session's refused writes cost its user nothing.
+    // Check per-session rate limits first, so that a write that they refuse does not use up the per-user limit.
     for write in writes {
         match write {
             Write::Connect { username, device, presence, .. } => {
@@ -33,8 +33,8 @@ pub(super) fn charge_writes<'a>(
                     Some(if is_update { Cost::Update(bytes) } else { Cost::Join(bytes) })
                 })?;
             }
-            // A leave is paid for by its join. Only repeated leaves, and leaves of registrations that the session
-            // does not hold, count against the rate limit.
+            // Leaving a room normally does not count against the rate limit, because the join already did. It
+            // counts only if it is a repeat, or if the session does not hold the registration.
             Write::Disconnect { username, device } => {
                 charge_payer(service, link, Some(username), || {
                     let is_free = is_holder(service, link, username, device)
@@ -51,8 +51,8 @@ pub(super) fn charge_writes<'a>(
                 published += 1;
                 published_bytes += publication.data.as_str().len();
             }
-            // No request rate limit covers a Pusher app's signed requests, so charge a termination like a published
-            // message.
+            // A Pusher app's signed requests have no request rate limit. So a request to terminate a user's
+            // connections counts as one published message.
             Write::EndSession { .. } if link.state().app.is_some() => published += 1,
             _ => {}
         }
@@ -64,7 +64,8 @@ pub(super) fn charge_writes<'a>(
     charge_payer(service, link, None, || Some(Cost::Published(published_bytes)))
 }
 
-/// Applies the rate limits shared by several sessions to a write by the room member `name`, or else by a publisher.
+/// Charges a write to the rate limits that several sessions share. `name` is the room member that writes, or `None`
+/// for a publisher.
 fn charge_payer(
     service: &Service,
     link: &Link,
@@ -119,9 +120,9 @@ fn charge_publish(service: &Service, link: &Link, count: u64) -> Result<(), Erro
     })
 }
 
-/// Enforces the per-subject registration limit, which requests in flight can exceed slightly. Once the directory is
-/// half full, also rate-limits new registrations per address, so that one client with many client ids cannot take
-/// the rest.
+/// Enforces the limit on registrations per token subject. Requests in flight can exceed it slightly. Once the
+/// cluster holds half of its maximum registrations, this also rate-limits new ones per IP address, so that one
+/// client with many client ids cannot use up the rest.
 fn check_registration_limits(
     service: &Service,
     link: &Link,
@@ -180,12 +181,12 @@ pub(crate) fn charge(service: &Service, link: &Link, cost: u64, now: Instant) ->
 /// The estimated cost of a request beyond its size, in units of one small request.
 pub(super) fn cost(request: &Request) -> u64 {
     match request {
-        // A token's signature may have to be verified.
+        // Charge a high cost, because a `Hello` may require verifying a token's signature.
         Request::Hello(_) => 100,
         Request::GetUserAddress(lookup) => lookup.usernames.len() as u64 / 10,
         Request::Subscribe(subscribe) => match &subscribe.filter {
             Filter::Usernames(names) => names.len() as u64 / 10,
-            // The snapshot may list any number of users.
+            // Charge a high fixed cost, because the snapshot may list any number of users.
             _ if subscribe.wants_presence() => 100,
             _ => u64::from(subscribe.messages.unwrap_or(0)) / 10,
         },

@@ -64,14 +64,16 @@ pub(crate) struct State {
     pub(crate) principal: Option<Principal>,
     /// The client's permissions. `None` before authentication or if authentication is off.
     pub(crate) grant: Option<Grant>,
-    /// The Pusher app that signed an HTTP request, as a subject.
+    /// The Pusher app that signed the HTTP request. It takes the place of a token's subject for rate limits.
     pub(crate) app: Option<Subject>,
     /// Whether a `Hello` is waiting for JWT signing keys or a read point (read index).
     pub(crate) is_logging_in: bool,
-    /// Whether the token of the `Hello` has not yet been checked for revocation against up-to-date state. The
-    /// connection keeps its permissions, so that requests after a failed `Hello` get an error that clients retry.
+    /// Whether the token of the `Hello` still has to be checked for revocation against up-to-date state. If that
+    /// check cannot be made, the connection keeps its permissions. Later requests then get a retryable error rather
+    /// than an authentication error.
     pub(crate) is_unconfirmed: bool,
-    /// Whether reading pauses because a protocol adapter's queue is full or a write waits for its token check.
+    /// Whether reading from the socket is paused for one of two reasons: a protocol adapter's queue is full, or a
+    /// write is waiting for its token's revocation check.
     pub(crate) is_backlogged: bool,
     /// The account of the request rate limit.
     request_account: Account,
@@ -201,8 +203,8 @@ impl Link {
         }
     }
 
-    /// Charges a message's size. Size never causes a refusal, but a burst of large messages pauses reading down to
-    /// the allowed average rate, which protects other clients.
+    /// Charges a message's size to the connection's byte rate limit. Exceeding it never refuses a message. Instead,
+    /// reading pauses until the average rate is back within the limit, which protects other clients.
     pub(crate) fn message_throttle(&self, bytes: usize, messages_s: u64, now: Instant) {
         let rate = Rate::new(messages_s * limits::DATA_BYTES as u64, MESSAGE_BYTES_BURST);
         let mut state = self.state();
@@ -367,8 +369,9 @@ impl State {
             && !self.is_logging_in
     }
 
-    /// Whether a subscription should fall back to catching up because the send queue is long. This applies only to
-    /// subscriptions with messages, which can be large and are retained anyway.
+    /// Whether the send queue is so long that a subscription should stop receiving live events and replay them from
+    /// the history later. This applies only to subscriptions with messages, which can be large and are retained
+    /// anyway.
     pub(crate) fn should_fall_behind(&self, number: SubscriptionId) -> bool {
         let wants_messages = |it: &Subscription| it.topic.wants_messages();
         self.out_bytes > HIGH_WATER_BYTES
@@ -404,8 +407,8 @@ const IDLE_QUEUE_SLOTS: usize = 16;
 const CONTROL_FRAMES: Rate = Rate::new(200, Duration::from_secs(1));
 /// How long reading pauses when a client exceeds the rate limit for ping and pong frames.
 const CONTROL_PAUSE: Duration = Duration::from_millis(100);
-/// The burst of message bytes per connection, as a time at the maximum rate. Clients retry on another server if a
-/// message is read later than this.
+/// The burst allowance of a connection's rate limit on message bytes: it may send this duration's worth of bytes at
+/// once. If the server takes longer than this to read a message, clients retry on another server.
 const MESSAGE_BYTES_BURST: Duration = Duration::from_millis(500);
 /// How long reading pauses after a request exceeded the rate limit.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -458,8 +461,8 @@ mod tests {
         for _ in 0..100 {
             link.message_throttle(16 * 1024, 50, at(0));
         }
-        // The messages amount to a little over two seconds at the allowed rate, of which half a second is the
-        // burst.
+        // Sending these messages at the allowed rate takes a little over 2 s. The burst allowance covers 0.5 s of
+        // that, so reading pauses for a little over 1.5 s.
         let until = link.state().paused_until.expect("that was much");
         assert!(until > at(1500) && until < at(1600), "{:?}", until - link.opened);
     }

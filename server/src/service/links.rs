@@ -26,7 +26,8 @@ pub(crate) struct Links {
     last_id: Cell<u64>,
     open: RefCell<HashMap<LinkId, Rc<Link>>>,
     removed: Notify,
-    /// Has a receiver for each open socket. A socket outlives its connection state during the closing handshake.
+    /// Counts the open sockets: each one holds a receiver of this channel. They are counted separately because a
+    /// socket outlives its connection state during the closing handshake.
     sockets: watch::Sender<()>,
 }
 

@@ -59,8 +59,8 @@ impl Listing {
         }
     }
 
-    /// A subscription's snapshot: the matching users and, if requested, earlier messages with a flag for whether
-    /// some were evicted.
+    /// Creates a subscription's snapshot of the matching users. If the client requested earlier messages, `before`
+    /// holds them and whether any were evicted.
     #[warn(clippy::wildcard_enum_match_arm)]
     pub(crate) fn subscribed(
         subscription: SubscriptionId,
@@ -119,7 +119,8 @@ impl Listing {
         first
     }
 
-    /// Consumes users until `take` refuses one, which stays next. Returns whether all are consumed.
+    /// Passes the remaining users to the callback `take` until it refuses one. The next call starts with the
+    /// refused user. Returns whether no users remain.
     pub(crate) fn take_users(&mut self, mut take: impl FnMut(&Username, &User) -> bool) -> bool {
         match &mut self.source {
             Source::Names(names) => {
@@ -138,7 +139,7 @@ impl Listing {
     }
 }
 
-/// Moves the cursor `after` past the users that `take` accepts.
+/// Passes users to the callback `take` until it refuses one, and stores the last accepted name in `after`.
 fn advance<'a>(
     mut users: impl Iterator<Item = (&'a Username, &'a User)>,
     after: &mut Option<Username>,

@@ -42,7 +42,7 @@ impl Service {
         let up = others.clone().map(|it| (it.node, u64::from(it.state == MemberState::Up)));
         let help = "1 while this server is connected to the member, otherwise 0";
         now.gauges("member_up", help, "member", up);
-        // Only the leader measures lag; a follower would merely repeat the leader's report.
+        // Only the leader exports replication lag, because a follower's values would be copies of the leader's.
         let known = others.filter(|_| cluster.role == Role::Leader);
         let lags = known.filter_map(|it| Some((it.node, it.lag?)));
         let help = "Log entries that the member has not received yet; reported by the leader only";

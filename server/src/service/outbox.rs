@@ -20,7 +20,7 @@ impl Outbox {
         self.ready.notify_one();
     }
 
-    /// The number of the batch that is being collected.
+    /// The sequence number of the next batch of inputs that this shard sends to the backend.
     pub(super) const fn batch_number(&self) -> u64 {
         self.sent.get() + 1
     }

@@ -1,7 +1,7 @@
-//! Linearizable reads (R19 of docs/internals/replication.md).
+//! Linearizable reads (rule R19 of docs/internals/replication.md).
 //!
-//! Under a lease, the published state serves a read at once. Otherwise all reads of one batch wait
-//! for a single read point from the backend.
+//! While the server holds a read lease, it serves a read at once from the backend's latest state. Otherwise all
+//! reads of one batch wait for a single read point (read index) from the backend.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -89,7 +89,8 @@ impl Reads {
     }
 
     fn wait(&self, reader: Reader, outbox: &Outbox) {
-        // A read index that was already requested may precede a write that this reader must see.
+        // Wait for the next batch's read index request. One that was already sent may miss a write that this reader
+        // must see.
         let batch = outbox.batch_number() % (1 << SHARD_SHIFT);
         let read = ReadId(self.shard << SHARD_SHIFT | batch);
         let mut waiting = self.waiting.borrow_mut();
@@ -185,7 +186,7 @@ impl Read {
         let mut state = self.link.state();
         state.waiting -= 1;
         state.waiting_names -= self.query.size();
-        // The transport may have paused reading.
+        // Wake the connection's socket task, which may have paused reading while this request waited.
         state.wake();
     }
 }
@@ -238,5 +239,5 @@ fn visible_rooms(
 
 /// One message, room or member in a paged response costs about as much as looking up this many usernames.
 const PAGE_ITEM_WEIGHT: usize = 16;
-/// The amount of lookup work, in usernames, that is done before the sockets get a turn.
+/// Maximum number of usernames that a shard looks up before it yields to socket I/O.
 const ITEMS_PER_TURN: usize = 4096;

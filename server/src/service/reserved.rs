@@ -20,8 +20,8 @@ use crate::auth::{Grant, matches_any, may_watch};
 
 impl Service {
     /// Reserves the name prefix of Pusher apps in the replicated log, unless it is reserved already. A protocol
-    /// adapter serves nothing before that. Older servers, which do not protect the prefix, also lack the log format
-    /// for reserving it.
+    /// adapter serves no client before that. The reservation needs a newer log format, so it cannot succeed while
+    /// the cluster has older servers that do not protect the prefix.
     pub(crate) async fn reserve(&self) -> Result<(), Error> {
         if is_reserved_in(&self.backend.state().users) {
             return Ok(());
@@ -51,7 +51,8 @@ impl Service {
         }
     }
 
-    /// Whether this name is reserved for Pusher apps, and so is omitted by filters wider than the reserved prefix.
+    /// Whether this name is reserved for Pusher apps. Such names are hidden from filters that also match names
+    /// outside the reserved prefix.
     pub(super) fn hides(&self, name: &str) -> bool {
         name.starts_with(RESERVED_PREFIX) && is_reserved_in(&self.backend.state().users)
     }
@@ -78,8 +79,8 @@ impl Isolation<'_> {
         match request {
             Request::ConnectUser(connect) => self.register("username", &connect.username),
             Request::EndSession(end) => self.register("username", &end.username),
-            // A client may remove its own registrations; `hide_holder` keeps a failure from revealing those of
-            // others.
+            // No permission is needed, because a client can remove only its own registrations. `hide_holder` keeps
+            // the error from revealing whether another client has registered the name.
             Request::DisconnectUser(leave) => {
                 self.is_reserved("username", leave.username.as_str()).map(drop)
             }
@@ -203,13 +204,14 @@ impl Isolation<'_> {
         Err(Error::in_field(field, message).code(ErrorCode::Forbidden))
     }
 
-    /// Whether a name is reserved for Pusher apps. Fails for a name over the normal length limit if it has their
-    /// prefix but that is not reserved.
+    /// Whether a name is reserved for Pusher apps. Only reserved names may exceed the normal length limit. This
+    /// fails for a longer name that has the Pusher prefix while the prefix is not reserved.
     fn is_reserved(self, field: &str, name: &str) -> Result<bool, Error> {
         if !name.starts_with(RESERVED_PREFIX) {
             return Ok(false);
         }
-        // This server may not have applied the Pusher prefix's reservation yet, so a configured app counts too.
+        // Treat the Pusher prefix as reserved whenever a Pusher app is configured, because this server may not have
+        // applied the log entry that reserves it yet.
         let has_apps = !self.service.context.access().pusher.is_empty();
         let is_reserved = has_apps || self.service.hides(name);
         if !is_reserved && name.len() > USERNAME_BYTES {

@@ -115,15 +115,16 @@ impl Sessions<'_> {
         self.outbox.submit(ClientInput::Linked { link: link.id(), client, principal });
     }
 
-    /// Records a client's heartbeat. The slower standby heartbeat is granted only once all servers can ask each
-    /// other to check standby connections.
+    /// Records a client's heartbeat. The client may request the slower heartbeat of a standby (unused backup)
+    /// connection. That is granted only once all servers in the cluster support checking such connections.
     pub(crate) fn note_ping(&self, link: &Link, now: Instant, standby: Option<bool>) {
         let is_supported = || self.service.backend.state().users.supports_app_api();
         let standby = standby.map(|wanted| wanted && is_supported());
         link.state().heartbeat.handle_ping(clock::from_timer(now), standby);
     }
 
-    /// Asks all servers to check that the client's standby connections are alive, if this is its active one.
+    /// If this is the client's active connection, asks all servers to check that its standby (unused backup)
+    /// connections are alive.
     pub(crate) fn suspect(&self, link: &Link) {
         let state = link.state();
         if state.linked && state.heartbeat.is_active() {

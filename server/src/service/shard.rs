@@ -69,8 +69,8 @@ impl Shard {
         Sessions { service, links, outbox, hub }
     }
 
-    /// Checks all connections against reloaded settings, if there are any. A reload is reported as soon as it is
-    /// published, so this precedes every request and event instead of waiting for the thread's turn.
+    /// If the configuration was reloaded, checks all connections against the new settings. This runs before every
+    /// request and event, because a reload is reported as complete before this thread is notified of it.
     pub(crate) fn apply_reload(&self) {
         if self.access.borrow().has_changed().unwrap_or(false) {
             self.access.borrow_mut().mark_unchanged();
@@ -144,8 +144,8 @@ impl Shard {
         }
     }
 
-    /// Processes the backend's batches until it stops. Write results are sent at once; reads and events are served
-    /// in portions.
+    /// Processes the backend's output until the backend stops. Write results are sent at once. Reads and events are
+    /// served in small portions, so that other tasks can run in between.
     pub(crate) async fn run_inbox(&self, mut inbox: mpsc::Receiver<Delivery>) {
         loop {
             let delivery = if self.has_work() {
@@ -214,7 +214,8 @@ impl Shard {
             // `expel_revoked` has already closed the connections whose tokens were revoked.
             ClientOutput::Revoked { .. } => {}
             ClientOutput::CutOff => links.close_where(CloseCode::CutOff, |link| {
-                // Any connection of a known client may have a session without requesting one (R29).
+                // Once a connection's client id is known, the connection may have a session even if it never
+                // requested one (R29).
                 let state = link.state();
                 state.linked || link.is_adapted || !state.subscriptions.is_empty()
             }),

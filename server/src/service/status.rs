@@ -38,8 +38,8 @@ impl Service {
     }
 
     /// Whether `GetStatus` includes the version and the counts. The Rust client of the first release cannot decode
-    /// a status without them, so a local server without authentication, which that release supported, sends them to
-    /// every caller.
+    /// a status without them. That release supported local servers without authentication, so such a server sends
+    /// them to every caller.
     pub(crate) fn shows_full_status(&self, grant: Option<&Grant>) -> bool {
         grant.is_some_and(Grant::sees_full_status) || self.context.config.is_local_and_open()
     }

@@ -17,7 +17,7 @@ pub(crate) struct Topic {
     pub(crate) deletions: bool,
     /// Whether messages from the matching users are delivered.
     pub(crate) messages: bool,
-    /// A name that the session holds, whose direct messages are delivered.
+    /// The username whose direct messages the subscription receives. The session must have registered it.
     pub(crate) inbox: Option<Username>,
 }
 
@@ -66,7 +66,8 @@ impl Topic {
         Interest { changes, messages: self.senders().into(), inbox: self.inbox.as_ref() }
     }
 
-    /// The filter for the senders whose messages are delivered, not counting the inbox.
+    /// The filter for the senders whose messages the subscription receives. Direct messages are selected
+    /// separately.
     pub(crate) const fn senders(&self) -> &Filter {
         if self.messages { &self.filter } else { NO_USERS }
     }

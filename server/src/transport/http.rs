@@ -69,7 +69,7 @@ pub(crate) async fn serve(connection: Connection, host: Rc<Host>) {
     };
     let Ok(permit) = permit.map(Arc::new) else {
         shard.context().metrics.limited("address_connections");
-        // Best effort: do not wait for a client that is over its limit.
+        // Try once to send the error response, without waiting for a client that is over its connection limit.
         let _ = stream.try_write(TOO_MANY);
         return;
     };
@@ -176,10 +176,12 @@ const TOO_MANY: &[u8] =
 /// An HTTP connection stops accepting requests this long before its lifetime ends, so that the last response can
 /// still be sent.
 const LAST_RESPONSE: Duration = Duration::from_secs(10);
-/// How long, and how much, of a refused request body is discarded before the socket closes.
+/// Limits on the time and bytes spent reading and discarding the body of a refused request before the socket
+/// closes.
 const LINGER: Duration = Duration::from_secs(2);
 const LINGER_BYTES: u64 = 32 << 20;
-/// Response bytes that may wait in the kernel for a client that does not read.
+/// Maximum unsent response bytes in the kernel's socket buffer, which bounds the memory held for a client that does
+/// not read.
 const UNSENT_BYTES: u32 = 16 * 1024;
 /// Maximum size of a request's line and headers.
 const MAX_HEADER_BYTES: usize = 16 * 1024 + rollcall_shared::limits::TOKEN_BYTES;

@@ -55,7 +55,7 @@ pub(super) enum Purpose {
     Events(Box<EventStream>),
 }
 
-/// A long-lived connection's share of the limits, in total and for its address.
+/// The slots that a long-lived connection holds in the server's total and per-address connection limits.
 pub(super) struct Admission {
     pub(super) peer: SocketAddr,
     pub(super) _slot: OwnedSemaphorePermit,
@@ -73,7 +73,7 @@ impl Upgraded {
         Self { stream, ahead, purpose, admission, seat: None }
     }
 
-    /// Starts serving the connection on this shard, or moves it to the first.
+    /// Starts serving the connection on this shard (worker thread), or moves it to the server's first shard.
     pub(super) async fn place(self, shard: &Rc<Shard>, first: Option<&FirstShard>) {
         match first {
             Some(first) if first.is_next(shard) => first.send(self).await,
@@ -109,8 +109,8 @@ impl Upgraded {
     }
 }
 
-/// The channel to the first shard. That shard shares a thread with the consensus node, so it receives connections
-/// from the other shards only after their slow handshakes.
+/// The channel that moves connections to the first shard (worker thread). That thread also runs the consensus node,
+/// so the other shards complete a connection's slow handshakes before they hand it over.
 #[derive(Clone)]
 pub(crate) struct FirstShard {
     to: mpsc::Sender<NewConnection>,
@@ -128,8 +128,9 @@ impl FirstShard {
         Self { to, links: Arc::default(), shards }
     }
 
-    /// Whether the first shard has less than its share of the connections. Its share is smaller because its thread
-    /// also runs the consensus node, but a few clients get the lowest latency there.
+    /// Whether the first shard (worker thread) should get the next connection, because it has less than its share.
+    /// Its share is smaller because its thread also runs the consensus node. It is still used, because with few
+    /// clients it gives the lowest latency.
     fn is_next(&self, shard: &Shard) -> bool {
         let links = shard.context().metrics.connections();
         (self.links.load(Ordering::Relaxed) * (self.shards + 1)) as u64 <= links
@@ -151,6 +152,6 @@ impl Drop for FirstShardGuard {
     }
 }
 
-/// Bytes that may wait in the kernel for a client at a limited address. The rest waits in the
-/// connection's queue, which counts against `buffer_bytes`.
+/// Maximum unsent bytes in the kernel's socket buffer for a client that is subject to per-address limits. Further
+/// output waits in the connection's queue, which counts against `buffer_bytes`.
 const UNSENT_BYTES: u32 = 128 * 1024;

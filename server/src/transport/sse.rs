@@ -89,7 +89,7 @@ impl Driver<'_> {
         let written = writer::poll_write(&mut self.stream, &self.link, &self.shard.hub, cx, frame);
         let metrics = &self.shard.context().metrics;
         metrics.wrote(std::mem::take(&mut self.stream.writes));
-        // The client has nothing more to send, so any input ends the stream.
+        // An event stream's client sends nothing after its request, so any input ends the stream.
         let input = Pin::new(&mut self.stream).poll_read(cx, &mut ReadBuf::new(&mut [0]));
         if input.is_ready() || matches!(written, Poll::Ready(Err(_))) {
             return Poll::Ready(None);

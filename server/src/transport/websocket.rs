@@ -71,7 +71,7 @@ struct Driver {
     writes: u64,
     /// The count of received bytes at the end of the last complete message.
     message_end: u64,
-    /// How much of the cost of the socket's input has been charged to the request rate limit.
+    /// The cost of the socket's input, in bytes, that has already been charged to the request rate limit.
     counted: u64,
     share: Share,
     /// When a graceful close began.
@@ -172,8 +172,8 @@ impl Driver {
         self.share.set(queued + self.socket.get_mut().allocated())
     }
 
-    /// The library never shrinks its read buffer, so it gets a fresh state after a large message. Its
-    /// output must be flushed.
+    /// Recreates the WebSocket library's state after a large message, because the library never shrinks its read
+    /// buffer. The caller must flush the library's output first.
     fn release_read_buffer(&mut self, cx: &Context<'_>) {
         if self.socket.get_ref().frames.is_releasable() {
             self.socket = wrap(self.socket.get_mut().take());
@@ -196,7 +196,8 @@ impl Driver {
     fn read(&mut self, cx: &mut Context<'_>) -> Read {
         let mut bytes = 0;
         self.count_unfinished();
-        // Limit the input as well, because a message can consist of any number of empty frames.
+        // Limit the raw bytes read as well as the message count, because one message can consist of any number of
+        // empty frames.
         self.socket.get_mut().read_budget = Some(READ_BUDGET_BYTES);
         for _ in 0..READ_BUDGET {
             if bytes >= READ_BUDGET_BYTES {
@@ -248,7 +249,8 @@ impl Driver {
 
     /// Writes queued output. Ready once the socket has accepted all of it.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ()>> {
-        // The library writes control frames, and a partly written one must be finished first.
+        // The WebSocket library writes control frames itself. Flush any partly written one before writing data
+        // frames.
         std::task::ready!(self.socket.poll_flush_unpin(cx)).map_err(drop)?;
         let stream = self.socket.get_mut();
         writer::poll_write(stream, &self.link, &self.shard.hub, cx, text_frame).map_err(drop)
@@ -324,8 +326,8 @@ impl Driver {
         if writes > self.writes {
             self.shard.context().metrics.wrote(writes - self.writes);
         }
-        // While reading is paused, the client's input is not visible, so accepted output counts as proof that it is
-        // alive.
+        // While reading is paused, the server cannot see the client's heartbeats. So the client counts as alive as
+        // long as its socket accepts output.
         let mut state = self.link.state();
         if received > self.received || sent > self.sent && !state.may_read() {
             state.heartbeat.handle_received(now);
@@ -336,7 +338,8 @@ impl Driver {
         (self.received, self.sent, self.writes) = (received, sent, writes);
     }
 
-    /// The close code for a heartbeat timeout: slow reader if reading is paused, and otherwise idle.
+    /// The close code for a heartbeat timeout: `SlowReader` if the server has paused reading from the client, and
+    /// otherwise `Idle`.
     fn timeout_close_code(&self) -> CloseCode {
         if self.link.state().may_read() { CloseCode::Idle } else { CloseCode::SlowReader }
     }
@@ -359,7 +362,8 @@ impl Driver {
             }
         };
         let closing = async {
-            // Pongs may fill the library's buffer, which would refuse the close frame.
+            // Flush first: queued pongs may have filled the WebSocket library's write buffer, leaving no room for
+            // the close frame.
             let _ = self.socket.flush().await;
             let _ = self.socket.close(frame).await;
             let _ = self.socket.flush().await;
@@ -420,8 +424,9 @@ fn protocol_end(error: &tokio_tungstenite::tungstenite::error::ProtocolError) ->
     }
 }
 
-/// WebSocket settings for clients: small buffers because there are many connections, the size limits of
-/// `docs/reference/limits.md`, and a bounded library queue behind the connection's own.
+/// The WebSocket settings for client connections. Buffers are small because there are many connections. Size limits
+/// follow `docs/reference/limits.md`. The library's write buffer is bounded, because each connection has its own
+/// send queue.
 fn config() -> WebSocketConfig {
     WebSocketConfig::default()
         .read_buffer_size(READ_BUFFER_BYTES)
@@ -441,7 +446,8 @@ const KIB: u64 = 1024;
 const UNFINISHED_BYTES: usize = 4 * limits::MESSAGE_BYTES;
 /// The header size of a client's short frame, including its mask.
 const CONTROL_HEADER: u64 = 6;
-/// Control frames that may wait in the library for a blocked socket. Of further pongs it keeps the latest.
+/// Maximum bytes of control frames that the WebSocket library buffers for a blocked socket. Beyond that, it keeps
+/// only the latest pong.
 const CONTROL_BUFFER_BYTES: usize = 1024;
 /// How long a client may take to read the remaining output during a graceful close.
 const GRACEFUL_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

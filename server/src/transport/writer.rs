@@ -15,7 +15,8 @@ use crate::net::metered_stream::Metered;
 use crate::service::hub::Hub;
 use crate::service::link::Link;
 
-/// Writes queued messages, which `frame` appends to the buffer. Ready once the connection has no output left.
+/// Writes the connection's queued messages to the socket. The callback `frame` encodes each one into the write
+/// buffer. Ready once no output is left.
 pub(super) fn poll_write(
     stream: &mut Metered,
     link: &Rc<Link>,

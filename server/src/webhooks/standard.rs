@@ -34,7 +34,7 @@ pub(super) struct Payload {
 }
 
 impl Payload {
-    /// The space for events and their commas in a body of 64 KiB.
+    /// Maximum bytes of comma-separated events in a webhook request, so that the whole body fits in 64 KiB.
     pub(super) const EVENT_BYTES: usize = (64 << 10) - 128;
 
     /// Wraps webhook events that are already JSON in a request body.

@@ -17,7 +17,7 @@ use super::watch_event::WatchEvent;
 pub struct ChangeBuffer {
     capacity: usize,
     queue: Queue,
-    /// Whether messages were dropped before the next one.
+    /// Whether the buffer dropped messages that preceded the next message to be read.
     lost: bool,
 }
 
@@ -42,7 +42,8 @@ impl ChangeBuffer {
         Self { capacity, lost: false, queue: Queue::Unmerged(VecDeque::new()) }
     }
 
-    /// Appends an event. Returns whether that merged or dropped any but transient messages.
+    /// Appends an event. Returns whether the buffer had to merge or drop events as a result. Dropped transient
+    /// messages do not count.
     pub fn push(&mut self, event: WatchEvent) -> bool {
         let before = self.len();
         if let Queue::Unmerged(queue) = &mut self.queue {

@@ -17,7 +17,7 @@ pub(super) struct Calls {
     /// The calls that are ready to be sent, split into writes and other requests.
     writes: Table<CallId, ()>,
     reads: Table<CallId, ()>,
-    /// How many of `calls` are [`Stage::Superseded`].
+    /// The number of calls that a newer call replaced before they were sent ([`Stage::Superseded`]).
     superseded: usize,
     last: u64,
 }
@@ -26,7 +26,7 @@ pub(super) struct Calls {
 #[derive(Debug)]
 pub(super) struct Call {
     started: Instant,
-    /// The oldest of the calls that share one request, if there are several.
+    /// If newer calls replaced queued ones and all share one request, the id of the oldest of those calls.
     group: Option<CallId>,
     pub(super) deadline: Instant,
     pub(super) stage: Stage,
@@ -90,9 +90,9 @@ impl Calls {
         self.calls.iter().take_while(move |(older, _)| *older < id)
     }
 
-    /// Extends the deadline of the call `own` and of every call that may be queued behind a large response
-    /// requested at `requested`. Older calls keep theirs, so that a series of large responses cannot delay a
-    /// timeout indefinitely.
+    /// Extends the deadlines of the calls that a large response may be delaying: its own call `own`, and every call
+    /// that may be queued behind it. `requested` is when it was requested. Older calls keep their deadlines, so
+    /// that a series of large responses cannot delay a timeout indefinitely.
     pub(super) fn extend(&mut self, own: Option<CallId>, requested: Instant, deadline: Instant) {
         for (id, call) in self.calls.iter_mut() {
             if own.is_some_and(|own| own <= *id) || requested.since(call.started) < OVERTAKING {
@@ -183,5 +183,6 @@ impl Calls {
 const MAX_CALLS: usize = 1024;
 /// Maximum number of superseded calls, in addition to the pending ones. They hold no request.
 const MAX_SUPERSEDED: usize = 65_536;
-/// A large response may overtake the response to a write that was sent this much earlier than its request.
+/// How long before a large response was requested a write may have been sent and still have its own response queued
+/// behind the large one.
 const OVERTAKING: Duration = Duration::from_secs(1);

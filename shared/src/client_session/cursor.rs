@@ -11,7 +11,7 @@ use crate::limits;
 /// A position in the event stream of one cluster incarnation. Its text form is the same in every client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
-    /// Empty for a bare revision, which refers to the current incarnation.
+    /// The id of the cluster incarnation that the revision belongs to. Empty means the current incarnation.
     pub(super) cluster: Arc<str>,
     pub(super) revision: Revision,
 }

@@ -31,7 +31,8 @@ impl Flow {
 }
 
 impl Session {
-    /// Data arrived that responses may be queued behind.
+    /// Records incoming traffic on a connection. Responses may be queued behind it, so they do not count as late
+    /// yet.
     pub(super) fn note_traffic(&mut self, link: LinkId) {
         let now = self.now;
         if let Some(ready) = self.ready_mut(link) {
@@ -71,7 +72,8 @@ impl Session {
         let link =
             pending.parts.as_ref().map(|(link, _)| link).or_else(|| pending.awaited_on.last())?;
         let flow = self.flow(*link)?;
-        // Events do not prove that the server received the request, so they delay a retry only for a while.
+        // Incoming events do not prove that the server received the request, so they postpone its retry only up to
+        // the stall timeout.
         let busy_until = flow.busy_until.min(pending.sent_at + self.stall_timeout());
         let until = busy_until.max(flow.download_until);
         (until > self.now).then(|| until.min(self.now + round_trips::MIN_TIMEOUT))
@@ -81,11 +83,13 @@ impl Session {
         Some(&self.links.get(&link)?.ready()?.flow)
     }
 
-    /// How long to wait on a stalled connection. Leaves half of a call's timeout for another server.
+    /// How long to wait on a stalled connection. It is about half of a call's timeout, which leaves time to try
+    /// another server.
     fn stall_timeout(&self) -> Duration {
         (self.config.timeout / 2).max(round_trips::MAX_TIMEOUT)
     }
 }
 
-/// The size of response parts to request, in bytes: under a second at 5 kB/s.
+/// The part size, in bytes, that the client requests for large responses. One part arrives in under a second even
+/// at 5 kB/s.
 pub(super) const PART_BYTES: u64 = 4096;

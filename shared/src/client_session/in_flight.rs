@@ -1,8 +1,9 @@
 //! Tracks each request from the moment it may be sent until its outcome is known.
 //!
 //! A write is retried with the same id until it has an outcome, even after its call has timed out. Otherwise the
-//! write window could not advance, and the session would not know the server's state. A request may be pending on
-//! several connections at once. `requests` decides where to send it and handles its outcome.
+//! sliding window of unacknowledged writes could not advance, and the session would not know the server's state. A
+//! request may be pending on several connections at once. The `requests` module decides where to send it and
+//! handles its outcome.
 
 use super::event::{CallId, Error, LinkId, WatchId};
 use super::table::Table;
@@ -134,9 +135,10 @@ impl InFlight {
         self.to_send.insert(id, ());
     }
 
-    /// The requests that are to be sent, in order of ids.
+    /// Takes the requests that are due to be sent, in order of their ids.
     ///
-    /// A refused message cannot succeed before the older ones. So it is retried only with the oldest, in a batch.
+    /// Messages are applied in order, so a refused message cannot succeed before older ones. It is therefore
+    /// retried only when the oldest message is, in the same batch.
     pub(super) fn take_to_send(&mut self) -> Table<RequestId, ()> {
         let mut now = std::mem::take(&mut self.to_send);
         let retries = self.messages.first().is_some_and(|(id, ())| now.get(id).is_some());
@@ -211,7 +213,8 @@ impl InFlight {
 
     /// Handles a lost connection, on which no further response will arrive.
     pub(super) fn handle_link_lost(&mut self, link: LinkId) {
-        // Closing the connection completes an `Unsubscribe`, and a `Subscribe` is recreated by its watch.
+        // Drop the requests that are bound to this connection. An `Unsubscribe` is no longer needed, and a
+        // subscription sends a new `Subscribe` on another connection.
         for id in self.select(|pending| pending.link == Some(link)) {
             self.remove(id);
         }

@@ -40,15 +40,16 @@ pub(super) struct Ready {
     pub(super) flow: Flow,
     pub(super) liveness: Liveness,
     pub(super) role: Role,
-    /// Absent if the server does not support standby.
+    /// The slower heartbeat interval that the server allows on a standby (unused backup) connection, if it supports
+    /// that.
     pub(super) standby_heartbeat: Option<Duration>,
     /// The payload of the connection's latest `Welcome`.
     pub(super) welcome: Arc<str>,
     pub(super) features: Option<Vec<String>>,
     pub(super) round_trips: RoundTrips,
     pub(super) health: Health,
-    /// Whether the connection has been the primary, or has had its random chance to become it, since it was last
-    /// unresponsive.
+    /// Whether the connection has already been the primary or taken part in the random choice of one. Reset when
+    /// the connection recovers from being unresponsive.
     pub(super) had_chance: bool,
     /// The id and send time of the oldest unanswered `Ping`.
     pub(super) ping: Option<(RequestId, Instant)>,
@@ -98,8 +99,8 @@ fn standby_ms_in(welcome: &str) -> Option<u64> {
 /// The heartbeat role that the client last requested for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The connection is leaving standby. The response to this `Ping`, or to a later one, confirms that it is
-    /// active.
+    /// The connection is switching from the slower standby heartbeat to the active role. The response to this
+    /// `Ping`, or to a later one, confirms the switch.
     Activating(RequestId),
     Active,
     Standby,
@@ -155,7 +156,7 @@ impl Link {
         }
     }
 
-    /// Checks a server that may be gone with a `Ping`, unless such a check is already pending.
+    /// Sends a `Ping` to a server that is suspected to be down, unless such a check is already pending.
     pub(super) fn handle_suspected_failure(&mut self, now: Instant) -> Verdict {
         match &mut self.phase {
             Phase::Ready(ready) if !ready.liveness.awaits_wake_response() => {
@@ -173,7 +174,8 @@ impl Link {
         }
     }
 
-    /// Handles a wake-up of the driver: extends the deadline of a starting connection, or checks a ready one.
+    /// Handles the client's wake-up from sleep. A connection that is still being established gets more time, and an
+    /// established one is checked with a `Ping`.
     pub(super) fn handle_wake(&mut self, now: Instant) -> Verdict {
         match &mut self.phase {
             Phase::Starting { limit, .. } => {

@@ -291,8 +291,8 @@ impl Session {
         self.forget_link(id);
         let failures = self.servers.lost(id, steady);
         let has_healthy = self.has_healthy_link();
-        // While other servers are healthy, use the longest backoff, so that a lost server's clients do not all
-        // return at once.
+        // While other servers are healthy, use the longest backoff, so that a failed server's clients do not all
+        // reconnect to it at once.
         let failures = if has_healthy { u32::MAX } else { failures };
         let at = self.now + self.backoff.delay(failures, &mut self.random);
         self.servers.retry(id, at);
@@ -364,7 +364,8 @@ impl Session {
         }
         if let Some((_, sent)) = ready.ping.take_if(|(ping, _)| *ping <= id) {
             if ready.health.handle_pong() {
-                // The server was stalled, so this is no latency sample. It may become the primary again.
+                // The server was stalled, so this round trip is not recorded as its latency. The connection is
+                // again eligible to become the primary.
                 ready.had_chance = false;
             } else {
                 ready.round_trips.measured(now.since(sent));

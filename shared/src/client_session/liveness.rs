@@ -11,7 +11,8 @@ use crate::time::Instant;
 #[derive(Debug)]
 pub(super) struct Liveness {
     heartbeat: Duration,
-    /// The silence after which a `Ping` is due; longer than `heartbeat` on a standby connection.
+    /// How long the connection may be silent before a `Ping` is sent. On a standby (unused backup) connection, this
+    /// is longer than `heartbeat`.
     period: Duration,
     last_received: Instant,
     /// Whether [`Verdict::Overdue`] was returned for the current silence.
@@ -22,7 +23,7 @@ pub(super) struct Liveness {
     grace: Option<Instant>,
     /// The number of consecutive wake-ups from sleep without incoming data.
     wakes: u32,
-    /// After a late response: when continued silence counts as another one.
+    /// Set after a late response. If nothing arrives by this time, the silence counts as a second late response.
     stalled_at: Option<Instant>,
 }
 
@@ -33,7 +34,7 @@ pub(super) enum Verdict {
     Wait,
     /// Send a `Ping`.
     Ping,
-    /// One heartbeat is left before the connection is closed.
+    /// The connection has been silent for too long, and is closed after one more silent heartbeat interval.
     Overdue,
     /// The connection has timed out.
     Dead,
@@ -58,7 +59,8 @@ impl Liveness {
         }
     }
 
-    /// Switches to a standby interval, or back to the normal one.
+    /// Sets the ping interval to the longer `standby` interval of an unused connection, or with `None` back to the
+    /// normal one.
     pub(super) fn set_period(&mut self, standby: Option<Duration>) {
         self.period = standby.unwrap_or_default().max(self.heartbeat).min(MAX_HEARTBEAT);
     }
@@ -87,8 +89,8 @@ impl Liveness {
         self.stalled_at = None;
     }
 
-    /// Records a late response and starts a silence timer: a client that sends nothing more must still move its
-    /// subscriptions off a frozen server.
+    /// Records a late response and starts a timer that fires if the server stays silent. Without it, a client that
+    /// sends no more requests would leave its subscriptions on a frozen server.
     pub(super) fn handle_late(&mut self, now: Instant) {
         self.stalled_at.get_or_insert(now + STALL);
     }
@@ -101,7 +103,7 @@ impl Liveness {
     fn heartbeat_deadline(&self) -> Instant {
         match (self.grace, self.pinged_at) {
             (Some(grace), _) => grace,
-            // If the timer fired late, still allow a full heartbeat for the response.
+            // Even if the timer fired late, wait a full heartbeat interval for the response to the `Ping`.
             (None, Some(pinged)) if self.is_overdue => {
                 self.overdue_at().max(pinged) + self.heartbeat
             }

@@ -28,8 +28,8 @@ impl Session {
                 (self.draw(id, &candidates), String::new())
             }
             Some((id, _)) if self.last_measured != Some(id) => {
-                // The primary seems far, but may have been measured under momentary load. Measure again before
-                // switching.
+                // The primary connection's latency seems high, but it may have been measured under momentary load.
+                // Measure again before switching.
                 if self.ready_mut(id).is_some_and(|ready| ready.ping.is_none()) {
                     self.ping(id);
                 }
@@ -52,7 +52,7 @@ impl Session {
         let nearest = of_rank().filter_map(|(_, ready)| ready.round_trips.latency()).min();
         let far = nearest.map(|nearest| nearest * 2 + SLACK);
         let near = |(id, ready): &(LinkId, &Ready)| match (ready.round_trips.latency(), far) {
-            // Hysteresis: the primary gets a higher threshold, to avoid flapping.
+            // The current primary connection is allowed a higher latency than the others, to avoid flapping.
             (Some(latency), Some(far)) if self.primary == Some(*id) => latency <= far * 2,
             (Some(latency), Some(far)) => latency <= far,
             _ => true,

@@ -13,7 +13,8 @@ use crate::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     next: Option<(Need, Instant)>,
-    /// The number of extra connection attempts made for the current reason.
+    /// The number of extra connection attempts since the reason for them, such as a missing backup connection, last
+    /// changed.
     attempts: u32,
 }
 
@@ -60,7 +61,8 @@ impl Session {
     }
 
     fn probe_need(&self) -> Option<Need> {
-        // An operator key belongs to one server, so its URL is not a load balancer.
+        // An operator key is valid on only one server, so a session that uses one does not look for others behind a
+        // load balancer.
         if !matches!(self.lifecycle, Lifecycle::Running)
             || matches!(self.config.token, Token::Key(_))
         {

@@ -49,8 +49,8 @@ enum Actual {
 /// The outcome of a write for a registration.
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
-    /// The device was registered. `wanted` is false if the call had already timed out. `outdated` means that the
-    /// registration may since have ended with the session.
+    /// The server registered the device. `wanted` is false if the application's call had already timed out.
+    /// `outdated` is true if the server-side session has restarted since, which may have ended the registration.
     Connected { registration: ConnectUser, wanted: bool, outdated: bool },
     /// The registration was removed, or could not be restored.
     Gone,
@@ -162,13 +162,13 @@ impl Registrations {
         }
     }
 
-    /// Whether `registration` is what the application wants under its key.
+    /// Whether the application currently wants exactly this registration for the username and device in `key`.
     pub(super) fn wants(&self, key: &Key, registration: &ConnectUser) -> bool {
         self.entries.get(key).is_some_and(|entry| entry.wanted.as_ref() == Some(registration))
     }
 
-    /// Whether the session holds a device of this user: `Some(false)` while it is being registered or restored, and
-    /// `None` if none is wanted.
+    /// Whether the session has registered a device of this user. Returns `Some(false)` while the device is being
+    /// registered or restored, and `None` if the application wants no such registration.
     pub(super) fn holds(&self, username: &Username) -> Option<bool> {
         let mut holds = None;
         for ((name, _), entry) in self.entries.iter() {
@@ -256,7 +256,7 @@ impl Registrations {
                 continue;
             };
             if entry.busy {
-                continue; // it is marked dirty again when the pending write finishes
+                continue; // the registration is checked again when its pending write finishes
             }
             match (&entry.wanted, entry.actual) {
                 (Some(_), Actual::Wanted) => {}

@@ -13,9 +13,11 @@ use crate::time::Instant;
 pub(super) enum Refresh {
     #[default]
     Idle,
-    /// The token callback is running. The id only identifies this fetch, and belongs to no connection.
+    /// The application's token callback is running. The connection id is a placeholder that only identifies this
+    /// token fetch.
     Fetching(LinkId),
-    /// The connections have received the new token. After this time, unresponsive servers are no longer waited for.
+    /// The new token has been sent on the connections. The refresh waits for unresponsive servers only until this
+    /// time.
     Renewing(Instant),
 }
 
@@ -99,8 +101,8 @@ impl Session {
         }
     }
 
-    /// Renews the connections whose permissions differ from those of the newest token. Each connection fetches its
-    /// own token, and access to a room must not be lost by a failover to a connection with an older one.
+    /// Sends the newest token on every connection whose permissions differ from that token's. Each connection
+    /// fetches its own token, so a failover to one with an older token could otherwise lose access to a room.
     pub(super) fn share_newest_token(&mut self) {
         let confirmed = self.links.iter().filter_map(|(_, link)| Some((link, link.rights()?)));
         let newest = confirmed.max_by_key(|(link, _)| link.token_fetched_at);

@@ -165,8 +165,8 @@ impl Session {
         }
     }
 
-    /// Whether this request renews a direct message subscription for a username that the session itself is
-    /// unregistering or registering again.
+    /// Whether this request resubscribes to a username's direct messages while the session is unregistering or
+    /// re-registering that username.
     fn inbox_is_changing(&self, id: RequestId) -> bool {
         let Some(Pending {
             owner: Owner::Watch(watch),

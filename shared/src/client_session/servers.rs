@@ -16,7 +16,7 @@ pub(super) struct Servers {
     all: Vec<Server>,
     /// The number of previously unknown members that servers have listed.
     learned: u32,
-    /// The length of the latest member list.
+    /// The number of cluster members in the list that a server sent most recently.
     listed: usize,
 }
 
@@ -66,7 +66,8 @@ impl Server {
         &self.urls[0]
     }
 
-    /// Whether this entry exists only for one connection attempt (see [`super::probes`]).
+    /// Whether this entry of the server list is a probe: a temporary entry for one extra connection attempt (see
+    /// [`super::probes`]).
     fn is_probe(&self) -> bool {
         self.node.is_none() && self.seeds.is_empty()
     }
@@ -142,7 +143,8 @@ impl Servers {
         Some(Arc::from(url))
     }
 
-    /// Whether there are more members than `connected`, and their advertised URLs are not known to work.
+    /// Whether the servers may be reachable only through a load balancer: the cluster has more members than the
+    /// `connected` count, and their advertised URLs are not known to work.
     pub(super) fn may_be_balanced(&self, connected: usize, is_urgent: bool) -> bool {
         let members = || self.all.iter().filter(|it| it.node.is_some() && !it.removed);
         members().count() > connected.max(1)
@@ -153,7 +155,8 @@ impl Servers {
             }
     }
 
-    /// Records whether the server of a connection through `url` is the only member that advertises it.
+    /// Records whether a connection reached its server directly, meaning that this server and no other member
+    /// advertises `url`.
     pub(super) fn note_route(&mut self, link: LinkId, url: &str, members: &[Member]) {
         if let Some(server) = self.server_of(link) {
             server.direct =
@@ -167,8 +170,8 @@ impl Servers {
         self.all.iter().filter(|it| it.is_wanted(spare)).map(|it| it.retry_at).min()
     }
 
-    /// Whether to also try URLs that belong to no known member: when no server is connected, or connecting to a
-    /// member has failed.
+    /// Whether to also try URLs that belong to no known member. This is true if no server is connected or if an
+    /// attempt to connect to a member has failed.
     fn needs_spare(&self, reached: bool) -> bool {
         let lost = |it: &Server| it.is_wanted(false) && it.failures > 0;
         !reached || self.all.iter().any(lost)
@@ -237,8 +240,8 @@ impl Servers {
         in_use: impl Fn(LinkId) -> bool,
     ) -> Vec<LinkId> {
         let members = &members[..members.len().min(MAX_MEMBERS)];
-        // Each gateway server lists itself and the next two. Following every list would circle through all of them
-        // forever.
+        // A gateway server's member list is partial: it names only itself and the next two gateways. Replacing the
+        // known members with each such list would make the client reconnect around the ring forever.
         let listed = std::mem::replace(&mut self.listed, members.len());
         let is_partial =
             [listed, members.len()] == [LISTED_GATEWAYS; 2] && primary.is_some_and(|it| it != link);
@@ -249,8 +252,8 @@ impl Servers {
                 self.all[at].node.filter(|intended| *intended != node && is_member(*intended));
             match self.all.iter().position(|it| it.node == Some(node)) {
                 Some(other) if intended.is_some() => {
-                    // The URL led to another member, as behind a load balancer. Delay the retry, which would
-                    // probably do the same.
+                    // The URL reached a different member than the one that advertises it, as happens behind a load
+                    // balancer. Delay the retry, which would probably miss that member again.
                     self.all[at].link = None;
                     self.all[at].failures = self.all[at].failures.saturating_add(1);
                     self.all[at].retry_at = later;
@@ -469,7 +472,8 @@ mod tests {
         assert!(learn(&mut servers, 1, 1, &[]).is_empty());
         assert_eq!(learn(&mut servers, 2, 1, &[]), [2]);
         assert_eq!(servers.all.len(), 2);
-        // Server 3's own connection is still opening when the proxy's connection turns out to lead there.
+        // A connection through the proxy URL turns out to reach server 3, while a direct connection to server 3 is
+        // still opening.
         assert!(learn(&mut servers, 1, 1, &[(1, "a"), (3, "c")]).is_empty());
         let mut proxy = Server::new("proxy", true);
         proxy.link = Some(LinkId(2));

@@ -24,13 +24,15 @@ impl Session {
                 ready.liveness.set_period(Some(interval));
                 Some(true)
             }
-            // After the client slept, the primary connection's state is unknown, so request no change of role.
+            // The primary connection's state may be unknown, as after the client slept. Request no change of this
+            // standby connection's heartbeat role.
             Role::Standby => None,
             _ => Some(false),
         }
     }
 
-    /// Tests all standby connections, because the primary has changed or is about to fail.
+    /// Pings all standby (unused backup) connections and returns them to the normal heartbeat interval, because the
+    /// primary connection has changed or is about to fail.
     pub(super) fn activate_standbys(&mut self) {
         for link in self.link_ids() {
             let (now, id) = (self.now, RequestId(self.next_request));
@@ -39,7 +41,8 @@ impl Session {
                 ready.liveness.set_period(None);
                 ready.liveness.handle_ping_sent(now);
                 self.ping(link);
-                // The standby connection may have died unnoticed, so one more late response is enough to leave it.
+                // The standby connection may have died unnoticed. Count one late response in advance, so that a
+                // single real one makes the session switch to another connection.
                 self.handle_late(link);
             }
         }

@@ -163,7 +163,7 @@ fn flatten<C: IntoIterator<IntoIter: Default>>(
     let mut chunk = C::IntoIter::default();
     std::iter::from_fn(move || {
         chunk.next().or_else(|| {
-            // No chunk is empty.
+            // Chunks are never empty, so the next chunk has a first entry.
             chunk = chunks.next()?.into_iter();
             chunk.next()
         })

@@ -9,7 +9,8 @@ impl Session {
         self.error.take()
     }
 
-    /// Whether a refused token is worth another attempt: the callback has returned a valid one before.
+    /// Whether to retry after a server refuses a token. True if tokens come from a callback that has returned a
+    /// valid one before.
     pub(super) fn retries_tokens(&self) -> bool {
         matches!(self.config.token, Token::Ask) && self.cluster_session.is_some()
     }
@@ -29,7 +30,8 @@ impl Session {
         self.error = Some(error);
     }
 
-    /// The reason for having no connection, if every attempt is waiting for the token callback.
+    /// The error that explains why the client is not connected, if all connection attempts are waiting for the
+    /// application's token callback.
     #[must_use]
     pub fn pending_token(&self) -> Option<Error> {
         let waits =

@@ -6,11 +6,13 @@ use crate::id::RequestId;
 use crate::limits;
 use crate::wire::Request;
 
-/// The result of a call whose message was dropped or not acknowledged.
+/// The JSON result returned to the application when its transient (`store: false`) message was dropped or not
+/// acknowledged.
 pub const DROPPED: &str = r#"{"dropped":true}"#;
 
 impl Session {
-    /// Whether a new call is a transient message that cannot be sent immediately.
+    /// Whether a new request must be dropped: it is a transient (`store: false`) message and cannot be sent
+    /// immediately.
     pub(super) fn must_drop(&self, request: &Request) -> bool {
         is_transient(request)
             && matches!(self.lifecycle, Lifecycle::Running)
@@ -21,8 +23,8 @@ impl Session {
                 || !self.registrations.allow(request))
     }
 
-    /// Whether a transient message has lost its connection, or the session has failed over from it.
-    /// Waiting for its response would block the write window.
+    /// Whether to give up on a transient (`store: false`) message, because its connection was lost or the session
+    /// failed over to another server. Waiting for its response would block later writes.
     pub(super) fn is_stranded(&self, pending: &Pending) -> bool {
         let is_left = |link: &_| self.primary != Some(*link) && !self.is_link_healthy(*link);
         is_transient(&pending.request)

@@ -1,6 +1,8 @@
-//! The unread events of a watch, with the reader's cursor and a count of gaps.
+//! The unread events of a subscription, with its resume position (cursor) and a count of how often events were
+//! missed.
 //!
-//! The cursor follows the application, not the network: resuming from it never skips an unread event.
+//! The cursor advances when the application reads an event, not when the event arrives. Resuming from it therefore
+//! never skips an unread event.
 
 use std::collections::VecDeque;
 
@@ -10,22 +12,24 @@ use crate::id::Revision;
 /// The events of a subscription that the application has not read yet.
 #[derive(Clone, Debug)]
 pub struct WatchQueue {
-    /// Events between `since` and the first snapshot. They are never merged; the server's retention bounds them.
+    /// Replayed events, from the resume position (`since`) to the first snapshot. They are never merged to save
+    /// space, because the server's retention already limits their number.
     replay: VecDeque<WatchEvent>,
     replay_until: Option<Revision>,
     live: ChangeBuffer,
-    /// Whether `live` has dropped events since it was last empty.
+    /// Whether the buffer of live events has overflowed and dropped events since it was last empty.
     overflowed: bool,
     cursor: Cursor,
-    /// After missed events: the new snapshot's cursor, and how many of the events that lead to it are still to be
-    /// queued.
+    /// Set after the subscription missed events and received a new snapshot. Holds the snapshot's position (cursor)
+    /// and the number of catch-up events still to be queued.
     target: Option<(Cursor, usize)>,
     resumed: bool,
     gaps: u32,
 }
 
 impl WatchQueue {
-    /// A queue that merges live events beyond `capacity`, as [`ChangeBuffer`] does.
+    /// Creates a subscription's event queue. When more than `capacity` live events are unread, it merges them as
+    /// [`ChangeBuffer`] does.
     #[must_use]
     pub fn new(capacity: usize, baseline: Baseline) -> Self {
         let Baseline { snapshot, since, gap } = baseline;
@@ -73,7 +77,8 @@ impl WatchQueue {
         if let Some((snapshot, _)) = self.target.take_if(|(it, _)| it.revision < revision) {
             self.cursor = snapshot;
         }
-        // The differences between two snapshots are not in revision order. Messages always are.
+        // Presence events derived from comparing two snapshots are not in revision order, so they must not move the
+        // cursor. Messages are always in order.
         if !next.is_history() && (self.target.is_none() || next.presence().is_none()) {
             self.cursor.revision = revision;
         }
@@ -93,31 +98,33 @@ impl WatchQueue {
         self.len() == 0
     }
 
-    /// Whether the next event is older than the first snapshot, which already reflects it.
+    /// Whether the next event is a replayed one that the subscription's first snapshot already reflects.
     #[must_use]
     pub fn is_replaying(&self) -> bool {
         !self.replay.is_empty()
     }
 
-    /// The position after the last event read.
+    /// The position from which to resume the subscription: just after the last event read.
     #[must_use]
     pub const fn cursor(&self) -> &Cursor {
         &self.cursor
     }
 
-    /// Whether no event after `since` is missing; `None` without `since`.
+    /// Whether the subscription resumed from `since` without missing any event; `None` if no `since` was given.
     #[must_use]
     pub fn recovered(&self) -> Option<bool> {
         self.resumed.then_some(self.gaps == 0)
     }
 
-    /// How often events were missed: by a failed resume, a resync or an overflow.
+    /// The number of times that the subscription missed events, because resuming failed, a new snapshot replaced
+    /// them, or this queue overflowed.
     #[must_use]
     pub const fn gaps(&self) -> u32 {
         self.gaps
     }
 
-    /// Moves the cursor to the snapshot once all events that lead to it have been read.
+    /// Moves the resume position (cursor) to the new snapshot, once the application has read all the events that
+    /// catch up to that snapshot.
     fn settle(&mut self) {
         if self.is_empty()
             && let Some((snapshot, _)) = self.target.take_if(|(_, expected)| *expected == 0)

@@ -32,22 +32,22 @@ pub(super) struct Watches {
 struct Watch {
     /// The application's subscription request.
     request: Subscribe,
-    /// The call that waits for the first snapshot.
+    /// The application's subscribe call, while it waits for the first snapshot.
     call: Option<CallId>,
     /// The server-side subscription that currently feeds this watch.
     number: Option<SubscriptionKey>,
     /// The connection on which a `Subscribe` request is pending.
     requested_on: Option<LinkId>,
-    /// A connection whose server could not replay the events after this revision, while the current subscription
-    /// still delivers them.
+    /// A connection whose server could not replay the events after the given revision. The subscription keeps
+    /// receiving them on its current connection instead.
     cannot_resume: Option<(LinkId, Revision)>,
     view: View,
     baseline: Baseline,
     progress: Progress,
-    /// Whether messages are missing before the next message.
+    /// Whether some messages were lost, which the next delivered message must report.
     lost: bool,
-    /// The subscription must be renewed: its direct messages stopped with a registration that has since been
-    /// restored.
+    /// Whether to subscribe again to receive direct messages. They stopped when the recipient's registration ended,
+    /// and that registration has since been restored.
     renews: bool,
 }
 
@@ -56,9 +56,9 @@ struct Watch {
 pub(super) struct Subscribed {
     /// The events to deliver to the application.
     pub(super) events: Vec<Output>,
-    /// The application's call to complete, if this was the first response.
+    /// The application's subscribe call to complete, if this is the subscription's first response.
     pub(super) call: Option<CallId>,
-    /// The previous server-side subscription, which can be ended.
+    /// The server-side subscription that the new one replaces. It can now be cancelled.
     pub(super) before: Option<SubscriptionKey>,
 }
 
@@ -67,8 +67,8 @@ pub(super) struct Subscribed {
 enum Progress {
     /// The watch has not received a snapshot yet.
     New,
-    /// The watch resumes after this revision. The server replays events without a snapshot, so the snapshot is
-    /// fetched first.
+    /// The subscription will resume after this revision. A server sends no snapshot when it replays events, so a
+    /// separate request fetches the snapshot first.
     Resuming(Revision),
     /// The watch has received all events up to this revision.
     At(Revision),
@@ -94,8 +94,8 @@ impl Watch {
         }
     }
 
-    /// Whether the subscription must move to the primary connection now. If moving would lose events, it stays on a
-    /// healthy server until its next change.
+    /// Whether the subscription must move to the client's primary connection now. If moving would lose events, the
+    /// subscription stays on its current server, if healthy, until its next event.
     fn is_misplaced(
         &self,
         primary: LinkId,
@@ -113,14 +113,14 @@ impl Watch {
         (link != Some(primary) || self.renews) && self.requested_on != Some(primary) && !stays
     }
 
-    /// The `Subscribe` request to send now, or `None` while the inbox's name is still being registered. `holds`
-    /// reports the registration state of a name.
+    /// The `Subscribe` request to send now. Returns `None` while the username that receives its direct messages
+    /// (`inbox`) is still being registered. `holds` reports a username's registration state.
     fn subscribe(&self, holds: impl Fn(&Username) -> Option<bool>) -> Option<Subscribe> {
         let mut subscribe = Subscribe { since: self.since(), ..self.request.clone() };
         match subscribe.inbox.as_ref().map(holds) {
             Some(Some(false)) => return None,
-            // The registration that received direct messages has ended, so subscribe without `inbox`. A
-            // subscription's first request keeps it, and the server rejects that request.
+            // The username that received direct messages is no longer registered, so resubscribe without `inbox`.
+            // An initial subscribe request keeps `inbox`, so that the server rejects it.
             Some(None) if self.call.is_none() && !subscribe.filter.is_empty() => {
                 subscribe.inbox = None;
             }
@@ -152,7 +152,8 @@ impl Watch {
         }
     }
 
-    /// Replaces the view with a snapshot, and returns the events that lead to it.
+    /// Replaces the subscription's known online users with a snapshot, and returns the events that turn the old
+    /// state into the new one.
     fn restart(
         &mut self,
         id: WatchId,
@@ -169,10 +170,11 @@ impl Watch {
             (changes, gone) = self.view.changes_to(&view, revision);
         }
         self.lost |= response.messages_lost || matches!(self.progress, Progress::Outdated(_));
-        // A cluster restored from a backup still has messages that the application has received, so skip those.
+        // A cluster restored from a backup may resend messages that the application has already received, so skip
+        // those.
         let received = self.revision().filter(|it| *it <= revision).unwrap_or_default();
         let start = events.len();
-        // Joins come first and leaves last, so that the sender of a message is present.
+        // Emit joins before the messages and leaves after them, so that each message's sender appears online.
         for (kind, change) in changes {
             events.push(self.make_event(id, kind, change, origin));
         }
@@ -211,7 +213,7 @@ impl Watch {
 }
 
 impl Watches {
-    /// Whether a subscription is on this connection, or is requested there.
+    /// Whether any subscription is active on this connection or has a `Subscribe` request pending on it.
     pub(super) fn uses(&self, link: LinkId) -> bool {
         let is_on =
             |it: &Watch| it.requested_on == Some(link) || it.number.is_some_and(|it| it.0 == link);
@@ -263,8 +265,8 @@ impl Watches {
         watches.iter().filter(|(_, watch)| watch.call.is_none()).map(|(id, _)| *id).collect()
     }
 
-    /// Returns the watches to subscribe on the primary connection now, with their requests, and marks them as
-    /// pending there.
+    /// Returns the subscriptions that must now be requested on the client's primary connection, each with its
+    /// `Subscribe` request. Marks them as pending on that connection.
     pub(super) fn take_misplaced(
         &mut self,
         primary: LinkId,
@@ -300,7 +302,7 @@ impl Watches {
         }
     }
 
-    /// Records that the watch's `Subscribe` on `link` was answered or abandoned.
+    /// Records that the subscription's `Subscribe` request on the connection `link` was answered or abandoned.
     pub(super) fn handle_answered(&mut self, id: WatchId, link: LinkId) {
         if let Some(watch) = self.watches.get_mut(&id) {
             watch.requested_on.take_if(|requested| *requested == link);
@@ -316,12 +318,13 @@ impl Watches {
         self.watches.get(&id)?.number.map(|number| number.0)
     }
 
-    /// Whether this request only fetched the snapshot for a subscription that resumes from a stored cursor.
+    /// Whether this `Subscribe` request served only to fetch a snapshot. A subscription that resumes from a stored
+    /// cursor fetches one before it requests the missed events.
     pub(super) fn is_snapshot_only(&self, id: WatchId, requested: &Subscribe) -> bool {
         self.watches.get(&id).is_some_and(|watch| match watch.progress {
             Progress::New => false,
             Progress::Resuming(_) => true,
-            // The request was repeated on another connection, which answered first.
+            // The snapshot request was also sent on another connection, and that response has already been handled.
             Progress::At(_) => watch.baseline.since.is_some() && requested.since.is_none(),
             Progress::Outdated(_) => {
                 requested.messages.is_some() != watch.request.messages.is_some()
@@ -329,7 +332,7 @@ impl Watches {
         })
     }
 
-    /// Stores the snapshot for a watch that resumes from a cursor.
+    /// Stores the snapshot of online users for a subscription that resumes from a saved position (cursor).
     pub(super) fn handle_snapshot(&mut self, id: WatchId, response: Part) {
         if let Some(watch) = self.watches.get_mut(&id)
             && let Progress::Resuming(since) = watch.progress
@@ -354,8 +357,9 @@ impl Watches {
     /// Handles the complete response to a `Subscribe`. Returns `None` if the subscription is gone or does not move
     /// to this connection.
     ///
-    /// If it is already active on another healthy connection, `stays` is the revision that it asked to resume from.
-    /// It then stays there rather than accept a snapshot in place of the later events.
+    /// `stays` is set if the subscription is still active on another healthy connection, and holds the revision
+    /// that it asked to resume from. If this server sends a snapshot instead of replaying the later events, the
+    /// subscription stays where it is.
     pub(super) fn handle_subscribed(
         &mut self,
         id: WatchId,
@@ -372,7 +376,8 @@ impl Watches {
             Progress::New | Progress::Resuming(_) | Progress::Outdated(_) => false,
         };
         if !continues && stays.is_some() && matches!(watch.progress, Progress::At(_)) {
-            // The server cannot resume the subscription, for example after a restart. It can after the next change.
+            // The new server cannot replay the missed events, for example because it restarted. Resuming there
+            // becomes possible after the subscription's next event.
             watch.cannot_resume = stays.map(|since| (link, since));
             return None;
         }
@@ -424,8 +429,8 @@ impl Watches {
         Some((*id, watch))
     }
 
-    /// Handles a newly registered name: watches with that inbox must subscribe again to receive its direct
-    /// messages.
+    /// Handles a newly registered username. Subscriptions that receive its direct messages (`inbox`) must be
+    /// requested again.
     pub(super) fn handle_registered(&mut self, username: &Username) {
         for (_, watch) in self.watches.iter_mut() {
             watch.renews |=

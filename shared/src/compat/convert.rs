@@ -1,7 +1,8 @@
-//! Converts the released requests and errors to the current types, and errors and events back.
+//! Converts between the types frozen for backward compatibility and the current types. Requests are converted to
+//! the current types, events from them, and errors both ways.
 //!
-//! Conversions to the current types use their constructors, so a new optional field needs no change here.
-//! Responses need none: the released types decode the same JSON.
+//! Conversions to the current types use their constructors, so a new optional field needs no change here. Responses
+//! need no conversion, because the frozen types decode the same JSON.
 
 use super::message::{self, api};
 use crate::wire;
@@ -77,7 +78,7 @@ impl From<message::ErrorCode> for wire::ErrorCode {
     }
 }
 
-/// A newer code becomes `internal`, as it does when a released client decodes it.
+/// An error code that the frozen enum lacks becomes `internal`, as it does when an older client decodes it.
 impl From<wire::ErrorCode> for message::ErrorCode {
     fn from(code: wire::ErrorCode) -> Self {
         Self::from_word(code.as_str()).unwrap_or(Self::Internal)

@@ -14,9 +14,11 @@ pub(super) struct Chain {
     pub(super) from: Arc<str>,
     /// Every message up to this sequence number has arrived, was reported missing, or is too old to matter.
     pub(super) through: u64,
-    /// The sequence-number ranges received after a gap, in order. None is adjacent to another or to `through`.
+    /// The sequence-number ranges received after a gap, in ascending order. A gap separates each range from the
+    /// previous one, and the first range from `through`.
     pieces: VecDeque<Piece>,
-    /// Whether other senders' messages are held until this sender has reached their sequence number.
+    /// Whether the buffer waits for this sender: another sender's message is held until this one has reached that
+    /// message's sequence number.
     pub(super) awaited: bool,
 }
 
@@ -26,8 +28,8 @@ pub(super) struct Chain {
 pub(super) struct Piece {
     pub(super) previous: u64,
     pub(super) number: u64,
-    /// When messages missing before this range, or before any later one, were first detected. Never later than the
-    /// next range's `since`.
+    /// The earliest time at which a loss was detected before this range of sequence numbers or before any higher
+    /// range. It is therefore never later than the next range's `since`.
     pub(super) since: Instant,
     /// Whether this range is known only from the sender's progress notes, not from its messages.
     pub(super) note: bool,
@@ -42,7 +44,8 @@ impl Chain {
         self.pieces.len()
     }
 
-    /// The bounds of each range of missing sequence numbers. Only the last number is certainly this sender's.
+    /// The first and last number of each range in which this sender's messages are missing. Only the last number is
+    /// known to be this sender's; other senders may have used the rest.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (u64, u64)> {
         let ends = self.pieces.iter().map(|piece| piece.number);
         let starts = std::iter::once(self.through).chain(ends);
@@ -66,7 +69,8 @@ impl Chain {
             self.raise(piece.number);
             return;
         }
-        // Keep only the first and last range known from progress notes alone, to bound an idle sender's memory.
+        // Of the sequence-number ranges known only from a sender's progress reports, keep just the first and the
+        // last. This bounds the memory used for an idle sender.
         let mut notes = self.pieces.iter().enumerate().filter(|(_, known)| known.note);
         if piece.note
             && let Some((last, known)) = notes.nth(1)
@@ -79,7 +83,8 @@ impl Chain {
         }
         let from = self.pieces.partition_point(|known| known.number < piece.previous);
         while let Some(known) = self.pieces.get(from) {
-            // Inherit the earlier detection time: later ranges have been waiting for these missing messages too.
+            // Keep the earlier loss-detection time, because ranges with higher sequence numbers have already been
+            // waiting for the same missing messages.
             piece.since = piece.since.min(known.since);
             if known.previous > piece.number {
                 break;

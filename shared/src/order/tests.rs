@@ -145,7 +145,8 @@ fn note_reveals_the_loss_of_the_last_message() {
         "a3 => a3 \n a~9<5 => \n wait- => \n a~12<5 => \n wait => missing a4..5
          a5<3 => late a5 \n a14<5 => a14",
     );
-    // When a loss revealed by a sender's progress note times out, buffered messages before it are delivered too.
+    // A sender's progress report reveals a lost message. When the wait for it times out, buffered messages with
+    // smaller numbers are delivered too.
     check(Some(1), "+b a~9<5 wait- => \n b4 => \n wait => b4, missing a1..5");
     // A sender's progress notes have no effect if they are stale or describe messages already received.
     check(Some(1), "a3 a~9<3 a~4<0 a~7<3 => a3 \n a12<3 => a12 \n a~40<30 a~50<20 a30<12 => a30");

@@ -13,7 +13,7 @@ objects! {
         pub token: Option<String>,
         /// The protocol versions that the client supports.
         pub versions: Option<Vec<u32>>,
-        /// The session of the last `Welcome` the client processed.
+        /// The session to resume: the session number in the last `Welcome` that the client processed.
         pub session: Option<SessionNumber>,
         /// Whether to notify the client of membership changes ([`MembersChanged`](super::MembersChanged)).
         pub members: Option<bool>,
@@ -34,7 +34,7 @@ objects! {
         pub session: SessionNumber,
         /// Whether the session given in `Hello` was resumed with its registrations.
         pub resumed: bool,
-        /// A request id greater than every id applied so far.
+        /// The next request id to use, greater than every id that the cluster has applied for this session.
         pub next_id: RequestId,
         /// The client's address as seen by the server.
         pub observed: Endpoint,
@@ -56,7 +56,8 @@ objects! {
         pub subject: Option<Subject>,
         /// The client's permissions; older servers omit them.
         pub rights: Option<Rights>,
-        /// The heartbeat interval of a standby connection, in milliseconds; older servers omit it.
+        /// The heartbeat interval, in milliseconds, of a connection that the client has marked as an unused spare
+        /// (standby). Older servers omit it.
         pub standby_heartbeat_ms: Option<u64>,
     }
 
@@ -123,7 +124,7 @@ objects! {
         pub cluster: String,
         /// The session's number, which changes when the client's session ends and a new one starts.
         pub session: SessionNumber,
-        /// A request id greater than every id applied so far.
+        /// The next request id to use, greater than every id that the cluster has applied for this session.
         pub next_id: RequestId,
         /// All servers of the cluster.
         pub members: Vec<Member>,

@@ -23,11 +23,13 @@ pub struct Incoming<'a> {
     pub id: RequestId,
     /// The client id in the `origin` field, if present.
     pub origin: Option<ClientId>,
-    /// For `SendMessage` and `Publish`: an earlier write of the session that must have a result first.
+    /// For `SendMessage` and `Publish`: the id of an earlier write in the same session that must complete before
+    /// this one is applied.
     pub after: Option<RequestId>,
     /// For `Hello`: the preferred size of the parts of large responses, in bytes.
     pub part_bytes: Option<usize>,
-    /// For `Ping`: whether the connection becomes a standby or an active one.
+    /// For `Ping`: `true` marks the connection as an unused spare (standby) with a slower heartbeat, and `false`
+    /// marks it as active.
     pub standby: Option<bool>,
     pub(crate) payload: &'a str,
 }

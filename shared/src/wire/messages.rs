@@ -74,7 +74,7 @@ objects! {
         pub sent_at_ms: u64,
         /// The application's name for the message.
         pub event: Option<EventName>,
-        /// Whether the message came from `Publish` rather than from a member.
+        /// Whether the message was sent with a `Publish` request rather than by a registered user.
         pub published: Option<bool>,
         /// The token subject (user) that the message was published to.
         pub user: Option<Subject>,
@@ -132,10 +132,10 @@ objects! {
 }
 
 impl Publish {
-    /// The username under which subscribers receive the message.
+    /// The sender's username that subscribers see on the message.
     ///
     /// # Errors
-    /// `invalid_argument` unless there is exactly one target and the username is valid.
+    /// `invalid_argument` unless exactly one of `room` and `user` is set and the resulting username is valid.
     pub fn sender(&self) -> Result<Username, Error> {
         let from = self.from.as_ref().map_or("server", Username::as_str);
         if from.contains('/') {
@@ -154,7 +154,8 @@ impl Publish {
     }
 }
 
-/// The history that a request or an event refers to. The variant decides the name of the JSON field.
+/// Identifies the message history that a request or an event refers to. The variant determines the name of the JSON
+/// field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Target {

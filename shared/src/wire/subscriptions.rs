@@ -78,7 +78,8 @@ objects! {
         pub subscription: Option<SubscriptionId>,
         /// The revision of the snapshot, in the first part.
         pub revision: Option<Revision>,
-        /// Whether the changes after `since` follow, in `Subscribed`.
+        /// In a `Subscribed` response: whether the server will replay the events after the requested `since`
+        /// revision.
         pub recovered: Option<bool>,
         /// The users that are online.
         pub users: Vec<User>,
@@ -118,7 +119,7 @@ objects! {
         pub sent_at_ms: Option<u64>,
         /// The application's name for the message.
         pub event: Option<EventName>,
-        /// Whether the message came from `Publish` rather than from a member.
+        /// Whether the message was sent with a `Publish` request rather than by a registered user.
         pub published: Option<bool>,
         /// The token subject (user) that the message was published to.
         pub user: Option<Subject>,

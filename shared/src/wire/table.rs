@@ -60,7 +60,8 @@ macro_rules! fields {
     };
 }
 
-/// Keeps an item if JSON Schemas are generated. `compat` redefines it, because its frozen types have no schemas.
+/// Compiles the wrapped Rust item only if the `schema` feature (JSON Schema generation) is enabled. The `compat`
+/// module redefines this macro, because its frozen types have no schemas.
 macro_rules! with_schema {
     ($item:item) => {
         #[cfg(feature = "schema")]
@@ -294,7 +295,8 @@ macro_rules! request_types {
     };
 }
 
-/// The table of requests. A row has the type, the payload and the response's tag, and then optionally:
+/// Declares the protocol's requests from a table. A row has the request type, its payload and its response type,
+/// and then optionally:
 ///
 /// - `write Variant(Payload)`: the request changes replicated state, and this is its `WriteReply`.
 /// - `ordered by after`: the envelope may name an earlier write that must have a result first.
@@ -313,7 +315,8 @@ macro_rules! requests {
                 match self { $(Self::$kind => !concat!($(stringify!($variant))?).is_empty(),)* }
             }
 
-            /// Whether the envelope may have `after`, which keeps such writes in order across retries.
+            /// Whether the request may carry `after`, the id of an earlier write that must apply first. This keeps
+            /// writes in order across retries.
             #[must_use]
             pub const fn is_ordered(self) -> bool {
                 match self { $(Self::$kind => !concat!($(stringify!($after))?).is_empty(),)* }

@@ -9,8 +9,8 @@ use crate::json::Fault;
 use crate::limits;
 
 impl Request {
-    /// The feature that an optional field of the request needs.
-    /// `deletions` needs none: a server that ignores it never deletes a message.
+    /// The server feature required by the optional fields set in this request, if any. The `deletions` field
+    /// requires none, because a server that does not know it never deletes messages.
     pub(super) const fn option_feature(&self) -> Option<&'static str> {
         Some(match self {
             Self::SendMessage(

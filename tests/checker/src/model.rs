@@ -183,9 +183,11 @@ impl Cluster {
 }
 
 impl State {
-    /// The initial state: a bootstrapped cluster with one committed write, in which all members are voters, the
-    /// highest id leads epoch 0 and no message is in flight. A joining server has copied the log. A restored
-    /// cluster starts earlier, as soon as the highest id, which holds the backup, leads epoch 0.
+    /// The initial state: a bootstrapped cluster with one committed write and no message in flight. All members are
+    /// voters, and the server with the highest id leads epoch 0. A joining server has already copied the log.
+    ///
+    /// A cluster restored from a backup starts at an earlier point: as soon as the server with the backup (the
+    /// highest id) leads epoch 0.
     fn initial(bounds: &Bounds) -> Self {
         let first = bounds.members - u32::from(bounds.change == Some(Change::Joins));
         let new = |id: u32| Server::new(id, id.max(first), bounds.restored && id == first);
@@ -343,8 +345,8 @@ impl State {
             self.violation.get_or_insert(what);
         }
         for (other, why) in closed {
-            // A server reconnects to announce a new cluster id or member list. Closing for a protocol violation is
-            // a bug.
+            // A server normally closes a peer connection to announce a new cluster id or member list on
+            // reconnecting. Closing it for a protocol violation indicates a bug.
             if let CloseReason::Violation(violation) = why {
                 self.violation
                     .get_or_insert_with(|| format!("{id} accuses {other}: {violation:?}"));

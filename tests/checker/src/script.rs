@@ -55,8 +55,9 @@ impl<'a> Script<'a> {
     }
 }
 
-/// R28: server 1 votes for server 3 in epoch 1, loses its disk, is readmitted and helps epoch 0 commit a write. Its
-/// old vote must not count toward the election.
+/// Test scenario for replication rule R28. Server 1 votes for server 3 in epoch 1 and then loses its disk. It
+/// rejoins the cluster and helps the leader of epoch 0 commit a write. Its old vote must not count toward server
+/// 3's election.
 #[must_use]
 pub fn promise_of_a_replaced_server(model: &Cluster) -> Script<'_> {
     let mut script = Script::new(model);

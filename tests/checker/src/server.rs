@@ -1,5 +1,6 @@
-//! A model server: its consensus state machine and its disk. Outputs take effect immediately, except for messages
-//! and, with slow disks, journal records.
+//! A server in the model checker: its consensus state machine and its disk. Actions requested by the state machine
+//! take effect immediately, with two exceptions: network messages are queued, and so are journal writes on a slow
+//! disk.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -29,13 +30,15 @@ pub struct Server {
     configured: u32,
     /// The last applied index. Only membership changes have an effect in this model.
     applied: Index,
-    /// Counts the server's process starts, whereas `boot` changes only when its disk is replaced.
+    /// The number of times the server's process has started. In contrast, the `boot` id changes only when the disk
+    /// is replaced.
     pub process: u64,
     boot: u64,
     /// Why the server stopped permanently, if it did.
     pub ended: Option<StopReason>,
     durable: Stored,
-    /// Records that are not durable yet. `synced` counts the durable records of this process.
+    /// Journal records that are not durable yet. `synced` counts the records made durable since the server process
+    /// started.
     waiting: Vec<Record>,
     synced: u64,
     slow: bool,
@@ -103,7 +106,8 @@ impl Server {
     /// Delivers a message from `peer`.
     pub fn receive(&mut self, peer: u32, link: PeerLink, message: Message) {
         let peer = NodeId(peer);
-        // The model drops irrelevant peer messages, so renumber the rest, or the receiver would detect a loss.
+        // The model drops irrelevant peer messages. Renumber the remaining ones, so that the receiver does not see
+        // a gap and assume a loss.
         let frame = Frame { number: self.core.received_from(peer), message };
         let now = self.later();
         self.core.handle(now, Input::Received { peer, link, frame });
@@ -182,8 +186,8 @@ impl Server {
             if !self.core.is_running(Timer::Commit) {
                 return;
             }
-            // Read leases have zero length in the model, so the timer that delays commits for them can fire at
-            // once.
+            // Commits wait on a timer for read leases to expire. Leases have zero length in the model, so fire that
+            // timer at once.
             let now = self.later();
             self.core.expire(now, Timer::Commit);
         }

@@ -13,16 +13,16 @@ use crate::server::Server;
 /// The global history of commits and leaders, which survives crashes and lost disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Truth {
-    /// The committed entries after `base`.
+    /// The committed log entries after index `base`.
     committed: Vec<Arc<Entry>>,
     /// The last entry committed during setup, which is identical on all servers.
     base: Index,
-    /// The server and process that led each epoch.
+    /// The leader of each epoch: its server id and the number of its process start.
     led: BTreeMap<Epoch, (u32, u64)>,
 }
 
 impl Truth {
-    /// Creates a history in which all servers agree on the entries up to `base`.
+    /// Creates a commit history in which all servers agree on the log entries up to index `base`.
     #[must_use]
     pub const fn new(base: Index) -> Self {
         Self { committed: Vec::new(), base, led: BTreeMap::new() }
@@ -89,8 +89,9 @@ impl Truth {
     }
 }
 
-/// Invariant 4: a server's established epoch (the newest whose initial log it holds) is at most its promised
-/// (voted) epoch, and the pending ones (promised since) lie between them.
+/// Invariant 4: a server's established epoch is at most its promised epoch, and its pending epochs lie between the
+/// two. The established epoch is the newest one whose initial log the server holds. The promised epoch is the
+/// highest one it has voted in. Pending epochs are those it has voted in since the established one.
 fn promises(core: &Consensus) -> Result<(), String> {
     let stored = core.stored();
     let between = |epoch: &Epoch| *epoch > stored.established && *epoch <= stored.promised;

@@ -10,8 +10,8 @@ use crate::model::{Action, Cluster, State};
 pub struct Walk<'a> {
     model: &'a Cluster,
     random: u64,
-    /// One bit per sender and receiver pair whose messages are delayed, to reach orders that a uniform choice
-    /// rarely would.
+    /// A bit mask of the sender-receiver pairs whose messages are delayed. Delays produce event orders that
+    /// uniformly random choices would rarely reach.
     late: u64,
     state: State,
 }
@@ -81,7 +81,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Runs one walk of at most `steps` actions and returns the first violation, if any.
+/// Runs one random walk of at most `steps` actions and returns the first invariant violation, if any.
 #[must_use]
 pub fn walk(model: &Cluster, first: &State, number: u64, steps: usize) -> Option<String> {
     let mut walk = Walk::from(model, first.clone(), number);

@@ -53,7 +53,7 @@ fn explore(fault: Fault, name: &str) -> Option<(usize, String)> {
     Some((checker.unique_state_count(), end.violation?))
 }
 
-/// Returns the number of walks needed and the violation found, if any.
+/// Runs random walks until one violates an invariant. Returns the number of walks needed and the violation, if any.
 fn run_walks(fault: Fault, name: &str, walks: u64) -> Option<(u64, String)> {
     let model = model(fault, name);
     let first = model.init_states().pop()?;

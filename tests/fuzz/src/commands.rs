@@ -1,5 +1,5 @@
-//! Fuzz target that applies a sequence of stored commands. Unlike in a journal or backup, no checksum rejects
-//! mutated input.
+//! Fuzz target that decodes a sequence of replicated log commands and applies them. The input has no checksum,
+//! unlike a journal or backup, so mutations are not rejected early.
 
 use rollcall_replica::command::{
     Call, CallId, Command, Idempotency, MessageOptions, Publication, Submitted,
@@ -18,7 +18,8 @@ pub(crate) fn apply(bytes: &[u8]) {
     }
 }
 
-/// Two fuzz seeds: a log of HTTP calls (writes without a session), and the commands that restore its state.
+/// Two fuzz seeds: a sequence of log commands for HTTP calls (writes without a session), and the commands that
+/// restore the resulting state from a backup.
 pub(crate) fn seeds() -> [Vec<u8>; 2] {
     let valid = "the name is valid";
     let (name, events) = ("app".to_owned(), EventType::ALL.into_iter().collect());
@@ -68,7 +69,8 @@ fn replay(mut bytes: &[u8]) -> Directory {
         Directory::to_be_loaded(Revision(100), Bounds::default()).in_format(Format::NEWEST);
     while let Ok((command, rest)) = Format::NEWEST.read(bytes) {
         let outcome = directory.apply(directory.applied().next(), command, &mut Vec::new());
-        // Stop after a restore: a real one continues above the backup's revisions, but this state machine does not.
+        // Stop once a backup has been restored. A real cluster would continue with revisions above the backup's,
+        // but this fuzzed state machine does not.
         if outcome == rollcall_replica::directory::Outcome::Loaded(true) {
             break;
         }

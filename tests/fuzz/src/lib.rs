@@ -72,7 +72,8 @@ impl Target {
         let mut seeds: Vec<_> = files.map(|file| fs::read(file).expect("it can be read")).collect();
         match self.name {
             "frames" => seeds.extend(frames_of_format_1()),
-            // The rest of the 16 MiB segment is preallocated zeros, where mutations would find nothing.
+            // Use only the start of the 16 MiB journal segment. The rest is preallocated zeros, which are not worth
+            // mutating.
             "journal" => seeds.push(unpacked("server-1/journal-0000000001.gz")[..40_960].to_vec()),
             "commands" => seeds.extend(commands::seeds()),
             "snapshot" => seeds.push(unpacked("backup.gz")),

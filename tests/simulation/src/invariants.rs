@@ -57,7 +57,8 @@ pub enum Event<'a> {
         file: &'a str,
         /// The server's stored state before the file was corrupted.
         before: &'a Stored,
-        /// The journal's last records, unless a durability marker after them proves that they are complete.
+        /// The journal's last records, whose corruption would look like a torn write. Empty if a marker after them
+        /// shows that they were synced.
         unproven: &'a [Record],
         /// The state recovered from the disk after the file was corrupted, or the error.
         found: Result<&'a Stored, &'a OpenError>,
@@ -67,7 +68,7 @@ pub enum Event<'a> {
     /// A server finished handling a simulation event and its resulting outputs.
     Step {
         node: u32,
-        /// Distinguishes the server's process starts.
+        /// An id that changes each time the server's process restarts.
         process: u64,
         replica: &'a Replica,
     },

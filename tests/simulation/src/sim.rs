@@ -77,7 +77,8 @@ pub struct Report {
 /// The result of a simulation run.
 #[derive(Debug)]
 pub struct Run {
-    /// The report, or the first failure: a violated invariant, or no progress after the faults healed.
+    /// The statistics of a successful simulation run, or its first failure. A failure is a violated invariant or a
+    /// lack of progress after the faults healed.
     pub end: Result<Report, Failure>,
     /// The event log, which is empty unless logging was requested.
     pub log: Vec<String>,

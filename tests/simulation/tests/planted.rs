@@ -16,7 +16,8 @@ use rollcall_replica::fault::plant;
 use rollcall_simulation::Kind::{self, *};
 use rollcall_simulation::{Count, Counts, Plan, run};
 
-/// Each fault, the kind of run that exposes it, and the maximum number of seeds.
+/// Each planted bug, the kind of simulation run that exposes it, and the maximum number of seeds allowed for
+/// finding it.
 const FAULTS: [(Fault, Kind, u64); 47] = [
     (CommitWithoutQuorum, Sessions, 1_000),
     (ElectWithoutQuorum, General, 100),
@@ -67,7 +68,8 @@ const FAULTS: [(Fault, Kind, u64); 47] = [
     (RevokedCallApplied, Gateways, 50),
 ];
 
-/// Faults that the model checker finds faster. `tests/checker/tests/planted.rs` covers them.
+/// Planted bugs that the model checker finds faster than the simulator. `tests/checker/tests/planted.rs` covers
+/// them.
 const BY_THE_CHECKER: [Fault; 3] = [LogByLastEntry, AdmitCountsItself, SupersededPromise];
 
 /// Returns the number of seeds needed to find a fault, and the check that found it.
@@ -138,7 +140,7 @@ fn runs_without_planted_faults_pass() {
     }
 }
 
-/// Disk events that must occur even in a few hundred runs.
+/// The kinds of disk event that must each occur at least once, even in only a few hundred simulation runs.
 const OF_DISKS: [Count; 11] = [
     Count::LostDisk,
     Count::FailedDisk,

@@ -193,7 +193,7 @@ const FLAGS: [&str; 13] = [
     "--disable-sync",
     "--disable-breakpad",
     "--disable-extensions",
-    // Renderers for Chromium's own toolbar take half of the CPU time of a start.
+    // Disable the renderer processes for Chromium's own toolbar, which use half of the CPU time at startup.
     "--disable-features=InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess,\
      WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,WebUIOmniboxPopup,WebUIReloadButton",
     "--window-size=1440,900",

@@ -31,12 +31,12 @@ pub struct Follower {
 #[derive(Debug, Default)]
 pub struct Followed {
     pub changes: usize,
-    /// Number of `Resync` events, which report possibly missed changes. One also occurs when the client reaches a
-    /// server that restarted after this subscription's last change.
+    /// Number of `Resync` events, which tell the subscriber that it may have missed changes. One also occurs when
+    /// the client reconnects to a server that has restarted since the subscription last received a change.
     pub resyncs: usize,
     pub directory: Directory,
     pub faults: Vec<String>,
-    /// The last port seen for each test user whose port counts its changes.
+    /// The last port seen for each test user that increments its registered port with every change.
     counts: BTreeMap<String, u16>,
 }
 
@@ -46,8 +46,9 @@ impl Follower {
         Self::of(client, Filter::All).await
     }
 
-    /// Subscribes with `filter`. A prefix must select users whose port counts their changes: a prefix subscription
-    /// skips revisions, so only the ports can reveal a missed change.
+    /// Subscribes with `filter`. A prefix filter must select only test users that increment their registered port
+    /// with each change. A prefix subscription skips revisions, so only a gap in the ports can reveal a missed
+    /// change.
     pub(super) async fn of(client: &Client, filter: Filter) -> Self {
         let events = client.events();
         let watch = client.subscribe(filter.clone()).await.expect("a subscription is granted");
@@ -62,8 +63,8 @@ impl Follower {
         within(&format!("revision {revision} at a follower"), self.task).await.expect("no panic")
     }
 
-    /// Waits for the last change that matches the filter, and returns what the subscriber observed. Records a
-    /// failure if its view differs from the expected online users `there`.
+    /// Waits until the subscriber has received the last change that matches its filter, and returns what it
+    /// observed. Records a failure if its view of the online users differs from the expected one, `there`.
     pub(super) async fn wait_for_view(self, there: &Directory, revision: u64) -> Followed {
         let wanted = match &self.filter {
             Filter::Prefix(prefix) => {
@@ -74,7 +75,8 @@ impl Follower {
         };
         let revision = match self.filter {
             Filter::All => revision,
-            // The users under the prefix never go offline, so the last matching change has their newest revision.
+            // Users that match the subscription's prefix never go offline. The last change to wait for therefore
+            // has the highest revision among those users.
             _ => newest(&wanted),
         };
         let mut followed = self.until(revision).await;
@@ -123,8 +125,8 @@ impl Followed {
         self.changes += 1;
         let revision = change.change.revision.0;
         let name = change.change.username.to_string();
-        // After a resync, the client derives changes from a snapshot, so they skip updates and may share a
-        // revision.
+        // After a resync, the client derives its change events from a snapshot. Those events may skip intermediate
+        // updates, and several may have the same revision.
         let whole = self.resyncs == 0;
         let follows = match (whole, sees_all) {
             (true, true) => revision == seen + 1,

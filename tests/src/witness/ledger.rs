@@ -47,13 +47,14 @@ struct Step {
     value: u64,
 }
 
-/// The registrations, or the messages, of one username. One writer owns them, and each write carries the next
-/// counter value.
+/// The history of one username's test writes of one kind: registrations or messages. A single client sends them,
+/// and each write carries the next value of a counter.
 #[derive(Debug, Default)]
 struct Series {
-    /// The newest counter value sent for the username.
+    /// The newest counter value sent for the username. Each test write carries the next value.
     sent: u64,
-    /// The username's newest counter value that was acknowledged or observed by any client.
+    /// The newest counter value written for this username that is known to be applied: the write was acknowledged,
+    /// or a client observed it.
     known: u64,
     /// The revision at which each of the username's counter values was written, where known.
     revisions: BTreeMap<u64, u64>,
@@ -68,7 +69,7 @@ pub struct Write {
     after: u64,
 }
 
-/// A lookup in flight. Each attempt needs a new one.
+/// The consistency checker's record of a lookup in flight. Create a new one for each attempt of the lookup.
 #[derive(Clone, Debug)]
 pub struct Lookup {
     after: u64,

@@ -75,8 +75,8 @@ pub(super) async fn write(
 
 /// Sends a message, or resends it under the request id `id`. Returns the request id.
 ///
-/// Any error reply is a violation, even `not_owner`: the same session registered the username, and [`Roaming`]
-/// reports a lost session when it reconnects.
+/// Any error reply counts as a consistency violation. That includes `not_owner`, because this session registered
+/// the sender's username, and [`Roaming`] would have reported the session's loss on reconnecting.
 async fn send_message(
     shared: &Shared,
     client: &mut Roaming,
@@ -275,10 +275,10 @@ fn expect(kind: &str, reply: &Value) -> Verdict {
 
 /// The prefix of all usernames in the workload.
 const PREFIX: &str = "witness-";
-/// A writer switches servers after this many rounds, even without a failure.
+/// A writer switches servers after this many loop iterations, even without a failure.
 const ROUNDS_AT_A_SERVER: u64 = 40;
-/// A writer sends one message per this many rounds. Each round takes longer than [`PACE`], so it stays below the
-/// session's rate limit.
+/// A writer sends one message per this many loop iterations. Each iteration takes longer than [`PACE`], so the
+/// writer stays below the session's rate limit.
 const ROUNDS_A_MESSAGE: u64 = 6;
 /// The pause between a client's rounds. Without it, the clients would take the CPU time that the servers need for
 /// heartbeats.

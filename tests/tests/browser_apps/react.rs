@@ -46,7 +46,7 @@ async fn components_share_one_join_through_hydration_strict_mode_and_hot_reload(
     shows(&page, "output", "connected [ann,bob] [4]").await;
     assert_eq!(page.value(counts).await, json!([1, 1, 0, 2]));
 
-    // This source edit makes the hot reload remount the React provider as well.
+    // This edit to the application's source makes the hot reload remount the React context provider as well.
     edit(&project, &page, 3, "const [rooms", "useState(); const [rooms").await;
     shows(&page, "#b", "connected [ann,bob] [3,4]").await;
     bob.call("Subscribe", json!({ "usernames": ["general/ann"] })).await;

@@ -185,8 +185,8 @@ async fn assert_is_locked_out(page: &Browser, room: &str, server: &Node) {
     client.refused("GetMessages", json!({ "room": room }), "forbidden").await;
 }
 
-/// Delivers the webhook events that the app has archived a second time. A new leader may do the same, but only with
-/// rare timing.
+/// Sends the app its archived webhook events a second time. A new leader can cause such duplicates too, but too
+/// rarely to test.
 async fn redeliver(page: &Browser, room: &str, data: &Path, server: &Node) {
     let events = call(page, "GET", &format!("/api/rooms/{room}/archive"), "undefined").await;
     let status = http::status(server.address, "").await.expect("the server is running");

@@ -130,16 +130,16 @@ async fn cluster_of_three_restores_only_from_its_highest_server() {
     }
     cluster.interrupt();
     assert_eq!(cluster.finished().await.code, Some(0));
-    // A backup restored on a server without the highest id is refused, since the cluster would start without its
-    // data.
+    // A cluster must be restored on the server with the highest id. Any other server refuses, because the cluster
+    // would start without the backup's data.
     run_ok(folder.path(), &["restore", "state.backup", "--id", "2", "--data-dir", "other"]).await;
     let second = ["serve", "--id", "2", "--data-dir", "other", "--listen", "127.0.0.1:0"];
     let member = ["--member", "3=ws://127.0.0.1:1/peer"];
     refused(folder.path(), &[&second[..], &member].concat(), 2, &["highest id, 3"]).await;
 }
 
-/// Only the first leader has the restored state, and it is paused or killed before the others copy it. They
-/// consider it down but cannot elect a leader themselves.
+/// Only the first leader has the restored state, and it is paused or killed before the other servers copy it. They
+/// consider it down, but without any state they cannot elect another leader.
 #[tokio::test]
 async fn restored_cluster_starts_despite_a_failure_of_its_first_leader() {
     let folder = backup_of_100_users().await;

@@ -81,7 +81,8 @@ async fn drain_transfers_leadership_then_closes_connections_gradually() {
             assert_eq!(links, size, "it is not drained yet");
             continue;
         };
-        // Even on a slow machine, no client is disconnected ahead of schedule or reconnects.
+        // Even on a slow machine, the draining server must not disconnect clients ahead of schedule, and no client
+        // may reconnect to it.
         let due = size * ends_in_ms / 2_000;
         assert!((due.saturating_sub(2)..=left).contains(&links), "{links} after {left}, {due} due");
         assert!(links == size || status["leader"] != leader, "links go while it leads: {status}");
@@ -116,7 +117,8 @@ async fn drained_clients_do_not_reconnect_early() {
     cluster.restart(drained).await;
     cluster.wait_admitted(drained).await;
 
-    // Clients do reconnect to a crashed server, which gives them time to try the drained one as well.
+    // Crash and restart another server, and wait for the clients to return to it. That also gives them enough time
+    // to reconnect to the drained server, which they must not do.
     cluster.kill9(other);
     cluster.restart(other).await;
     wait_for_connections(&cluster, other, CLIENTS).await;

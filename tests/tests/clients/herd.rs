@@ -38,7 +38,8 @@ async fn clients_of_a_killed_server_miss_no_event_and_return() {
     reaches(&cluster, 1, "rollcall_connections", size).await;
     all_receive(2).await;
     assert!(herd.iter().all(|(client, _)| client.state() == State::Connected));
-    // A client subscribes on its primary connection, so this shows that the load is balanced again.
+    // A client subscribes only on the server that its requests go to, so the subscription counts show that the load
+    // is balanced again.
     for id in 1..=3 {
         reaches(&cluster, id, "rollcall_subscriptions", size / 8).await;
     }

@@ -52,7 +52,7 @@ async fn no_message_is_lost_while_each_server_is_restarted_and_killed() {
         let client = Client::connect(crowd::urls(&cluster)).await.expect("a server welcomes it");
         rooms.push(client.join("hall", name).await.expect("the name is free"));
     }
-    // Earlier members have received the joins of later ones.
+    // Each room member has received a join event for every member that joined after it.
     let [first, second, _] = &mut rooms[..] else { unreachable!("there are three") };
     for (room, others) in [(first, &NAMES[1..]), (second, &NAMES[2..])] {
         for other in others {
@@ -109,7 +109,7 @@ async fn user_joins_a_room_from_several_devices() {
     assert_eq!((data["text"].as_str(), to.as_deref()), (Some("psst"), Some("bob")));
     assert_eq!(bob.next().await, Some(RoomEvent::Updated { name: name() }));
 
-    // A third client with ann's token takes over the laptop's device.
+    // A third client with ann's token takes over the device name that her laptop registered.
     assert_eq!(laptop.next().await, Some(RoomEvent::Updated { name: name() }));
     let device = laptop.members().next().map(|(_, ann)| ann.addresses[0].device.to_string());
     let thief = Client::builder().servers([server.url()]).token("a").connect().await;

@@ -6,7 +6,8 @@ use rollcall_client::Client;
 use rollcall_tests::{cluster::Cluster, wire::eventually};
 
 const CLIENTS: usize = 60;
-/// The fewest clients expected per server. Chance alone gives fewer once in ten million runs.
+/// The minimum number of clients that each server must get. With random server choice, the test falls below it once
+/// in ten million runs.
 const LEAST: usize = 5;
 
 #[tokio::test]

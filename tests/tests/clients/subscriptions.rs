@@ -34,7 +34,7 @@ async fn subscription_started_during_a_fault_misses_no_event() {
     assert!(outcome.followed.iter().all(|one| one.changes > 0), "changes were told");
 }
 
-/// The client misses more changes than the servers retain.
+/// The disconnected client misses more presence events than the servers retain for replay.
 #[tokio::test]
 async fn subscription_resyncs_after_missing_more_than_the_history() {
     let network = Network::new();

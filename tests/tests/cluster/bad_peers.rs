@@ -243,7 +243,8 @@ async fn unreachable_peer_is_redialled_with_backoff() {
         drop(within("a dial", listener.accept()).await.expect("it is accepted"));
         dialled.push(Instant::now());
     }
-    // The last three delays are 160, 320 and 500 ms. The bound leaves a margin for scheduling noise.
+    // The last three redial delays are 160, 320 and 500 ms. The asserted minimum is lower than their sum, to allow
+    // for scheduling noise.
     let waited = dialled[DIALS - 1] - dialled[DIALS - 4];
     assert!(waited > Duration::from_millis(500), "only {waited:?}");
 }

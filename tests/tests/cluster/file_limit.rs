@@ -1,4 +1,5 @@
-//! A server with a low open file limit: clients that use up their share do not lock out peers or operators.
+//! A server with a low open file limit: when clients use all the file descriptors allotted to them, peers and
+//! operators can still connect.
 
 use rollcall_tests::{
     cluster::Cluster,

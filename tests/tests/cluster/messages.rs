@@ -9,7 +9,8 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// Messages per sender, within a session's burst limit at the maximum message size.
+/// The number of messages that each sender sends. Even at the maximum message size, they fit in the burst that a
+/// session's rate limit allows.
 const MESSAGES_PER_SENDER: u64 = 180;
 const SENDERS: [&str; 4] = ["hall/ann", "hall/bob", "hall/eve", "small/tom"];
 
@@ -124,7 +125,8 @@ async fn subscriber_receives_every_message_despite_a_presence_gap() {
     let mut cluster = Cluster::with(3, &["--history-changes", "20"]).await;
     let mut witness = Witness::start(cluster.endpoints()).await;
     for (round, id) in [1, 2, 3].into_iter().cycle().take(12).enumerate() {
-        // On a slow machine, a pause may see too few writes to overflow the history.
+        // Repeat until a subscriber has needed a snapshot. On a slow machine, one server pause may not span enough
+        // writes to overflow the event history.
         if round >= 3 && witness.counts().snapshots > 0 {
             break;
         }

@@ -62,7 +62,7 @@ async fn even_split_is_unavailable_once_the_leader_dies() {
     let (ours, theirs) = halves(&cluster).await;
     cluster.cut(&ours, &theirs);
     witness.wait_for_progress(&ours).await;
-    // Only the leader and the follower in its half have the writes acknowledged since the partition.
+    // Only the leader and the follower on its side of the partition have the writes acknowledged since the split.
     let leader = cluster.leader_among(&ours).await;
     cluster.kill9(leader);
     let left = cluster.running();

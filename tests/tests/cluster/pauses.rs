@@ -132,7 +132,8 @@ async fn resumed_follower_serves_no_stale_data() {
     let mut reader = Client::anonymous(cluster.server(follower)).await;
     let owner = random_client_id();
     for current in 1..=3 {
-        // The follower has the previous value and holds a read lease.
+        // The follower has ann's port from the previous iteration, and holds a lease that lets it serve reads
+        // locally.
         let before = (current > 1).then(|| current - 1);
         assert_eq!(port_of(cluster.server(follower), "ann").await, before);
         cluster.stop(follower).await;

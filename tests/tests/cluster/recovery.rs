@@ -243,8 +243,8 @@ async fn one_server_moves_then_loses_its_disk_then_is_replaced() {
 #[tokio::test]
 async fn a_server_restored_from_a_disk_image_is_readmitted() {
     let mut cluster = Deployment::new(&[1, 2, 3]).await;
-    // Server 1 misses the last sequence numbers, so with server 2 restored from an old disk image, the two would
-    // issue them again.
+    // Server 1 is down while the last sequence numbers are issued, and server 2 is then restored from an older disk
+    // image. If these two formed a majority, they would issue those numbers again.
     cluster.kill(&[1]);
     cluster.roll_back(&[2]).await;
     cluster.kill(&[3]);

@@ -196,8 +196,8 @@ async fn clients_of_an_isolated_server_expire_unless_they_move() {
         let mut watchers = watchers(&cluster, &others).await;
 
         cluster.isolate(cut_off);
-        // The server disconnects the client only once it is sure of the partition, but early enough to resume the
-        // session.
+        // The isolated server disconnects the client only once it is sure of the partition. That is still early
+        // enough for the client to resume its session on another server.
         moves.expect_close(4002).await;
         let home = cluster.leader_among(&others).await;
         let mut moved = Client::with_id(cluster.server(home), moves.id()).await;

@@ -18,8 +18,8 @@ async fn rolling_restart_changes_cluster_settings() {
         cluster
             .restart_with(id, &["--session-grace-ms", "54321", "--max-registrations", "3"])
             .await;
-        // If peers refused different settings, the server would never be admitted and the next restart would lose
-        // the quorum.
+        // If servers refused a peer with different settings, this server could not rejoin, and the next restart
+        // would lose the quorum.
         cluster.wait_admitted(id).await;
         witness.wait_for_progress(&[1, 2, 3]).await;
     }

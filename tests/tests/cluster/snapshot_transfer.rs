@@ -8,7 +8,8 @@ const SNAPSHOT_AFTER: usize = 34_000;
 /// Enough registrations for a snapshot of several megabytes, which takes many chunks.
 const REGISTRATIONS: usize = 4_000;
 
-/// Sends one of `parts` shares of the writes, pipelined. The returned client keeps its registrations alive.
+/// Sends every `parts`-th write of the test load, starting at `part`, with pipelining. The returned client keeps
+/// its registrations alive.
 async fn fill(server: &Server, part: usize, parts: usize) -> Client {
     const IN_FLIGHT: usize = 200;
     let mut client = Client::new(server).await;
@@ -35,7 +36,7 @@ async fn fill(server: &Server, part: usize, parts: usize) -> Client {
     client
 }
 
-/// R11: snapshot chunks received before the connection broke are not sent again.
+/// Tests replication rule R11: snapshot chunks received before the connection broke are not sent again.
 #[tokio::test]
 async fn snapshot_transfer_resumes_after_a_broken_connection() {
     let mut cluster = Cluster::start(3).await;

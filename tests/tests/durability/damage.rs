@@ -36,7 +36,7 @@ impl Corruption {
     }
 }
 
-/// How often the server started or refused to start across all trials.
+/// How often the server started, and how often it refused to start, across all file corruptions tried.
 #[derive(Debug, Default)]
 struct Outcomes {
     started: usize,
@@ -77,7 +77,8 @@ async fn damaged_journal_is_recovered_completely_or_refused() {
         client.register("ann", port).await;
     }
     let number = client.call("GetSequenceNumber", json!({})).await["first"].as_u64();
-    // An idle server appends a durability marker to its journal, after which it detects any missing record.
+    // Give the idle server time to append a marker that says the journal is durable up to here. The marker lets it
+    // detect any missing record after a restart.
     sleep(Duration::from_millis(100)).await;
     server.kill9();
     let folder = server.data_dir();
@@ -114,8 +115,8 @@ async fn damaged_journal_is_recovered_completely_or_refused() {
     load.assert_nothing_lost(place).await;
 }
 
-/// The damaged server and one that missed the last writes form a majority. If the damaged server started without an
-/// acknowledged write, that write would be lost.
+/// A server with a damaged journal forms a majority with a server that missed the last writes. If the damaged
+/// server started despite lacking an acknowledged write, the cluster would lose that write.
 #[tokio::test]
 async fn damaged_journal_never_makes_a_majority_lose_writes() {
     let mut cluster = Cluster::on_disk(3, LONG_GRACE).await;
@@ -157,7 +158,8 @@ async fn damaged_journal_never_makes_a_majority_lose_writes() {
     assert!(outcomes.started > 0 && outcomes.refused > 20, "{outcomes:?}");
 }
 
-/// The server to be damaged gets its snapshot by rejoining after the others have compacted their logs.
+/// A server rejoins after the others have compacted their logs, so it receives a snapshot. The test then damages
+/// that snapshot.
 #[tokio::test]
 async fn a_damaged_snapshot_is_not_used() {
     let mut cluster = Cluster::on_disk(3, LONG_GRACE).await;
@@ -205,8 +207,8 @@ async fn a_damaged_snapshot_is_not_used() {
     assert!(outcomes.refused > 20, "{outcomes:?}");
 }
 
-/// The file corruptions to try: a truncation at each boundary between storage frames, a bit flip within each frame,
-/// and `random` random ones, some in the file's unwritten part.
+/// The file corruptions to try: a truncation at each boundary between storage frames, and a bit flip within each
+/// frame. `random` further corruptions are placed at random, some in the file's unwritten part.
 fn corruptions(file: &[u8], random: usize) -> Vec<Corruption> {
     let boundaries = boundaries(file);
     let used = *boundaries.last().expect("a file has a beginning");

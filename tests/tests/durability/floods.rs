@@ -1,4 +1,4 @@
-//! Tests that large writes that leave nothing in the state, such as rejected messages, do not fill the disk.
+//! Tests that the disk is not filled by large writes that leave the state unchanged, such as rejected messages.
 
 use rollcall_tests::{
     api,

@@ -132,8 +132,8 @@ async fn wait_for_exit(server: &mut Server) {
     }
 }
 
-/// A disk size in MiB that fits one 16 MiB journal segment and the space reserved for a restart, but no additional
-/// small segment.
+/// The size of a small test disk, in MiB. It fits one 16 MiB journal segment plus the space reserved for a restart.
+/// No further segment fits, not even a small one.
 const ONE_SEGMENT: u64 = 21;
 /// The size of a large write, in bytes.
 const LARGE: usize = 900;

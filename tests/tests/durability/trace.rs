@@ -41,9 +41,9 @@ async fn single_server_responds_only_after_syncing_the_write() {
     assert_rename_is_synced(&calls);
 }
 
-/// With one of three servers down, both others must sync a write between its request and its response. One sync is
-/// slower than the other, so that neither masks a missing wait. Intervals in which the system clock was adjusted
-/// are ignored.
+/// With one of three servers down, both others must sync a write to disk between its request and its response. One
+/// server's sync is made slower, so that the other's cannot hide a failure to wait for it. Writes during which the
+/// system clock was adjusted are ignored.
 #[tokio::test]
 async fn both_quorum_servers_sync_before_the_response() {
     let records = new_directory();
@@ -52,7 +52,8 @@ async fn both_quorum_servers_sync_before_the_response() {
     cluster.kill9(2);
     let mut seen = BTreeSet::new();
     for attempt in 0..ATTEMPTS {
-        // Leadership may alternate on every attempt, so switch the slow server every second attempt.
+        // The two servers may take turns as leader on each attempt. Switch the slow one only every second attempt,
+        // so that it is seen in both roles.
         let slow = if attempt % 4 < 2 { 1 } else { 3 };
         for id in [1, 3] {
             let held_up = if id == slow { LONG_SYNC_DELAY } else { SYNC_DELAY };
@@ -80,8 +81,9 @@ async fn both_quorum_servers_sync_before_the_response() {
             let calls = read(&record(id));
             let synced = synced(&calls);
             for (requested, answered) in &spans {
-                // A premature response is early by a whole disk sync, and an earlier sync belongs to the previous
-                // write. Both differences exceed the tolerated clock drift.
+                // Widen the interval by the tolerated clock drift. This cannot hide a bug: a premature response
+                // would be early by a whole disk sync, and the previous write's sync is also further away than the
+                // tolerance.
                 let (from, to) = (*requested - CLOCK_TOLERANCE_US, *answered + CLOCK_TOLERANCE_US);
                 let within = |sync: &Synced| sync.written.us >= from && sync.done.us <= to;
                 let about = |call: &&Call| call.done.us > from && call.begun.us < to;
@@ -193,8 +195,8 @@ fn parse(record: &str) -> Vec<Call> {
 }
 
 impl Call {
-    /// Strips the duration from the end of a system call's `strace` text. The call's end time becomes its start
-    /// plus that duration, or the time of its last line if later.
+    /// Removes the duration that `strace` appends to a system call, and uses it to compute the call's end time. The
+    /// end time is never earlier than the timestamp of the call's last line.
     fn timed(mut self) -> Self {
         if let Some((text, took)) = self.text.rsplit_once(" <")
             && let Some(took) = took.strip_suffix('>')
@@ -222,7 +224,8 @@ fn synced(calls: &[Call]) -> Vec<Synced> {
     writes.filter_map(sync_of).collect()
 }
 
-/// Checks that a group of records was written and synced before the first response and between any two responses.
+/// Checks that the server wrote and synced journal records before each response, and after the previous response if
+/// there is one.
 fn check_sync_order(calls: &[Call], replies: &[&Call]) -> Result<(), String> {
     let synced = synced(calls);
     let mut last = None;
@@ -268,8 +271,8 @@ const SYNC_DELAY: &str = "--inject=fdatasync:delay_enter=15000";
 const LONG_SYNC_DELAY: &str = "--inject=fdatasync:delay_enter=60000";
 /// The maximum number of attempts to see the slow server as both leader and follower.
 const ATTEMPTS: usize = 12;
-/// The clock drift tolerated during one write, which is less than the sync delay. More counts as a clock
-/// adjustment.
+/// The clock drift tolerated during one write, in microseconds. It is less than the injected disk sync delay. A
+/// larger drift is treated as an adjustment of the system clock.
 const CLOCK_TOLERANCE_US: u64 = 5_000;
 /// The size of a journal frame without records, in bytes.
 const EMPTY_FRAME: usize = 24;

@@ -89,7 +89,8 @@ pub(crate) async fn assert_accessible(page: &Browser, state: &str) {
             );
             grounds
                 .push(page.value("return getComputedStyle(document.body).backgroundColor").await);
-            // An axe run takes a second and the colour scheme affects only contrast, so run it once per size.
+            // Run the axe accessibility checker only once per window size. It takes a second, and the colour scheme
+            // affects only contrast.
             if (scheme == "light") != (width == DESKTOP.0) {
                 continue;
             }

@@ -125,8 +125,8 @@ const LATENCY_PATH: &str =
 const FACTS: &str = "return Object.fromEntries([...document.querySelectorAll('#facts div')] \
     .map(fact => [fact.querySelector('dt').textContent, fact.querySelector('dd').textContent]))";
 
-/// A script that renders six fake members. It replaces the panel's list, so live updates go to the detached
-/// original.
+/// A script that renders six fake servers in the console's server panel. It swaps the list element for a copy, so
+/// that live updates go to the detached original.
 const SHOW_SIX: &str = "const { Cluster } = rollcallConsole.parts; \
     const list = document.getElementById('members'); \
     list.replaceWith(list.cloneNode(false)); \

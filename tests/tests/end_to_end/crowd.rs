@@ -55,7 +55,7 @@ async fn changes_within_one_frame_are_rendered_once() {
     page.wait_equal("everybody", COUNT, PEOPLE / 10).await;
     page.wait_true("rows", DRAWN).await;
     page.value(&watch("null, y = null")).await;
-    // Apply all changes before the next frame, like consecutive WebSocket messages.
+    // Apply all user list changes before the next animation frame, as consecutive WebSocket messages would.
     page.value(APPLY_2000).await;
     page.wait_equal("those who joined", COUNT, PEOPLE / 10 + 1000).await;
     page.wait_true("an end of the drawing", SETTLED).await;
@@ -64,7 +64,8 @@ async fn changes_within_one_frame_are_rendered_once() {
     let total = seen["total"].as_u64().expect("a count");
     assert!(total < 200, "2,000 changes made {total} changes of the DOM: {seen}");
 
-    // Among 100,000 users, updates and scrolling read only the visible list entries and those of a binary search.
+    // Even with 100,000 users, updating and scrolling the list must read few entries: the visible ones, and those
+    // that a binary search visits.
     page.click("[data-sort=newest]").await;
     page.fill("#filter", "e").await;
     page.value(LOAD_100_000).await;
@@ -98,7 +99,8 @@ async fn rows_never_move_under_the_pointer() {
     page.assert_equal("who stood under the pointer", &seen["under"], &place[2]).await;
     page.assert_equal("what waits", page.value(HELD).await, json!(null)).await;
 
-    // Once the mouse pointer leaves the user list, no change is deferred and the new users are at the top.
+    // Once the mouse pointer leaves the user list, row updates are no longer deferred, so the new users appear at
+    // the top.
     page.point_at(5.0, 5.0).await;
     page.value("document.getElementById('people').scrollTop = 0").await;
     page.wait_equal("the first row", FIRST_ROW, "above-0").await;
@@ -118,7 +120,8 @@ async fn rows_held_back_by_the_pointer_are_counted_and_shown_on_click() {
     actor.unregister("person-0000").await;
     page.wait_equal("what waits", HELD, "1 new, 1 left").await;
     page.wait_equal("the first row, which has left", FIRST_ROW, json!(null)).await;
-    // The button that applies the user list's deferred changes stays visible while the mouse pointer moves.
+    // While the mouse pointer moves over the user list, row updates are deferred. The button that applies them must
+    // stay visible.
     page.click("#held").await;
     page.value("clearInterval(pointing); return true").await;
     page.wait_equal("the first row", FIRST_ROW, "above").await;
@@ -164,7 +167,7 @@ async fn crowd(people: u64) -> (Server, Client) {
     (server, client)
 }
 
-/// Sends a write, and waits for every 32nd response to stay within the limit on requests in flight.
+/// Sends a write. After every 32nd, waits for the response, to stay within the limit on requests in flight.
 async fn send(client: &mut Client, kind: &str, username: &str, port: u16) {
     let payload = json!({ "username": username, "ip": "203.0.113.7", "port": port });
     let id = client.submit(kind, payload).await;

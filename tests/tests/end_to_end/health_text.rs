@@ -182,7 +182,8 @@ fn links() -> [Case; 6] {
     ]
 }
 
-/// Cases with a lost connection, varying its age, the last status and the number of attempts.
+/// Test cases in which the console has lost its connection. They vary the time since the loss, the last known
+/// cluster status and the number of reconnect attempts.
 fn lost_links() -> [Case; 9] {
     let (healthy, lone) =
         (of_three(["up", "up", "up"], json!(1)), of_three(["up", "down", "down"], Value::Null));

@@ -57,8 +57,8 @@ async fn console_shows_a_killed_leader_its_successor_and_its_return() {
     console.assert_presence_events(&["joined ann", "joined bob"]).await;
     console.rows(&[("ann", "default"), ("bob", "default")]).await;
 
-    // The console animates each new leader's card once, but not when a server leads again after a leaderless
-    // period.
+    // The console animates a server's card once when that server becomes the leader. It does not when the same
+    // leader returns after a period without one.
     let (crowned, led) = (animated_cards(&console).await, announced_leaders(&console).await);
     assert!(led.len() > 1 && led.contains(&second), "server {second} is not among {led:?}");
     console.page.assert_equal("signs", &crowned[..], &led[1..]).await;

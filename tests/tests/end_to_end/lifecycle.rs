@@ -81,7 +81,7 @@ async fn a_page_that_is_frozen_for_long_keeps_its_registration() {
     tab.page.hide().await;
     tab.page.freeze().await;
     tab.cycle_guest(&server).await;
-    // Three heartbeat intervals plus the grace period, and half a second of margin.
+    // Keep the page frozen for three heartbeat intervals plus the grace period, and half a second of margin.
     tab.page.wait_true("a page that stands still", "return life.still() > 5400").await;
     tab.assert_no_new_events().await;
     tab.assert_registered(&server).await;

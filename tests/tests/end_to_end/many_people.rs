@@ -49,7 +49,8 @@ async fn large_list_renders_few_rows_and_works_by_keyboard_and_on_a_phone() {
     let fits = "return document.documentElement.scrollWidth <= innerWidth && innerWidth < 760";
     page.wait_true("a page no wider than a phone", fits).await;
     console.rows(&[("person-4321", "default")]).await;
-    // The user list's filter field stays usable while the badge that counts deferred row changes is shown.
+    // The user list's filter field must stay wide enough to use next to the badge that counts deferred joins and
+    // leaves.
     let room = "const held = document.getElementById('held'); \
                 [held.hidden, held.textContent] = [false, '1,234 new, 567 left']; \
                 return document.getElementById('filter').offsetWidth >= 100";

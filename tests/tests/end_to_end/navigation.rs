@@ -48,8 +48,8 @@ async fn a_quick_back_rejoins_unless_the_name_was_taken() {
 async fn the_next_page_releases_rooms_of_a_cached_page_until_back() {
     let server = Server::with(&SHORT_GRACE);
     let mut observer = Observer::new(&server).await;
-    // Without a Web Lock to contend for, the first page stays in the back/forward cache while the second uses its
-    // session.
+    // Run without Web Locks, so that the first page stays in the back/forward cache while the second page takes
+    // over its session.
     let (site, page) = open("next-page", &server, "?plain").await;
     let join_both = "await tab.join('both', { keepOnReload: true })";
     page.value(join_both).await;
@@ -133,7 +133,8 @@ async fn a_leave_that_arrives_after_the_reloaded_page_joined_is_ignored() {
     cluster.cont(stopped);
     cluster.wait_ready().await;
 
-    // A retry of the leave gets the same result as the original, whichever is applied first.
+    // Resend the old page's leave request. The retry gets the same result as the original, whichever is applied
+    // first.
     let leave = page.value("return JSON.parse(sessionStorage.leave)").await;
     let mut old_page = Client::with_id(cluster.server(other), id.as_str().expect("an id")).await;
     let request = leave["id"].as_u64().expect("a request id");
@@ -210,6 +211,6 @@ async fn open(name: &str, server: &Server, query: &str) -> (Site, Browser) {
     (site, page)
 }
 
-/// Flags for a grace period long enough for a page load on a busy machine, and for heartbeats so rare that the
-/// observing client's idle connections outlast the test.
+/// Server flags with a grace period long enough for a page load on a busy machine. They also make heartbeats so
+/// rare that the observing client's idle connections stay open for the whole test.
 const SHORT_GRACE: [&str; 4] = ["--session-grace-ms", "5000", "--heartbeat-ms", "60000"];

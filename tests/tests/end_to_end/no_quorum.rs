@@ -40,7 +40,8 @@ async fn console_shows_blank_servers_and_then_a_cluster_reset() {
         cluster.kill9(id);
     }
     wait_for_no_quorum(&console, primary, lost).await;
-    // The server disconnects the page so that it can try another one, and the display stays the same.
+    // The server without a quorum disconnects the page, so that the page can try another server. The console still
+    // shows the same no-quorum state.
     let state = "return document.body.dataset.state";
     console.page.wait_equal("a page without a link", state, "disconnected").await;
     wait_for_no_quorum(&console, primary, lost).await;

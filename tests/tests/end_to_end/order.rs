@@ -68,7 +68,8 @@ impl Scenario {
         json!({ "options": options, "steps": self.steps })
     }
 
-    /// The events and gaps that the Rust reordering buffer reports after each operation of the scenario.
+    /// Runs the test scenario on the Rust buffer that reorders messages by sequence number. Returns the events and
+    /// gaps that it reports after each operation.
     fn run(&self) -> Vec<Value> {
         let mut order = Order::new(self.config.clone());
         let step = |&(time, kind, from, previous, number): &Step| {
@@ -121,8 +122,8 @@ impl Random {
     }
 }
 
-/// A script that iterates an `order.js` reordering buffer past a missing sequence number, leaves the loop, and
-/// checks that the iterator has ended.
+/// A script that iterates over the message reordering buffer of `order.js` while a sequence number is missing. It
+/// breaks out of the loop at the first message, and checks that this ends the iterator.
 const LOOP: &str = "const { Order } = await import(location.origin + '/client/order.js'); \
     const order = new Order({ begin: 1, patience: 50 }); \
     order.push({ number: 2 }); \

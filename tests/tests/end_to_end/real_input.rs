@@ -147,7 +147,8 @@ impl ScriptedClient {
     /// Records a write's revision and checks that it does not decrease.
     fn record_revision(&mut self, answer: Registered) -> Result<u64, String> {
         let revision = answer.revision.0;
-        // An identical registration returns its existing revision, but never an earlier one.
+        // Repeating an identical registration returns its existing revision, so the revision may stay the same but
+        // must not decrease.
         let least = self.standing.as_ref().map_or(0, |(_, address)| address.revision);
         if revision < least {
             return Err(format!("revision {revision} after {least}"));

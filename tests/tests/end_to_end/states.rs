@@ -119,7 +119,8 @@ async fn burst_of_joins_is_collapsed_into_one_feed_line() {
     page.wait_equal("lines of the feed", lines, 1).await;
     page.wait_equal("some of the names", NAMES, "guest-0, guest-1, guest-2 and 297 more").await;
 
-    // Repeat the burst with real registrations. The join counts in the event feed must add up to all of them.
+    // Repeat the burst of joins with real registrations. The counts in the console's event feed must add up to the
+    // number of registrations.
     page.reload().await;
     console.wait_until_live().await;
     let mut client = Client::new(&server).await;
@@ -167,7 +168,7 @@ const GREYED: &str = "return getComputedStyle(document.querySelector('.people'))
 const BANNER: &str = "return ['title', 'text', 'count'].map(part => document.getElementById(`banner-${part}`)) \
     .map(node => node.checkVisibility() ? node.textContent : null)";
 
-/// A script that applies 300 joins with the same timestamp.
+/// A script that feeds the console 300 user joins with the same timestamp.
 const APPLY_300: &str = "const now = Date.now(); \
     for (let i = 0; i < 300; i += 1) rollcallConsole.store.apply({ type: 'UserConnected', username: `guest-${i}`, \
       device: 'default', ip: '203.0.113.7', port: 1, revision: 2 ** 52 + i, online: true }, now); \

@@ -80,8 +80,8 @@ async fn client_per_gateway(cluster: &Cluster) -> Vec<Client> {
     clients
 }
 
-/// Waits until every gateway reports not ready and has disconnected its client, after which the gateways rejoin the
-/// log.
+/// Waits until every gateway reports not ready and has disconnected its client. The gateways rejoin the replicated
+/// log afterwards.
 async fn wait_until_all_unavailable(cluster: &Cluster, clients: Vec<Client>) {
     for id in ALL {
         wait_until_not_ready(cluster.server(id)).await;
@@ -173,7 +173,7 @@ async fn killed_gateway_expires_only_its_own_users_once(log_store: &impl LogStor
     witness.finish(&ALL).await;
 }
 
-/// The gateway is paused for longer than its lease, and the entries it has not read are trimmed meanwhile.
+/// Pauses a gateway for longer than its lease. Meanwhile, the log entries that it has not read are trimmed.
 async fn resumed_gateway_serves_no_stale_reads_and_applies_no_late_writes(
     log_store: &impl LogStore,
 ) {
@@ -235,7 +235,7 @@ async fn partitioned_gateway_reports_not_ready_and_recovers(log_store: &impl Log
     witness.finish(&ALL).await;
 }
 
-/// The number of lookups that are refused before the gateway disconnects its clients.
+/// The number of lookups that a partitioned gateway refuses before it disconnects its clients.
 const LOOKUPS: u32 = 2;
 
 async fn state_is_recovered_after_all_gateways_are_killed(log_store: &impl LogStore) {

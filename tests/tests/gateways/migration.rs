@@ -105,8 +105,8 @@ async fn a_trimmed_postgresql_needs_the_old_data_directory_only_once() {
     migrates("postgres", &postgres.address("it")).await;
 }
 
-/// Checks the recorded state on a gateway that opens a format 4 store, and again on a replacement with an empty
-/// data directory.
+/// Starts a gateway on a log store recorded in storage format 4, and checks that it serves the recorded state.
+/// Repeats the check on a replacement gateway with an empty data directory.
 async fn opens_whole(kind: &str, store: &str, keeps: StorageMode) {
     let recording = Recording::new(&format!("gateway/{kind}/state.json.gz"));
     let first = start(store, keeps, &[&recording.flag()]).await;
@@ -129,7 +129,7 @@ async fn a_postgresql_and_a_data_directory_of_format_4_open_whole() {
     opens_whole("postgres", &postgres.address("it"), data).await;
 }
 
-/// The backup's revisions are far ahead of this machine's clock.
+/// Revisions normally derive from the clock, and those in this backup are far ahead of this machine's time.
 #[tokio::test]
 async fn a_backup_of_format_4_is_restored_into_gateways() {
     let (etcd, home, recording) =

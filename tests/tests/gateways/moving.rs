@@ -114,7 +114,8 @@ async fn gateway_persists_a_snapshot_received_from_another_gateway() {
     next_number(other.server(1)).await;
 }
 
-/// After the log store is rolled back, restoring a newer Rollcall backup can replace `rollcall resume`.
+/// After the log store has lost entries, an operator can restore a newer Rollcall backup instead of running
+/// `rollcall resume`.
 #[tokio::test]
 async fn backup_recovers_a_directory_after_an_etcd_rollback() {
     let folder = new_directory();

@@ -33,15 +33,15 @@ async fn halts(gateway: &Server) {
     }
 }
 
-/// Starts a gateway and checks that it halts on the rolled-back log without ever having served.
+/// Starts a gateway on a log that was rolled back, and checks that it halts before it serves any client.
 async fn is_refused(store: &str, keeps: StorageMode) -> Server {
     let gateway = spawn(store, keeps, &[]);
     assert!(!gateway.wait_for_log(FENCED).await.contains("gateway is up to date"));
     gateway
 }
 
-/// Checks that all gateways serve the rolled-back state without `ann`, and issue numbers above `issued`. Returns
-/// the last number.
+/// Checks that all gateways serve the rolled-back state, in which `ann` is missing. Also checks that they issue
+/// sequence numbers above `issued`, and returns the last one.
 async fn all_resume(gateways: &mut [Server], mut issued: u64) -> u64 {
     for gateway in gateways {
         becomes_ready(gateway).await;
@@ -73,7 +73,8 @@ async fn failover_to_a_lagging_standby_halts_old_and_new_gateways() {
     let issued = take_numbers(&gateways[1], 1).await;
     assert!(is_online(&gateways[2], "ann").await);
     primary.crash();
-    // Retries of these writes would refill the log positions that were lost.
+    // Leave writes pending. If the gateways retried them after the database failover, they would fill the positions
+    // of the lost log entries.
     for client in &mut clients {
         client.submit("GetSequenceNumber", json!({})).await;
     }
@@ -86,7 +87,7 @@ async fn failover_to_a_lagging_standby_halts_old_and_new_gateways() {
     all_resume(&mut gateways, issued).await;
 }
 
-/// A restart makes commits visible that the synchronous standby never received.
+/// Restarting the PostgreSQL primary makes commits visible that its synchronous standby never received.
 #[tokio::test]
 async fn a_primary_restart_without_its_synchronous_standby_is_detected_after_failover() {
     let mut primary = Postgres::start().await;
@@ -148,7 +149,7 @@ async fn a_data_directory_exposes_a_log_that_was_refilled_and_compacted() {
     drop(old);
     etcd.restore(&copy).await;
     etcd.leader().await;
-    // The only gateway with evidence of the rollback is offline, so the new one cannot detect it.
+    // The only gateway that saw the lost log entries is offline, so a new gateway cannot detect the rollback.
     let unaware = start(&store, StorageMode::Memory, &[]).await;
     for _ in 0..20 {
         take_numbers(&unaware, 1).await;

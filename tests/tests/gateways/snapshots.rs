@@ -60,7 +60,7 @@ async fn empty_gateways_recover_after_a_trim_and_after_a_kill_in_mid_snapshot(
     assert_eq!(take_numbers(&third, 1).await, 3);
     let stalls_at = proxy.carried() + PART_BYTES;
     proxy.stall_after(PART_BYTES);
-    // The third gateway becomes the coordinator.
+    // Stopping the second gateway makes the third one the coordinator (the gateway that uploads snapshots).
     stop(second).await;
     eventually("the upload stalls", async || {
         (proxy.carried() >= stalls_at).then_some(()).ok_or_else(|| third.log())
@@ -98,7 +98,7 @@ fn padded(user: usize) -> String {
     format!("{user:01000}")
 }
 
-/// The number of snapshots that have chunks in the log store, and the number that are complete.
+/// Counts the snapshots in the log store: those with at least one uploaded chunk, and those that are complete.
 async fn uploads(store: &str) -> (usize, usize) {
     let mut records = open(store).await.records();
     let chunks = records.list("chunk/").await.unwrap();
@@ -106,8 +106,9 @@ async fn uploads(store: &str) -> (usize, usize) {
     (names.len(), records.list("manifest/").await.unwrap().len())
 }
 
-/// Enough users to trigger a log trim, which removes at least 1,000 entries. With the messages, the state exceeds
-/// etcd's request size limit.
+/// The number of users to register: enough to trigger a log trim, which removes at least 1,000 entries. Together
+/// with the test's messages, they also make the state exceed etcd's request size limit.
 const USERS: usize = 1_010;
-/// The bytes uploaded before the stall: more than one chunk, and far less than the snapshot.
+/// The number of snapshot bytes after which the test stalls the upload. It is more than one chunk and far less than
+/// the whole snapshot.
 const PART_BYTES: u64 = 500_000;

@@ -1,4 +1,4 @@
-//! Pending webhook events keep their `cluster` id through every procedure that starts a new cluster.
+//! Undelivered webhook events keep their original `cluster` id after every procedure that starts a new cluster.
 
 use std::fs;
 

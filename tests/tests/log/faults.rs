@@ -30,7 +30,8 @@ async fn writes_resume_after_a_postgresql_crash() {
     .await;
 }
 
-/// Simulates a failover to a lagging standby. The gateway must not continue as if it were the same log.
+/// Simulates a failover to a PostgreSQL standby that lacks the latest log entries. The gateway must not continue as
+/// if nothing were lost.
 #[tokio::test]
 async fn gateway_halts_after_postgresql_loses_committed_entries() {
     let server = Postgres::start().await;
@@ -112,7 +113,8 @@ async fn write(
         let text = format!("{writer} {number}");
         gateway.append(text.clone()).await;
         points.push(gateway.read_point(number).await);
-        // The batch must arrive even if the watched etcd member has stalled silently.
+        // The gateway must receive its own batch from the log, even if the etcd member that it watches has stalled
+        // silently.
         gateway.wait_for_event("its batch", is_batch(&text)).await;
         written[writer].set(number + 1);
     }
@@ -158,8 +160,8 @@ async fn under_load(
     check(&entries, &[first, second]);
 }
 
-/// Asserts that log positions increase, that each writer's batches are present and in order, and that no read point
-/// (read index) precedes a batch appended before it.
+/// Asserts that log positions increase, and that each writer's batches are present and in order. Also asserts that
+/// each read point (read index) covers the batches appended before it was requested.
 fn check(entries: &[(u64, Entry)], points: &[Vec<u64>]) {
     assert!(entries.is_sorted_by(|(a, _), (b, _)| a < b), "positions do not grow");
     // A batch may be appended to the log twice, so only its first occurrence must be in order.

@@ -38,7 +38,7 @@ async fn each_alert_fires_for_its_cause_and_each_panel_has_data() {
     })
     .await;
 
-    // Trigger the causes together, to show that each alert fires only for the affected servers.
+    // Trigger the causes of several alerts at once, to show that each alert fires only for the affected servers.
     scene.fill_single_server().await;
     let _slow = scene.slow_down_disk(&prometheus).await;
     scene.install_expiring_certificate();

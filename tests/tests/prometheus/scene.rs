@@ -173,6 +173,7 @@ fn write_certificate(folder: &TempDir, days: u64) {
 
 /// The connection limit of the standalone server.
 const LINKS: usize = 10;
-/// The standalone server's disk size in MiB: enough at first, and later less than its data directory may need.
+/// The standalone server's initial disk size in MiB. The test later shrinks the disk below what the data directory
+/// may need.
 const ENOUGH_MIB: u64 = 512;
 const TOO_FEW_MIB: u64 = 200;

@@ -63,7 +63,7 @@ async fn fail_each_server(fault: Fault) {
     }
     let outcome = program.finish().await;
     assert_eq!(outcome["faults"], json!([]));
-    // Clients that resynced from a snapshot are checked less strictly, so only a few are allowed.
+    // A client that had to resync from a snapshot is checked less strictly, so allow only a few such clients.
     assert!(outcome["resynced"].as_u64() <= Some(3), "{outcome}");
 }
 
@@ -240,8 +240,8 @@ impl Program {
     }
 }
 
-/// The report expected from the Python test program: that of the JavaScript one, without the deprecated `order`
-/// module, which Python never had.
+/// The JSON result expected from the Python test program. It equals the JavaScript program's result without the
+/// part for the deprecated `order` module, which Python never had.
 fn expected_report() -> Value {
     let mut report = packaged::expected_result();
     report.as_object_mut().expect("an object").remove("ordered");

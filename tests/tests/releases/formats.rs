@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 /// Flags that keep the stored sessions from expiring during a test.
 const LONG_GRACE: &[&str] = &["--session-grace-ms", "3600000"];
 
-/// Starts three servers on copies of the data directories recorded in a storage format.
+/// Starts three servers on copies of the sample data directories for this storage format version.
 async fn cluster_of(format: &str, home: &Path, flags: &[&str]) -> Cluster {
     for id in 1..=3 {
         lay_out(&data(format).join(format!("server-{id}")), &home.join(id.to_string()));
@@ -27,7 +27,8 @@ async fn cluster_of(format: &str, home: &Path, flags: &[&str]) -> Cluster {
     .await
 }
 
-/// Restores the backup of this many users that was recorded in a storage format, and starts a server on it.
+/// Restores the sample backup for this storage format version, checks its number of users, and starts a server on
+/// it.
 async fn restored(format: &str, users: u32, home: &Path, flags: &[&str]) -> Server {
     let (backup, folder) = (home.join("backup"), home.join("data"));
     fs::write(&backup, unpack(&data(format).join("backup.gz"))).expect("the folder is ours");
@@ -107,7 +108,8 @@ async fn cluster_starts_from_data_directories_of_format_1() {
     for id in 1..=3 {
         let mut client = Client::new(cluster.server(id)).await;
         let all = client.call("Subscribe", json!({ "all": true })).await;
-        // These users came from the restored backup, from single registrations and from the last write.
+        // The recorded cluster got these users in different ways: from a restored backup, from individual
+        // registrations and from its last write.
         let known = ["early-20", "late-19", "other-4", "user-0"];
         let found = client.lookup(&[&known[..], &["early-1", "gone-0", "user-1"]].concat()).await;
         assert_eq!(found["unknown"], json!(["early-1", "gone-0", "user-1"]), "{found}");

@@ -83,7 +83,8 @@ fn samples(languages: &[&str]) -> Vec<Sample> {
     samples
 }
 
-/// Ann opens each sample first and bob second. The documented output is what ann sees.
+/// Each documentation sample runs in two browsers, first as ann and then as bob. The documented output is what ann
+/// sees.
 #[tokio::test]
 async fn browser_samples_print_the_documented_output() {
     for sample in samples(&["js", "html"]) {

@@ -44,7 +44,8 @@ async fn survives_drain(language: Language, advertise: Advertise) {
         Running::start(&["drain", "--json", "--over", "60s", "--server", &setup.cluster.url(node)]);
     drain.line().await;
     setup.chat().await;
-    // The drain would disconnect its only client last. SIGTERM does so now, still with a `retry_after_ms` of 60 s.
+    // The draining server would disconnect its only client at the end of the drain. SIGTERM makes it do so now,
+    // still with a `retry_after_ms` of 60 s.
     setup.cluster.terminate(node);
     setup.chat_until_moved_from(node).await;
 }
@@ -122,7 +123,7 @@ impl Setup {
     }
 }
 
-/// Returns the client's registration. Any presence event changes its revision.
+/// Returns the client's registration. If its revision is unchanged, the client caused no presence event.
 async fn registration(cluster: &Cluster, node: u64) -> Value {
     Client::new(cluster.server(node)).await.lookup(&["hall/ann"]).await["users"].take()
 }

@@ -1,4 +1,4 @@
-//! A server that lists no features receives no request that needs one.
+//! If a server's `Welcome` lists no optional protocol features, clients send it no request that needs one.
 
 use futures::{SinkExt as _, StreamExt as _};
 use rollcall_tests::server::Server;

@@ -152,7 +152,8 @@ async fn deletions_reach_handlers_and_leave_the_history(language: Language) {
         client.expect(handle, deletion.clone()).await;
         client.expect(handle, json!({ "data": 2 })).await;
     }
-    // The Rust test program reads `Room::events`, because the stream of `Room` itself has no item for deletions.
+    // The Rust client's iterator also yields the deletion, because its test program reads `Room::events`. Iterating
+    // over `Room` itself would skip deletions.
     let next = if language == Language::Rust { deletion } else { json!({ "data": 2 }) };
     client.expect("iterator", next).await;
     assert_eq!(data(&client.call("history", json!({ "handle": "room" })).await), json!([2]));

@@ -1,10 +1,12 @@
-//! Checks that new public types can grow without breaking programs, and that the server and the client session do
-//! not use the types frozen by a release.
+//! Checks two compatibility rules. New public types must be able to gain fields or variants without breaking
+//! programs. The server and the client session must not use the types that are frozen because a release published
+//! them.
 
 use crate::project::{File, project_files};
 use crate::{check, words};
 
-/// The released public types outside `compat` that lack `#[non_exhaustive]`. Never add to this list.
+/// The public types outside `compat` that were released without `#[non_exhaustive]` and so are exempt from needing
+/// it. Never add to this list.
 const RELEASED: [(&str, &str); 3] = [
     (
         "shared/src",
@@ -77,7 +79,7 @@ fn exhaustive_types(code: &str) -> Vec<&str> {
         });
         let is_attribute = |line: &&&str| line.starts_with(['#', '/']) || line.starts_with("$(#");
         let mut attributes = lines[..index].iter().rev().take_while(is_attribute);
-        // A macro's template is not a type; its invocations are checked.
+        // Skip type declarations inside a macro definition. The macro's invocations are checked instead.
         if let Some(declaration) = declaration.filter(|it| !it.starts_with('$'))
             && !attributes.any(|line| matches!(*line, "#[non_exhaustive]" | "$(#[$open])?"))
         {

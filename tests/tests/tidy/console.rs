@@ -49,7 +49,8 @@ fn the_console_reaches_servers_through_the_public_client_only() {
 #[test]
 fn the_console_imports_only_the_entry_point_of_the_client() {
     let files = modules();
-    // The content security policy refuses other origins, so only the client's internal modules remain to be excluded.
+    // The content security policy already blocks imports from other origins, so check only for imports of the
+    // client's internal modules.
     let uses =
         violations(&files, |line| line.split('"').find(|text| text.starts_with("./client/")));
     assert!(matches!(&uses[..], [only] if only.ends_with(CLIENT)), "{uses:?}");

@@ -1,6 +1,7 @@
-//! The browser client's TypeScript declarations list the values that it uses at run time.
+//! Checks that the browser client's TypeScript declarations list the states, events and error codes that occur at
+//! run time.
 //!
-//! The source is read as text, so that the browser bindings need no build for the host.
+//! The source is read as text, so that the browser bindings need not be built for the host.
 
 use rollcall_shared::client_session::{Code, State};
 use rollcall_shared::wire::ErrorCode;

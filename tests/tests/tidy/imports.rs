@@ -22,7 +22,7 @@ fn imports_have_no_cycles() {
         };
         let module: Module = module.split('/').map(str::to_owned).collect();
         let is_test = name.starts_with("tests") || module.iter().any(|part| part == "tests");
-        // A crate root only re-exports or dispatches.
+        // Skip crate roots, which only re-export or dispatch to their modules.
         if !is_test && name != "bench" && module != ["lib"] && module != ["main"] {
             crates.entry(name.to_owned()).or_default().insert(module, without_tests(&text));
         }
@@ -52,8 +52,8 @@ fn cycles_through_submodules_and_inline_paths_are_found() {
     assert_eq!(check(&[parent, siblings[0], siblings[1]]), ["auth::jwks", "auth::jwt"]);
 }
 
-/// The modules in a forbidden import cycle: one that leaves a module's subtree, or has no import between a parent
-/// and its submodule.
+/// Returns the modules that are part of a forbidden import cycle. A cycle is allowed only if it stays within one
+/// module's subtree and includes an import between a parent and its submodule.
 fn in_cycles(files: &BTreeMap<Module, String>) -> Vec<String> {
     let all: Graph<'_> = files.keys().map(|module| (module, imported(module, files))).collect();
     let mut lateral = all.clone();

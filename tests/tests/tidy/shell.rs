@@ -79,13 +79,14 @@ fn a_write_that_bypasses_admission_is_found() {
     assert!(forbidden_writes("server/src/service/ops/caller.rs", trigger).is_empty());
 }
 
-/// The calls that submit writes to the backend which the source file at `path` contains but may not use.
+/// Returns the forbidden calls in the source file at `path`: those that submit a write to the backend, unless the
+/// file is allowed to.
 fn forbidden_writes(path: &str, code: &str) -> Vec<&'static str> {
     let writes = ["Call::", ".calls()", "ClientInput::Write", "backend.change_members("];
     let is_within =
         |places: &[&str]| places.iter().any(|it| path.starts_with(&format!("server/src/{it}")));
-    // `reserved.rs` and `admission.rs` write on the server's own behalf: they reserve a username prefix and enforce
-    // a token revocation.
+    // `reserved.rs` and `admission.rs` may submit writes on the server's own behalf. The first reserves a username
+    // prefix, and the second enforces a token revocation.
     let may_write = ["service/ops", "service/reserved.rs", "service/shard/admission.rs"];
     if !is_within(&["transport", "protocol", "service"]) || is_within(&may_write) {
         return Vec::new();

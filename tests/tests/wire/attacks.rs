@@ -150,8 +150,8 @@ async fn a_ping_flood_pauses_reading_at_any_address() {
                 break;
             }
         }
-        // 300 pings exceed the burst limit. Each pause in reading allows 20 more; if the server did not pause, all
-        // 300 would count as limit hits.
+        // 300 pings exceed the burst limit, so the server pauses reading. Each pause counts as one limit hit and
+        // lets 20 more pings through. Without pauses, there would be 300 hits.
         let pauses = Metrics::of(&server).await.value(&limited("control_frames"));
         assert!((1.0..=16.0).contains(&pauses), "{address}: {pauses} pauses");
     }

@@ -1,5 +1,5 @@
-//! Batching: each wake-up sends one batch to the node and makes one write per socket. Measured with the server's
-//! metrics, with a margin for busy machines.
+//! Batching: each time a server thread wakes up, it sends one batch of requests to the consensus node and makes one
+//! write per socket. Measured with the server's metrics, with a margin for busy machines.
 
 use std::time::{Duration, Instant};
 
@@ -78,5 +78,6 @@ async fn events_of_one_batch_share_socket_writes() {
 }
 
 const REQUESTS: u64 = 50;
-/// The most batches or writes allowed for a burst. More than one, because a busy machine may split the burst.
+/// The maximum number of consensus input batches, or of socket writes, that one burst of requests may cause. It is
+/// above one because a busy machine may split the burst.
 const FEW: u64 = 10;

@@ -165,7 +165,8 @@ async fn expiry_removes_each_registration_at_its_own_revision() {
         last = revision(&push);
         online_after.push((push["username"].clone(), push["online"].clone()));
     }
-    // Ann stays online until her second device expires. Carl stays online through the other session's device.
+    // Ann stays online until her second device expires. Carl stays online, because he also has a device in another
+    // session.
     let ann: Vec<_> = online_after.iter().filter(|(name, _)| name == "ann").collect();
     assert_eq!((&ann[0].1, &ann[1].1), (&json!(true), &json!(false)));
     assert!(online_after.contains(&(json!("bob"), json!(false))));

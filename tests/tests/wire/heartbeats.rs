@@ -1,4 +1,5 @@
-//! Counts heartbeat frames on real sockets. One connection's pings serve as the clock for another.
+//! Counts heartbeat frames on real sockets. The tests measure time on one connection by counting the pings on
+//! another.
 
 use rollcall_tests::{
     cluster::Cluster,
@@ -62,7 +63,8 @@ async fn standby_connections_close_early_when_the_active_one_is_silent_or_closed
     let cluster = Cluster::strict(3, &["--heartbeat-ms", "500"]).await;
     let _silent = connect(cluster.server(1), "silent", false).await;
     let closed = connect(cluster.server(2), "closed", false).await;
-    // This standby connection is the oldest, so it would time out first unless the server probes the others early.
+    // A control case: this standby (idle failover) connection is opened first. It would therefore time out first,
+    // unless the servers probe the other standby connections early.
     let mut unchecked = connect(cluster.server(3), "unchecked", true).await;
     let mut standbys = Vec::new();
     for (id, client) in [(2, "silent"), (3, "silent"), (1, "closed"), (3, "closed")] {

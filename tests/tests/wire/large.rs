@@ -1,5 +1,5 @@
-//! Responses over 256 KiB arrive in complete, ordered parts. They never count as slow reading, and a subscription's
-//! events follow its last part.
+//! Responses over 256 KiB are split into parts that all arrive in order. Such a response never gets the client
+//! closed as a slow reader. A subscription's events start after the last part of its response.
 
 use std::collections::BTreeSet;
 

@@ -18,7 +18,7 @@ use crate::tls::Certificate;
 
 const FLAGS: [&str; 4] = ["--heartbeat-ms", "600000", "--threads", "1"];
 const LIMITED: [&str; 3] = ["--threads=1", "--trust-proxy=127.0.0.0/8", "--buffer-bytes=8388608"];
-/// One address's share of the buffer limit: a quarter of `--buffer-bytes` in `LIMITED`.
+/// The buffer memory limit per IP address, in KiB: a quarter of the `--buffer-bytes` value in `LIMITED`.
 const SHARE_KIB: u64 = 2048;
 const CONNECTIONS: u64 = 150;
 
@@ -41,8 +41,8 @@ async fn tls_adds_only_its_keys_and_read_buffer() {
 
 #[tokio::test]
 async fn incomplete_messages_of_one_address_stay_within_its_share() {
-    // Each fragment is held in both the read buffer and the partial message, whose capacity a second fragment
-    // doubles.
+    // The server holds each WebSocket fragment twice: in the read buffer and in the partly assembled message. A
+    // second fragment doubles the capacity allocated for that message.
     for fragments in [&[31_000][..], &[63_000], &[40_000, 40_000]] {
         let server = Server::with_storage(StorageMode::Memory, &LIMITED);
         let kib = growth_kib(&server, async || {
@@ -65,7 +65,8 @@ async fn a_large_message_leaves_no_buffer_behind() {
     let server = Server::with_storage(StorageMode::Memory, &LIMITED);
     let kib = growth_kib(&server, async || {
         let mut socket = open_remote(&server, dial(&server).await).await;
-        // The second request arrives with the end of the first, and must survive the release of the read buffer.
+        // The second request arrives together with the end of the first. It must not be lost when the server frees
+        // its read buffer.
         let ping = |id, padding| format!(r#"{{"type":"Ping","id":{id}{}}}"#, " ".repeat(padding));
         socket.feed(ping(2, 60_000).into()).await.unwrap();
         socket.send(ping(3, 0).into()).await.unwrap();
@@ -122,14 +123,15 @@ async fn ordinary_subscriptions_exhaust_no_budget() {
         Server::with(&[LIMITED[0], LIMITED[1], FLAGS[0], FLAGS[1], "--buffer-bytes=1048576"]);
     let watch =
         |count| json!({ "usernames": (0..count).map(|n| format!("user-{n}")).collect::<Vec<_>>() });
-    // If counted, these small subscriptions would exceed `--buffer-bytes`, and four times one IP address's share.
+    // Small subscriptions do not count against the memory limits. If they did, these would exceed `--buffer-bytes`,
+    // which is four times the limit per IP address.
     let mut sockets = Vec::new();
     for _ in 0..50 {
         let mut socket = open_remote(&server, dial(&server).await).await;
         call(&mut socket, 2, "Subscribe", watch(50)).await;
         sockets.push(socket);
     }
-    // The buffer limits still have room for a large subscription, which does count against them.
+    // A large subscription does count against the memory limits, and there is still room for one.
     call(&mut sockets[0], 3, "Subscribe", watch(100)).await;
     buffered_reaches(&server, |bytes| bytes == 65_536.0).await;
     for socket in &mut sockets {
@@ -161,8 +163,8 @@ fn blank_frame(flags: u8, length: usize) -> Vec<u8> {
     [frame_header(flags, 0x80, length as u64), vec![0; 4 + length]].concat()
 }
 
-/// The server's growth in resident memory over [`CONNECTIONS`] connections, in KiB. `connect` returns a socket if
-/// it stays open.
+/// Measures how much the server's resident memory grows over [`CONNECTIONS`] connections, in KiB. `connect` makes
+/// one connection and returns its socket if it stays open.
 async fn growth_kib<S>(server: &Server, connect: impl AsyncFn() -> Option<S>) -> u64 {
     // Warm up with one connection, so that loading the server's code is not measured.
     let mut sockets = vec![connect().await];

@@ -238,7 +238,8 @@ async fn lagging_subscriptions_receive_every_event_once_and_in_order() {
     let mut ann = Client::new(&server).await;
     let mut expected = Vec::new();
     let text = "x".repeat(16_000);
-    // Pipeline the writes into one batch, during which many subscriptions fall behind.
+    // Pipeline the writes so that the server applies them in one batch. Many subscriptions then fall behind on
+    // their events.
     let mut requests = Vec::new();
     for n in 0..5 {
         let (name, other) = (format!("ann-{n}"), format!("bob-{n}"));
@@ -277,7 +278,7 @@ async fn message_rate_limit_is_shared_by_a_sessions_connections() {
             accepted += 1;
         }
     }
-    // Allow for tokens that refilled during the test, plus one more per connection.
+    // Allow for the rate limiter's tokens that refilled during the test, plus one more per connection.
     let most = 12 + (3.0 * begun.elapsed().as_secs_f64()) as usize + 2;
     assert!((12..=most).contains(&accepted), "{accepted}, and not {most} at most");
 }

@@ -147,7 +147,8 @@ async fn takeover_notifies_exactly_the_old_sessions_connections() {
     let back = json!({ "username": "ann", "device": "tablet", "ip": "::1", "port": 3 });
     old[1].call_as(11, "ConnectUser", back).await;
     new.expect_push("SessionReplaced").await;
-    // Take over a username of the uninvolved client, to prove that it received no earlier `SessionReplaced`.
+    // Prove that the bystander client has received no `SessionReplaced` so far: cause one by taking over its
+    // username, and expect that one first.
     bystander.register("marker", 1).await;
     new.register("marker", 1).await;
     let replaced = bystander.expect_push("SessionReplaced").await;

@@ -18,7 +18,8 @@ const REMOVED: &str = "pusher_internal:member_removed";
 const SUCCEEDED: &str = "pusher_internal:subscription_succeeded";
 const PATIENT: [&str; 2] = ["--heartbeat-ms", "120000"];
 
-/// The token configuration: `backend` may do everything in app 1, and `root` everything that wildcards allow.
+/// The server's token configuration. The `backend` token has every permission in Pusher app 1, and the `root` token
+/// has every permission that wildcards can grant.
 fn tokens() -> String {
     let all =
         |it| format!("register = {it}, look_up = {it}, watch = {it}, publish = {it}, admin = true");

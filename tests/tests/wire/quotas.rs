@@ -55,7 +55,8 @@ async fn connections_are_limited_per_address() {
     assert_eq!(counted, 1.0);
 }
 
-/// A client in a trusted proxy network is limited like any other unless it forwards for a remote address.
+/// A connection from a trusted proxy network gets the usual per-address limits, unless it forwards a request from a
+/// remote address.
 #[tokio::test]
 async fn direct_client_in_a_trusted_proxy_network_is_limited() {
     let flags = ["--open-to-all", "--trust-proxy=0.0.0.0/0", "--address-connections=1"];
@@ -119,7 +120,8 @@ async fn pings_count_as_requests() {
 
 #[tokio::test]
 async fn empty_fragments_count_towards_the_rate_limit_by_size() {
-    // The burst allowance is 50 KiB, for complete messages and for one endless message alike.
+    // The rate limit allows a burst of 50 KiB. It applies equally to complete messages and to the fragments of a
+    // message that never ends.
     let whole = fragmented(r#"{"type":"Ping","id":1}"#, 1_500).repeat(10);
     let endless =
         [encode_frame(TEXT, b""), encode_frame(CONTINUATION, b"").repeat(15_000)].concat();

@@ -44,7 +44,7 @@ async fn shutdown_sends_going_away_despite_requests_in_flight() {
     client.expect_close(1001).await;
     let count_of = |kind: &str| client.unread().filter(|message| message["type"] == kind).count();
     assert_eq!(count_of("GoingAway"), 1);
-    // Requests answered before the close were applied, so none got an error.
+    // Every request that was answered before the connection closed must have succeeded.
     assert!(
         count_of("Error") == 0,
         "{:?}",

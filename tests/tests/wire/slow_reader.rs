@@ -8,10 +8,11 @@ use rollcall_tests::{
 };
 use serde_json::{Value, json};
 
-/// Subscriptions on the slow connection. Each receives every change, so a few changes produce many bytes.
+/// The number of subscriptions on the slow client's connection. Each receives every presence event, so a few
+/// updates produce many bytes.
 const SUBSCRIPTIONS: usize = 64;
-/// Enough changes, at about 1.2 KiB for each of [`SUBSCRIPTIONS`], to overflow the kernel buffers and the send
-/// queue.
+/// The number of registration updates to send: enough to overflow the kernel buffers and the send queue. Each
+/// update produces about 1.2 KiB for each of the [`SUBSCRIPTIONS`].
 const CHANGES: u16 = 400;
 
 fn change(port: u16) -> Value {

@@ -47,7 +47,8 @@ async fn each_filter_selects_the_same_users_in_snapshot_and_events() {
         }
         watcher.pushes_until_marker(&all["subscription"], &mut actor).await;
         let mut seen = Vec::new();
-        // The events that match the filter arrived before the marker user's join.
+        // The events that match the filter have already arrived, because they precede the join of the marker user
+        // that the test registered last.
         let matching: Vec<&str> = ["nobody", "team-new", "Team-new", "team-a"]
             .into_iter()
             .filter(|name| matches(&filter, name))
@@ -264,7 +265,8 @@ async fn snapshot_plus_events_equal_the_directory_under_concurrent_writes() {
             let mut model = Directory::from_users(&subscribed["users"]);
             let mut last = revision(&subscribed);
             assert!(model.newest_revision() <= last);
-            // The last subscribers may start after all writes, with the final user already in their snapshot.
+            // A late subscriber may start after all writes. Its snapshot then already contains the last user to be
+            // registered.
             while !model.has("the-end") {
                 let push = client.push().await;
                 let at = revision(&push["payload"]);

@@ -67,7 +67,7 @@ async fn tls_handshakes_run_off_the_node_thread() {
 async fn large_responses_are_encoded_off_the_node_thread() {
     const USERS: u16 = 2_000;
     let server = Server::with(&["--threads=2"]);
-    // The first clients are served by the connection shard that shares the node (consensus) thread.
+    // The first clients to connect are served on the thread that also runs consensus (the node thread).
     let (mut ann, mut bob) = (Client::new(&server).await, Client::new(&server).await);
     for n in 0..USERS {
         let user = json!({ "username": format!("user-{n}") });

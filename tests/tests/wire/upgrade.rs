@@ -60,7 +60,8 @@ async fn pages_of_any_loopback_origin_may_connect() {
     }
 }
 
-/// A console fails over to another server, so members' origins are allowed even when origins are restricted.
+/// The web console fails over to other servers, so the origins of cluster members are allowed even when origins are
+/// restricted.
 #[tokio::test]
 async fn the_consoles_of_the_other_members_may_connect() {
     let member = |id: u32| format!("--member={id}=ws://127.0.0.1:{id}/peer");

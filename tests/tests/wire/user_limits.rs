@@ -66,8 +66,8 @@ impl Session {
     }
 }
 
-/// Repeats a write until it is rate-limited, and checks that `limit`, set to one per second, first admitted `burst`
-/// writes.
+/// Repeats a write until it is rate-limited, and checks that `burst` writes were admitted first. `limit` names the
+/// rate limit, which must be set to one per second.
 async fn exhaust(
     server: &Server,
     (limit, burst): (&str, u64),
@@ -241,7 +241,8 @@ async fn pusher_sockets_of_an_address_share_their_limits() {
         assert!(reply["event"] == "pusher:pong" || reply["data"]["code"] == 4301, "{reply}");
         events += 1;
     }
-    // Pusher SDKs repeat a subscription only on a new connection, so a refused join closes the socket.
+    // Pusher SDKs retry a subscription only after reconnecting, so the server closes the socket when it refuses a
+    // join.
     let (started, mut joins) = (Instant::now(), 0);
     let refused = loop {
         let mut socket = open().await;

@@ -38,7 +38,7 @@ pub(super) struct Step {
     pub(super) group: Option<Group>,
     /// Earlier steps without which this one cannot run or would test something stale.
     pub(super) needs: Vec<&'static str>,
-    /// What the step installs if it is missing, for the notice before a run.
+    /// The tools that this test step installs if they are missing. They are announced before the tests run.
     pub(super) installs: Option<&'static str>,
     /// If set, the test step runs in the background, alongside later steps, at this nice value (CPU priority).
     pub(super) background: Option<u8>,
@@ -46,7 +46,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    /// Lets a CPU-bound step use the time that other tests spend waiting for servers. If it
+    /// Runs this CPU-bound test step in the background, while other tests mostly wait for servers. If the step
     /// compiles in the `dev` profile, later steps wait for cargo's lock on the build directory.
     pub(super) fn in_background(self, nice: u8) -> Self {
         Self { background: Some(nice), ..self }
@@ -57,9 +57,10 @@ impl Step {
     }
 }
 
-/// Nice value (CPU priority) of background test steps that would otherwise finish last, on one core.
+/// The nice value (CPU priority) of single-core background test steps. At a lower priority they would be the last
+/// to finish.
 const LOW: u8 = 10;
-/// Nice value of background steps that can use all cores whenever they are free.
+/// The nice value (CPU priority) of background test steps that can use all cores whenever they are free.
 const LOWEST: u8 = 19;
 
 /// The cargo flags that select the packages of [`PACKAGES`] and also the benchmarks.
@@ -82,7 +83,7 @@ pub(super) fn plan(workspace: &Workspace) -> Vec<Step> {
     steps.extend(tests);
     steps.extend(with_gateways(workspace));
     steps.push(call(Clients, "dev smoke", &["web"], smoke::run));
-    // Linters lock the `dev` build directory, so they start late, when the release build needs only one core.
+    // Linters lock the `dev` build directory, so start them late. By then the release build needs only one core.
     steps.extend(lints().into_iter().map(|step| step.in_background(LOW)));
     // The release build is the only one with jemalloc, on which the memory limits depend.
     steps.push(call(Package, "wire on release", &["build"], |workspace| {
@@ -171,7 +172,7 @@ fn builds(workspace: &Workspace) -> Vec<Step> {
 }
 
 fn lints() -> Vec<Step> {
-    // An incremental cache takes longer to write than it saves in a run that is made once.
+    // Disable incremental compilation: in a one-off run, writing its cache takes more time than it saves.
     let cargo = |line: &str| Task::words(&format!("cargo {line}")).env("CARGO_INCREMENTAL", "0");
     let clippy = |what: &str| cargo(&format!("clippy --locked {what} -- -D warnings"));
     let wasm = web::cargo("clippy --package rollcall-shared").args(["--", "-D", "warnings"]);

@@ -62,10 +62,10 @@ fn escaped(text: &str) -> String {
 }
 
 const WIDTH: u32 = 760;
-/// The x coordinate where bars start. The next constant is their maximum length.
+/// The x coordinate at which the chart's bars start.
 const BAR_LEFT: f64 = 270.0;
 const BAR_MAX_WIDTH: f64 = 410.0;
-/// The height of a bar's line. The next constant is the height of a group's heading.
+/// The height of the chart row that holds one bar.
 const BAR_HEIGHT: u32 = 19;
 const HEADING_HEIGHT: u32 = 34;
 

@@ -15,7 +15,7 @@ pub(crate) enum Input<'a> {
     Connect,
     /// Join the room, then report [`Action::Joined`].
     Join,
-    /// Subscribe again from the last received message. Rollcall only.
+    /// Subscribe again, resuming after the last received message. Only the Rollcall client supports this.
     Resume,
     Publish(&'a str),
     Opened(u64),

@@ -176,7 +176,8 @@ impl Generator {
                 }
                 Action::Connected => {
                     self.connected += 1;
-                    // Joining at once keeps the heartbeats of idle users as evenly spread as their arrivals.
+                    // An idle user joins as soon as it connects, so that the users' heartbeats stay as evenly
+                    // spread as their arrivals.
                     if matches!(self.context.plan.workload, Workload::Idle { .. }) {
                         client.handle(&mut self.context, Input::Join);
                     }

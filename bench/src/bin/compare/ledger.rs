@@ -116,7 +116,8 @@ impl Ledger {
         f64::from(quantile(&mut self.latencies_us, share)) / 1e3
     }
 
-    /// A quantile over users of their longest time without a delivery, including a pause that lasts until `end`.
+    /// Takes each user's longest time without a delivery, and returns a quantile of these times in milliseconds.
+    /// The time from a user's last delivery until `end` also counts.
     pub(crate) fn pause_ms(&self, end: Duration, share: f64) -> f64 {
         let longest = self.pauses.iter().map(|it| it.longest.max(end.saturating_sub(it.since)));
         quantile(&mut longest.collect::<Vec<_>>(), share).as_secs_f64() * 1e3

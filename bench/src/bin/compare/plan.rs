@@ -41,7 +41,7 @@ impl Plan {
         self.workload == Workload::Idle { tls: true }
     }
 
-    /// Whether every user must learn the room's members.
+    /// Whether the workload requires every user to learn who else is in its room.
     pub(crate) const fn needs_presence(&self) -> bool {
         matches!(self.workload, Workload::Join | Workload::Memory)
     }

@@ -33,7 +33,8 @@ pub(crate) fn measure(
         Operation::Lookup => "lookup",
         Operation::FanOut => "fanout",
     };
-    // A lone client's result depends on its server, so measure it on each server and take the mean.
+    // With a single client, the result depends on which server it uses. Measure it on each server and take the
+    // mean.
     let turns = if plan.users == 1 { plan.servers } else { 1 };
     let seconds = plan.duration.as_secs().div_ceil(turns as u64);
     let (mut urls, mut sample) = (servers.urls(), Sample::new());

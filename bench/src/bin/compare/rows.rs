@@ -15,7 +15,8 @@ pub(crate) struct Row {
     pub(crate) workload: Workload,
     pub(crate) servers: usize,
     pub(crate) users: usize,
-    /// The default duration. The join and resume workloads run to completion instead.
+    /// The benchmark's default duration in seconds. The workloads that join rooms or resume subscriptions ignore it
+    /// and run to completion.
     pub(crate) seconds: u16,
     /// The systems to benchmark. The first is compared with the others.
     pub(crate) systems: &'static [System],
@@ -52,8 +53,8 @@ impl Row {
         }
     }
 
-    /// Whether two benchmarks may run concurrently. Those that mostly wait run with others of their kind, and all
-    /// their systems run at once.
+    /// Whether two benchmarks may run concurrently. Only idle and memory benchmarks may, because they mostly wait,
+    /// and both must be of the same kind. Such a benchmark also measures all its systems at once.
     pub(crate) const fn runs_with(&self, other: &Self) -> bool {
         matches!(
             (self.workload, other.workload),

@@ -299,6 +299,6 @@ fn create_certificate(directory: &Path) -> Result<Arc<ClientConfig>> {
     Ok(Arc::new(config))
 }
 
-/// A limit that no workload reaches.
+/// A value for the servers' rate and connection limits that is too high for any workload to reach.
 const UNLIMITED: &str = "100000";
 const START_TIMEOUT: Duration = Duration::from_secs(30);

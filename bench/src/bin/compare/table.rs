@@ -70,7 +70,8 @@ impl Measured {
             .filter_map(|cell| Some((cell.system.label(row.servers), cell.value(row.metric)?)))
     }
 
-    /// A metric of the benchmark's first system, divided by that of the system `other` if there is one.
+    /// Returns a metric of the benchmark's first system. If `other` is given, returns the ratio to that system's
+    /// value instead.
     fn compare(&self, row: &Row, metric: Metric, other: Option<System>) -> Option<f64> {
         let value = |system| self.cells.iter().find(|cell| cell.system == system)?.value(metric);
         Some(value(row.systems[0])? / other.map_or(Some(1.0), value).filter(|it| *it > 0.0)?)
@@ -221,7 +222,7 @@ pub(crate) fn format_value(value: f64) -> String {
     text
 }
 
-/// The share of the CPUs at which other processes count as a disturbance.
+/// A measurement counts as disturbed if unrelated processes use at least this share of the CPUs.
 pub(crate) const OTHERS_MAX: f64 = 0.05;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The phases of each user workload, and the metrics that it reports. Knows no protocol.
+//! Runs the phases of each benchmark workload with simulated users, and computes its metrics. This module does not
+//! depend on any system's protocol.
 
 use std::{path::Path, sync::mpsc::Receiver, time::Duration};
 
@@ -12,7 +13,8 @@ use crate::{
     usage::{CpuMeter, memory_kib},
 };
 
-/// Announces the end of a phase. The receiver gets a value once all concurrent measurements have done so.
+/// A function that a measurement calls when it finishes a phase. The returned channel receives a value once all
+/// concurrent measurements have finished that phase.
 pub(crate) type Barrier<'a> = &'a dyn Fn() -> &'a Receiver<()>;
 
 pub(crate) fn measure(plan: &Plan, directory: &Path, barrier: Barrier<'_>) -> Result<Sample> {
@@ -38,7 +40,8 @@ pub(crate) fn measure(plan: &Plan, directory: &Path, barrier: Barrier<'_>) -> Re
 
 struct Run<'a> {
     plan: &'a Plan,
-    /// Dropped before the clients, so that closed connections do not hold ephemeral ports in TIME_WAIT.
+    /// The servers under test. They are dropped before the clients, so that closed connections do not hold
+    /// ephemeral ports in TIME_WAIT.
     servers: Servers,
     load: Generator,
     pids: Vec<u32>,
@@ -107,8 +110,9 @@ impl Run<'_> {
         ]))
     }
 
-    /// Measures the cost of idle users against `control`, identical servers without users. Readings from before the
-    /// users arrive would not do, because garbage collectors release startup memory much later.
+    /// Measures the cost of idle users by comparing with `control`, a set of identical servers without users. A
+    /// reading from before the users arrive would be a poor baseline, because garbage collectors release startup
+    /// memory much later.
     fn idle(&mut self, control: &[u32], barrier: Barrier<'_>) -> Result<Sample> {
         let Plan { users, duration, .. } = *self.plan;
         self.synchronize(barrier)?;
@@ -197,7 +201,8 @@ impl Run<'_> {
         self.finish(what, |load| users - done(load))
     }
 
-    /// Fills the rooms, saturates the servers so that Node.js compiles its hot paths, and changes to the workload's rate.
+    /// Warms up the servers. Joins all users to their rooms, then saturates the servers so that Node.js compiles
+    /// its hot paths. Finally switches to the workload's message rate.
     fn warm_up(&mut self) -> Result {
         self.connect()?;
         let steady = self.load.now() + INITIAL_PINGS;
@@ -214,7 +219,8 @@ impl Run<'_> {
             self.wait(LOSS_TIMEOUT, |load| load.ledger.outstanding)?;
             self.send_for(2 * SETTLE)?;
         }
-        // The mouse cursor workload has too few connections for their initial pings to matter.
+        // Wait until the extra pings of new connections have stopped. The mouse cursor workload skips this, because
+        // it has too few connections for those pings to matter.
         if self.plan.workload != Workload::Cursors {
             self.send_for(steady.saturating_sub(self.load.now()))?;
         }
@@ -325,12 +331,14 @@ const CONCURRENT_USERS: usize = 100;
 /// Rollcall and NATS exchange extra pings for this long after a connection opens.
 const INITIAL_PINGS: Duration = Duration::from_secs(5);
 const WARM_UP: Duration = Duration::from_secs(2);
-/// A pause for setup that is not acknowledged: NATS propagating subscriptions, and Rollcall clients picking a
-/// server.
+/// How long to wait for setup steps that have no acknowledgement, such as NATS propagating subscriptions or
+/// Rollcall clients picking a server.
 const SETTLE: Duration = Duration::from_millis(250);
-/// Idle users arrive over two Socket.IO ping intervals, so a window of any length contains its share of pings.
+/// The period over which idle users connect. It spans two Socket.IO ping intervals, so that their pings are spread
+/// evenly over any measurement period.
 const ARRIVALS: Duration = Duration::from_secs(50);
-/// Longer than a JetStream client waits before it retries creating a consumer.
+/// How long to wait for a delivery before it counts as lost. This is longer than a JetStream client waits before it
+/// retries creating a consumer.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(6);
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -45,13 +45,13 @@ pub(crate) const FIGURE: Figure = Figure {
     measure: |_| measure().boxed_local(),
 };
 
-/// The time allowed for serving all clients of a burst.
+/// The time limit for serving all clients that connect in one burst.
 const BURST_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long to wait after a burst, since its effects on the servers may be delayed.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
-/// Competing busy threads per CPU.
+/// The number of busy-looping threads per CPU that compete with the servers.
 const HOGS_PER_CPU: usize = 10;
-/// The number of clients connected while the busy threads run.
+/// The number of clients that stay connected while busy-looping threads compete with the servers for CPU time.
 const STEADY_CLIENTS: u64 = 300;
 
 async fn measure() -> Vec<f64> {

@@ -57,8 +57,8 @@ impl Client {
         }
     }
 
-    /// Waits for the response to the last request. Returns `None`, with another connection in front, if the current
-    /// server times out, announces its shutdown or disconnects.
+    /// Waits for the response to the last request. If the current server times out, announces its shutdown or
+    /// disconnects, this switches to another connection and returns `None`.
     async fn await_response(&mut self) -> Option<Value> {
         let deadline =
             if self.links.len() > 1 { FAILOVER_TIMEOUT } else { rollcall_tests::TEST_TIMEOUT };

@@ -51,7 +51,7 @@ pub(crate) async fn million_users() -> Vec<f64> {
 #[derive(Debug)]
 struct DataDirMonitor {
     path: PathBuf,
-    /// The peak disk usage of the directory, in bytes. The next field is the size of the largest snapshot.
+    /// The peak disk usage of the data directory, in bytes.
     peak_bytes: u64,
     largest_snapshot: u64,
 }

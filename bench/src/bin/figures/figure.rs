@@ -321,7 +321,8 @@ const LEADER_KILLED: Outage =
     Outage { signal: Signal::KILL, to: Role::Leader, writers: 1, at: Role::Follower };
 const SHUTDOWN: Outage = Outage { signal: Signal::TERM, ..LEADER_KILLED };
 
-/// The values that [`outage::measure`] reports: two for writing clients, if there are any, and two for readers.
+/// The result rows of [`outage::measure`]. The first two describe writes, and are reported only if clients write.
+/// The last two describe reads.
 const NEXT_WRITE: Row = row("time to the next write", "ms");
 const NO_WRITE: Row = row("longest gap between writes", "ms");
 const NEXT_READ: Row = row("time to the next read", "ms");

@@ -35,7 +35,7 @@ pub(crate) const FIGURE: Figure = Figure {
     measure: |_| measure().boxed_local(),
 };
 
-/// Each client connects to all three servers.
+/// The number of sockets per client: one for each of the three servers.
 const SOCKETS_EACH: u64 = 3;
 const SURVIVORS: [u64; 2] = [2, 3];
 /// The username that all clients subscribe to.
@@ -107,10 +107,10 @@ async fn back(cluster: &Cluster, size: u64) -> Vec<(Instant, u64)> {
     looks
 }
 
-/// Fails if too many clients reconnected at once. Each interval may exceed its proportional share only by a margin
-/// that allows for a busy machine.
+/// Fails if too many clients reconnected at once. Reconnects should be spread evenly over time, with a margin that
+/// allows for a busy machine.
 ///
-/// Returns the seconds until half and all of the clients had reconnected.
+/// Returns two times in seconds: until half of the clients had reconnected, and until all had.
 fn judge(arrivals: &[(Instant, u64)], size: u64) -> [f64; 2] {
     let (begin, _) = arrivals[0];
     let each: Vec<_> =
@@ -119,7 +119,7 @@ fn judge(arrivals: &[(Instant, u64)], size: u64) -> [f64; 2] {
     for (at, (from, before)) in arrivals.iter().enumerate() {
         for (to, count) in &arrivals[at..] {
             let took = (*to - *from).as_secs_f64() / SPREAD.as_secs_f64();
-            // The number of connections can fall, because connections may also close.
+            // Subtract with saturation, because the connection count can also fall between two polls.
             let came = share(count.saturating_sub(*before));
             assert!(
                 came <= 0.34 + 2.0 * took,

@@ -11,12 +11,12 @@ use serde_json::json;
 
 use crate::{bench::rate_and_cost, client::restart_ms};
 
-/// Roughly the maximum message size.
+/// The length of each test message's text in bytes, just under the maximum message size.
 const TEXT_BYTES: usize = 16_000;
 /// The number of messages that fill a room's history. `ROOMS` full rooms reach the total retention limit.
 const MESSAGES_PER_ROOM: usize = 66;
 const ROOMS: usize = 66;
-/// Messages per sender, just within the burst of the rate limit.
+/// The number of messages per sender. It is just under the burst size that the server's rate limit allows.
 const BURST: usize = 198;
 const ROOM_SIZES: [u32; 3] = [10, 1000, 9000];
 const SECONDS: f64 = 5.0;

@@ -31,7 +31,8 @@ pub(crate) struct Outage {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
     Leader,
-    /// One of the two followers, alternating between runs, so that it is the next leader in half of them.
+    /// One of the two followers. Runs alternate between them, so that half of the runs pick the follower that would
+    /// become the next leader.
     Follower,
 }
 
@@ -204,7 +205,7 @@ impl Timeline {
 const WARM_UP: Duration = Duration::from_millis(400);
 /// How long clients keep running after a server is killed, paused or shut down.
 const OBSERVATION_TIME: Duration = Duration::from_millis(800);
-/// An upper bound on the time until a failed server's leases have expired.
+/// An upper bound on the time until a failed server's read leases have expired.
 const LEASE_EXPIRY: Duration = Duration::from_millis(200);
 /// The pause between reads. Without it, two readers would saturate a small machine.
 const READ_PAUSE: Duration = Duration::from_millis(1);

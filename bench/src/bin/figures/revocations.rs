@@ -1,4 +1,4 @@
-//! The memory of revoked subjects, and what they add to the cost of delivering a message.
+//! Measures how much memory token revocations use, and how much they add to the cost of delivering a message.
 
 use std::{fs, path::Path};
 
@@ -33,7 +33,8 @@ pub(crate) async fn measure() -> Vec<f64> {
     vec![extra_kib / 1024.0, with / f64::from(ROUNDS), with / without]
 }
 
-/// Restores the revocations from a backup, because each one takes up to a second over HTTP.
+/// Starts a server with this many token revocations. They are restored from a backup, because revoking over HTTP
+/// takes up to a second each.
 async fn server(files: &Path, revocations: u64) -> Server {
     let [secret, auth, file] =
         ["secret", "auth.toml", "backup"].map(|name| files.join(name).display().to_string());

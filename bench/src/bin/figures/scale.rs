@@ -97,7 +97,8 @@ pub(crate) async fn single_gateway() -> Vec<f64> {
         pin_to_cpus(cluster.server(1).pid(), "0").await;
     }
     let mut values = Vec::new();
-    // Fan-out needs many subscribers, or the round trip to the log would dominate the result.
+    // The fan-out workload needs many subscribers, or the round trip to the replicated log would dominate the
+    // result.
     for load in ["lookup", "fanout --connections 2000"] {
         let (mut rates, mut costs) = (Vec::new(), Vec::new());
         for cluster in &clusters {

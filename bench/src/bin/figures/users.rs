@@ -23,7 +23,7 @@ pub(crate) enum Workload {
     Churn,
     /// Register this many users and leave them registered.
     Register(u64),
-    /// Look up users one at a time, from among this many registered earlier.
+    /// Look up one user per request. The value is the number of previously registered users to choose from.
     LookUp(u64),
 }
 
@@ -132,11 +132,12 @@ impl Protocol for UserRequests {
 const LINKS: u64 = 64;
 const IN_FLIGHT: usize = 16;
 const TIME: Duration = Duration::from_millis(500);
-/// The benchmark round number that is reserved for generating the names of users that stay registered.
+/// Generated usernames include the number of the benchmark round. This number is reserved for users that stay
+/// registered across rounds.
 const PERMANENT_ROUND: u64 = u64::MAX;
-/// Users per connection: half of a session's registration limit.
+/// The number of users registered per connection, which is half of the limit for one session.
 pub(crate) const USERS_PER_SESSION: u64 = 5_000;
 /// The number of connections open at a time while registering.
 const CONCURRENT_LINKS: usize = 500;
-/// A prime stride, so that consecutive lookups are for distant users.
+/// The step between the user numbers of consecutive lookups. It is a large prime, so that they are far apart.
 const STRIDE: u64 = 7_919;

@@ -10,13 +10,14 @@ use super::PREFIX;
 use crate::output::failure::Failure;
 
 pub(super) struct DevApp {
-    /// The app's configuration file, kept for as long as the servers may reload it.
+    /// The Pusher app's configuration file, kept for as long as the servers may reload it.
     file: NamedTempFile,
     secret: String,
 }
 
 impl DevApp {
-    /// Writes the app's configuration and adds it to the servers' flags.
+    /// Writes the Pusher app's configuration to a temporary file, and adds a flag with its path to the servers'
+    /// flags.
     pub(super) fn create(listen: IpAddr, flags: &mut Vec<OsString>) -> Result<Self, Failure> {
         if flags.iter().any(|flag| flag.to_string_lossy().starts_with(FLAG)) {
             return Err(Failure::Usage("--pusher conflicts with the configured [[pusher.apps]]; omit --pusher to serve those".to_owned()));

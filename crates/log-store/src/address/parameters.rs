@@ -27,14 +27,15 @@ impl Parameters {
         }
     }
 
-    /// Whether a mistyped separator has made the password part of a value that error messages quote.
+    /// Whether the password has ended up in another parameter's value because of a mistyped separator. Error
+    /// messages would then reveal it.
     pub(super) fn has_misplaced_password(&self) -> bool {
         self.0.iter().any(|(keyword, value)| *keyword != "password" && value.contains("password="))
     }
 
     pub(super) fn add_query(&mut self, query: &str) -> Result<(), InvalidAddress> {
         for (position, pair) in (1..).zip(query.split('&').filter(|pair| !pair.is_empty())) {
-            // libpq accepts this spelling from JDBC URLs.
+            // libpq accepts the JDBC parameter `ssl=true` as an alias of `sslmode=require`.
             let pair = if pair == "ssl=true" { "sslmode=require" } else { pair };
             let unknown = InvalidAddress(Problem::UnknownParameter(position));
             let (keyword, value) = split(pair).ok_or(unknown)?;

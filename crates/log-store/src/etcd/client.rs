@@ -55,7 +55,7 @@ pub(crate) struct Client {
     connection: Grpc<Channel>,
     /// The member that timed out most recently, and the time until which it is skipped.
     avoided: (usize, Instant),
-    /// The numbers of failures and of timeouts since the last successful request.
+    /// The number of failed requests since the last successful one. `timeouts` counts those that timed out.
     failures: usize,
     timeouts: usize,
     /// How many of the failed requests were due to rejected credentials or missing permissions.
@@ -66,7 +66,8 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(access: &Arc<Access>, work: &'static str) -> Self {
-        // Start at a random member, because all gateways have the same list and would otherwise all use the first.
+        // Start at a random etcd member. All gateways have the same member list, and would otherwise all use the
+        // first.
         let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), work);
         let member = (random % access.members.len() as u64) as usize;
         let connection = connect(&access.members[member]);
@@ -108,7 +109,7 @@ impl Client {
             let error = OpenError::new(&why);
             let may_retry = match error {
                 OpenError::Unreachable { .. } => Instant::now() < deadline,
-                // Retry once, because the auth token may have expired.
+                // Retry any other error once, because the etcd auth token may have expired.
                 _ => self.failures == 0,
             };
             if !may_retry {
@@ -118,8 +119,8 @@ impl Client {
         }
     }
 
-    /// Tries a best-effort request a few times. The status code `already` means that there is nothing to do, and
-    /// counts as success.
+    /// Sends a best-effort request, with a few attempts. `already` is the gRPC status code which means that the
+    /// work is already done, so it counts as success.
     pub(crate) async fn attempt<A: Rpc>(
         &mut self,
         request: &A,
@@ -155,14 +156,14 @@ impl Client {
         if let Some(newest) = A::newest(&answer) {
             self.access.verifier.check(before, newest)?;
         }
-        // Adapt the timeout to the latency, so that slow requests do not time out and repeat forever.
+        // Adapt the timeout to the observed latency, so that a slow request is not timed out and retried forever.
         let enough = (self.timeout * 7 / 8).max(started.elapsed() * 4);
         self.timeout = enough.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
         self.clear_failures();
         Ok(answer)
     }
 
-    /// Opens a streaming request to the current member.
+    /// Opens a streaming request to the current etcd member.
     pub(crate) async fn open<A: Rpc>(
         &mut self,
         request: A,
@@ -176,9 +177,11 @@ impl Client {
         self.access.verifier.record_position(revision(position));
     }
 
-    /// Logs an error if this user may not compact. The gateway still starts: it can serve until etcd is full.
+    /// Logs an error if the etcd user lacks permission to compact. The gateway still starts, because it can serve
+    /// until etcd is full.
     pub(crate) async fn check_compaction(&mut self) {
-        // etcd checks the permission first, and then rejects a future revision without compacting anything.
+        // Test the permission by asking etcd to compact a future revision. etcd checks the permission first, and
+        // then rejects the revision without compacting anything.
         let outcome = self.attempt(&Compact { revision: i64::MAX }, Code::OutOfRange).await;
         if outcome.is_err_and(|error| error.code() == Code::PermissionDenied) {
             tracing::error!(
@@ -204,7 +207,7 @@ impl Client {
         }
     }
 
-    /// Records a failure, pauses, and switches to the next member.
+    /// Records a failed request, pauses, and switches to the next etcd member.
     pub(crate) async fn recover(&mut self, why: &Status) {
         let members = &self.access.members;
         self.failures += 1;
@@ -253,7 +256,7 @@ async fn send<A: Rpc>(
     token: Option<AsciiMetadataValue>,
 ) -> Result<Streaming<A::Answer>, Status> {
     connection.ready().await.map_err(|why| Status::from_error(Box::new(why)))?;
-    // Closing the request stream would also close a watch's response stream.
+    // Keep the request stream of an etcd watch open, because closing it would also close the response stream.
     let end = stream::poll_fn(|_| if A::IS_STREAMING { Poll::Pending } else { Poll::Ready(None) });
     let mut request = tonic::Request::new(stream::iter([request]).chain(end));
     let metadata = request.metadata_mut();
@@ -293,14 +296,15 @@ fn connect(member: &Endpoint) -> Grpc<Channel> {
 /// leader are lost without an error.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
-/// The maximum request timeout, reached while no member responds. etcd itself abandons a request after 7 s.
+/// The upper limit of the adaptive request timeout, which grows while no etcd member responds. etcd itself abandons
+/// a request after 7 s.
 const TIMEOUT_MAX: Duration = Duration::from_secs(8);
 
 /// The delay between attempts, for example during an etcd election.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a member is skipped after a timeout. This is about the length of an election, during which the other
-/// members fail immediately.
+/// How long an etcd member is skipped after a request to it timed out. This is about the length of an etcd
+/// election, during which requests to the other members fail immediately.
 const AVOIDED: Duration = Duration::from_secs(2);
 
 /// The number of attempts for a best-effort request.

@@ -71,13 +71,14 @@ async fn watch(
     events: &Sender<Event>,
 ) -> Result<i64, Status> {
     let Range { key, end, .. } = worker.keys.entries();
-    // Restart at the last delivered position, not the next one: if only that position was compacted, no entry is
-    // missing.
+    // Start the etcd watch at the last delivered log position instead of the next one. If only that position was
+    // compacted, no entry is missing.
     let from = revision(progress.at.max(1));
     let create = Create { key, end, from, in_parts: true };
     let mut answers = worker.client.open(Watch { create: Some(create) }).await?;
     let mut seen = Seen { versions: worker.versions_at(from).await?, last: None };
-    // An open etcd watch cannot span a rollback, so one check after opening it covers all its entries.
+    // An etcd watch does not survive a rollback of the store. One rollback check after opening it therefore covers
+    // every entry that it delivers.
     if !worker.satisfies(&worker.access.verifier.guard()).await? {
         return Err(worker.access.verifier.halt().into());
     }
@@ -88,8 +89,8 @@ async fn watch(
             Ok(answer) => answer?.ok_or_else(|| Status::unavailable("etcd closed the watch"))?,
             // The etcd watch timed out again without delivering an entry that is known to exist, so it is stuck.
             Err(_) if newest > progress.at => return Err(timed_out()),
-            // An idle watch looks the same as one on a partitioned etcd member, so check whether the log has
-            // advanced.
+            // A silent etcd watch may be idle, or its etcd member may be partitioned. To tell which, check whether
+            // the log has advanced.
             Err(_) => {
                 newest = position(worker.newest_batch().await?);
                 continue;
@@ -111,7 +112,8 @@ async fn watch(
     }
 }
 
-/// Turns the changes of one watch into rollback evidence: the entries that the store must still contain.
+/// Tracks the log entries that one etcd watch has delivered. If the store later lacks any of them, it has been
+/// rolled back.
 struct Seen {
     versions: Option<Versions>,
     last: Option<Mark>,
@@ -148,9 +150,10 @@ impl Seen {
 struct Progress {
     /// The log position (etcd revision) of the last delivered change.
     at: u64,
-    /// The number of changes delivered at log position `at`, which several changes may share.
+    /// The number of etcd changes already delivered at log position `at`. Several changes can have the same
+    /// position.
     delivered: usize,
-    /// The number of delivered changes that a reopened watch will repeat, and that must be skipped.
+    /// The number of etcd changes to skip, because a reopened watch repeats some that were already delivered.
     to_skip: usize,
 }
 
@@ -160,7 +163,8 @@ impl Progress {
         Self { at, delivered: usize::MAX, to_skip: 0 }
     }
 
-    /// Converts a change to a log entry. Returns `None` if the change was already delivered or is not an entry.
+    /// Converts a change from an etcd watch to a log entry. Returns `None` if the change was already delivered or
+    /// does not represent a log entry.
     fn take(&mut self, change: Change, keys: &Keys) -> Option<(u64, Entry)> {
         let Change { kind, pair: Some(pair) } = change else { return None };
         let at = position(pair.changed_at);
@@ -173,7 +177,8 @@ impl Progress {
         self.delivered += 1;
         let entry = match (keys.read(&pair.key)?, kind) {
             (Key::Gateway(node), DELETED) => Entry::Gone { node },
-            // Copied, because the metadata lives long and would otherwise keep the whole response buffer alive.
+            // Copy the gateway's metadata. It is long-lived, and a shared slice would keep the whole response
+            // buffer alive.
             (Key::Gateway(node), _) if pair.created_at == pair.changed_at => {
                 Entry::Joined { node, about: Bytes::copy_from_slice(&pair.value) }
             }
@@ -191,7 +196,8 @@ const DELETED: i32 = 1;
 mod tests {
     use super::*;
 
-    /// Simulates a new watch with these `(node, position)` gateway deletions, and returns those that are delivered.
+    /// Simulates a reopened etcd watch that reports these deletions of gateway keys, given as `(node, position)`.
+    /// Returns the deletions that are delivered as log entries.
     fn delivered(progress: &mut Progress, changes: &[(u32, i64)]) -> Vec<(u64, u32)> {
         progress.to_skip = progress.delivered;
         let keys = Keys::new("x");
@@ -212,7 +218,8 @@ mod tests {
         assert_eq!(delivered(&mut progress, &[(1, 7), (2, 7), (3, 8), (4, 9)]), [(8, 3), (9, 4)]);
         // The previous etcd watch delivered only some of the changes at one revision.
         assert_eq!(delivered(&mut progress, &[(4, 9), (5, 9), (6, 10)]), [(9, 5), (10, 6)]);
-        // The new watch does not repeat the last revision, because its keys were deleted and it was compacted.
+        // The reopened etcd watch does not repeat the last delivered revision, because that revision only deleted
+        // keys and has since been compacted.
         assert_eq!(delivered(&mut progress, &[(7, 11), (8, 11)]), [(11, 7), (11, 8)]);
         assert_eq!(delivered(&mut progress, &[(7, 11), (8, 11)]), []);
     }

@@ -1,9 +1,10 @@
-//! Rollback detection in etcd: transactions that succeed only if the store has the entries that this process has
-//! seen.
+//! Detects rollbacks of etcd, with transactions that succeed only if etcd still has the log entries that this
+//! process has seen.
 //!
-//! Every append and join also writes the key `id/WRITER`. A writer id is random, and is abandoned after the first
-//! request with an unknown outcome, so no rollback lies between its entries. The store contains the writer's entry
-//! at revision R exactly if that key was last modified at R or later. The key survives compaction.
+//! Every log append and gateway join also writes the key `id/WRITER`, where `WRITER` is a random writer id. The id
+//! is abandoned after the first request with an unknown outcome, so no rollback can lie between two entries with
+//! the same id. etcd therefore contains the writer's entry at revision R if and only if that key was last modified
+//! at R or later. The key survives compaction.
 
 use std::{
     collections::BTreeMap,
@@ -67,10 +68,10 @@ impl Worker {
         Ok(outcome.pairs().first().map_or(0, |pair| pair.changed_at))
     }
 
-    /// Whether etcd passes all rollback checks in `guard`, including the key digest, which a transaction cannot
-    /// compare.
+    /// Whether etcd passes all checks in `guard`, which detect a rollback of the store. One check compares a hash
+    /// of key revisions. An etcd transaction cannot do that, so it takes a separate read.
     pub(crate) async fn satisfies(&mut self, guard: &Guard) -> Result<bool, Status> {
-        // etcd treats a transaction without a read as serializable.
+        // Include a read, because etcd treats a transaction without one as serializable instead of linearizable.
         let outcome = self.guarded(guard, Txn::of(Step::read(self.keys.newest_batch()))).await?;
         if !outcome.is_done || outcome.revision() < guard.evidence.length {
             return Ok(false);
@@ -91,8 +92,9 @@ impl Worker {
         Ok(Some(Versions(versions.collect())))
     }
 
-    /// Deletes the oldest per-writer etcd keys from before a revision. The `horizon` key records how far, so that
-    /// other processes do not mistake the deletion for a rollback.
+    /// Deletes the oldest per-writer etcd keys that were last modified before revision `before`. The `horizon` key
+    /// records the revision reached, so that other processes do not mistake the deletion for a rollback of the
+    /// store.
     pub(super) async fn prune_writers(&mut self, before: i64) -> Result<(), Status> {
         let mut writers = self.client.request(self.keys.writers()).await?.pairs;
         writers.sort_by_key(|pair| pair.changed_at);
@@ -113,7 +115,8 @@ impl Worker {
 pub(super) struct Versions(pub(super) BTreeMap<Key, i64>);
 
 impl Versions {
-    /// Stored in checkpoints and snapshot manifests, so the function must never change.
+    /// A hash of these key revisions. It is stored in checkpoints and snapshot manifests, so the algorithm must
+    /// never change.
     pub(super) fn digest(&self) -> i64 {
         let numbers = self.0.iter().flat_map(|(key, at)| match key {
             Key::Gateway(node) => [i64::from(node.0), *at],
@@ -123,6 +126,6 @@ impl Versions {
     }
 }
 
-/// Log trimming keeps this many per-writer etcd keys, so that old data directories can still be checked for a
-/// rollback of the store.
+/// The number of per-writer etcd keys that are kept when the log is trimmed. A gateway with an old data directory
+/// needs them to check whether the store was rolled back.
 const WRITERS_RETAINED: usize = 128;

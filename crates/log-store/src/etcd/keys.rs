@@ -13,7 +13,8 @@ impl Keys {
         Self(format!("/rollcall/{name}/"))
     }
 
-    /// The etcd key range from `base` to `log`. Stored snapshots sort after it, so watches do not receive them.
+    /// The range of etcd keys that make up the log, from the key `base` to the key `log`. The keys of stored
+    /// snapshots sort after this range, so etcd watches do not receive them.
     pub(crate) fn entries(&self) -> Range {
         Range { end: format!("{}m", self.0).into(), ..Range::one(self.base()) }
     }
@@ -40,7 +41,7 @@ impl Keys {
         str::from_utf8(key).ok()?.strip_prefix(&self.0)?.strip_prefix("id/")?.parse().ok()
     }
 
-    /// The etcd key that holds the revision up to which the `id/WRITER` keys have been deleted.
+    /// The etcd key that records how far the per-writer keys (`id/WRITER`) have been pruned, as a revision.
     pub(crate) fn horizon(&self) -> Vec<u8> {
         format!("{}horizon", self.0).into()
     }

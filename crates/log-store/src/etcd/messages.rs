@@ -10,8 +10,8 @@ pub(crate) trait Rpc: Message + Clone + 'static {
     const IS_STREAMING: bool = false;
     type Answer: Message + Default + 'static;
 
-    /// The store's revision at the time of the response, if it is linearizable. Lease and watch responses carry
-    /// only the member's own revision, and return `None`.
+    /// The store's current revision, if this response is linearizable. Returns `None` for lease and watch
+    /// responses, which carry only the responding etcd member's local revision.
     fn newest(_: &Self::Answer) -> Option<i64> {
         None
     }

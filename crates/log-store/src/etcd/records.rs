@@ -40,19 +40,21 @@ impl Worker {
         let mut txn = Txn::of(match write {
             Write::Put { name, value } => Step::write(Put::new(keys.record(name), value.to_vec())),
             Write::Delete { from, to } => Step::remove(keys.records(from, to)),
-            // Compaction cannot be part of a transaction, so the conditions are checked just before it.
+            // etcd compaction cannot be part of a transaction, so this transaction only checks the write's
+            // conditions beforehand.
             Write::Trim { .. } => Step::read(keys.newest_batch()),
             Write::Base { new, .. } => Step::write(Put::new(keys.base(), new.to_vec())),
         });
         txn.conditions.extend(required.map(|name| Compare::since(keys.record(name), 1)));
         if let Write::Base { old, .. } = write {
             txn.conditions.push(Compare::holds(keys.base(), old.to_vec()));
-            // Delete the gateway keys too: after a compaction, `Entry::Members` would list them to some readers only.
+            // Delete the gateway keys too. Otherwise, after an etcd compaction, only some readers would learn of
+            // those gateways (through `Entry::Members`), and readers would disagree.
             txn.steps.push(Step::remove(keys.gateways()));
         }
         let is_done = self.transact(txn).await?.is_done;
         if !is_done && let Write::Base { new, .. } = write {
-            // An earlier attempt may have succeeded without a response.
+            // The write's condition may have failed because an earlier attempt succeeded and its response was lost.
             let found = self.client.request(Range::one(self.keys.base())).await?;
             return Ok(found.pairs.iter().any(|pair| pair.value == new));
         }

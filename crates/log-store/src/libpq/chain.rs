@@ -98,7 +98,8 @@ fn is_server(leaf: &Certificate) -> bool {
         })
 }
 
-/// Compares names and key identifiers only: a root is trusted for being in the CA file, and old ones use SHA-1.
+/// Whether a certificate is self-signed, judging only by names and key identifiers. The signature is not checked: a
+/// root is trusted for being in the CA file, and old roots use SHA-1.
 fn is_self_signed(certificate: &Certificate) -> bool {
     certificate.body.subject == certificate.body.issuer
         && certificate.permits(|authority: AuthorityKeyIdentifier| {

@@ -32,7 +32,8 @@ use super::{
 
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// `None` checks only that the server holds the key of its certificate, which channel binding relies on.
+    /// The trusted CA certificates and related checks. With `None`, the only check is that the server holds its
+    /// certificate's private key, which channel binding relies on.
     trust: Option<Trust>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -41,8 +42,8 @@ pub(super) struct Verifier {
 #[derive(Debug)]
 pub(super) struct Trust {
     pub(super) certificates: Vec<Certificate>,
-    /// Whether these are the system's CA certificates, which get none of the exceptions for certificates made as in
-    /// PostgreSQL's manual.
+    /// Whether these are the system's CA certificates. If so, verification is strict: it makes no exceptions for
+    /// the nonstandard certificates that the commands in PostgreSQL's manual produce.
     pub(super) is_system: bool,
     /// The CRL file. It is read at every handshake, because revocation lists expire while a gateway runs.
     pub(super) crl_file: Option<PathBuf>,
@@ -77,8 +78,8 @@ impl ServerCertVerifier for Verifier {
         let leaf = Certificate::parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
         let intermediates = Certificate::parse_all(intermediates);
         let path = chain::build(&leaf, &intermediates, &trust.certificates, now)?;
-        // rustls applies name constraints only to subject alternative names, so the exceptions for libpq
-        // compatibility would bypass them.
+        // Allow the libpq compatibility exceptions only if no CA in the chain has name constraints. rustls applies
+        // those only to subject alternative names, so the exceptions would bypass them.
         let allows_exceptions =
             !trust.is_system && path[1..].iter().all(|it| it.permits(|_: NameConstraints| false));
         if !(allows_exceptions && (path.len() == 1 || leaf.body.version == Version::V1)) {

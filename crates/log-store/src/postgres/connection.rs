@@ -80,7 +80,8 @@ impl Access {
     async fn connect(&self, host: usize, notify: &Arc<Notify>) -> Result<Open, RequestError> {
         let (client, driver) = self.dial(host, notify).await?;
         if !self.checked[host].load(Ordering::Relaxed) {
-            // One connection pooler check at a time, so that a gateway needs only one spare connection.
+            // The check for a connection pooler opens an extra connection. Run one check at a time, so that a
+            // gateway needs only one spare connection.
             let _turn = self.checking.lock().await;
             if !self.checked[host].load(Ordering::Relaxed) {
                 self.check(host, &client).await?;
@@ -90,7 +91,8 @@ impl Access {
         let timeline = self.timeline_of(&client).await?;
         if self.timeline.fetch_max(timeline, Ordering::Relaxed) > timeline {
             if self.dialer.host_count() == 1 {
-                // No other host can have the newer PostgreSQL timeline, so this database was rolled back.
+                // The only configured host has an older PostgreSQL timeline than one seen before, so the database
+                // was rolled back.
                 return Err(self.verifier.halt().into());
             }
             return Err(RequestError::replaced());
@@ -368,7 +370,8 @@ const HELP: [(SqlState, &str); 4] = [
     ),
 ];
 
-/// For errors without a specific SQLSTATE: those of the driver, of TLS and of PgBouncer.
+/// Advice for the operator, looked up by error text. It covers errors without a specific SQLSTATE: those of the
+/// driver, of TLS and of PgBouncer.
 const HELP_BY_TEXT: [(&str, &str); 13] = [
     ("authentication failed", "check the user and the password"),
     (

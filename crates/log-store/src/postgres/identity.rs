@@ -16,8 +16,9 @@ use crate::{
     history_verifier::{Guard, HistoryVerifier},
 };
 
-/// Runs a statement that continues a `WITH` clause. The relation `verified(head)` has one row if the rollback
-/// checks pass, and none otherwise. `$1` is the log's name, and `values` start at `$6`.
+/// Runs an SQL statement together with the log's rollback checks. `statement` continues a `WITH` clause that
+/// defines `verified(head)`, which has one row if the checks pass and none otherwise. `$1` is the log's name, and
+/// `values` start at `$6`.
 pub(super) async fn guarded(
     client: &Connected,
     name: &str,

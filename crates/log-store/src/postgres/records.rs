@@ -57,7 +57,7 @@ impl Worker {
             }
             Write::Trim { through } => {
                 values.push((through, Type::INT8));
-                // Two statements, so that the row that appends lock is not held while old entries are deleted.
+                // Use two statements, so that deleting old entries does not hold the row lock that appends need.
                 &[RECORD_TRIM, TRIM]
             }
             Write::Base { old, new } => {

@@ -38,7 +38,8 @@ impl Batch {
             return;
         };
         while self.senders.pop_front_if(|(at, _)| now.since(*at) > RECENT).is_some() {}
-        // A client that sends again so soon may await each response, and a batching delay would cap its throughput.
+        // Replicate at once if this client sent another message just before. It may await each response, so a
+        // batching delay would cap its throughput.
         self.is_urgent = self.is_urgent
             || self.entries >= MAX_ENTRIES
             || self.senders.len() < BUSY_MESSAGES
@@ -65,10 +66,12 @@ impl Consensus {
 
 /// The time between batches of log entries that a leader replicates under load.
 const INTERVAL: Duration = Duration::from_millis(2);
-/// The number of entries at which a batch is replicated without delay. Clients that await each response either fill
-/// a batch or send twice within it, which also ends the delay.
+/// The maximum number of log entries in a batch: a full batch is replicated without delay. Clients that await each
+/// response are not slowed down. Many of them fill a batch, and a few send twice within one, which also ends the
+/// delay.
 const MAX_ENTRIES: usize = 32;
 /// The period over which the leader measures the message rate to decide whether to batch.
 const RECENT: Duration = Duration::from_millis(10);
-/// The number of messages within `RECENT` from which delaying replication is likely to produce a larger batch.
+/// The message rate at which the leader starts batching, as a number of messages within the period `RECENT`. At
+/// lower rates, delaying replication is unlikely to produce a larger batch.
 const BUSY_MESSAGES: usize = 4;

@@ -167,8 +167,9 @@ impl Consensus {
         }
     }
 
-    /// While PREPARE (the vote request) must wait for the disk, sends an unsolicited pre-vote refusal, so that the
-    /// candidate of a lower epoch yields (R8a). It uses round 0, because pre-votes are numbered from 1.
+    /// Tells `node` about this server's candidacy while PREPARE (the vote request) must wait for the disk, so that
+    /// a candidate of a lower epoch withdraws (R8a). The message is an unsolicited pre-vote refusal with round 0,
+    /// which no real pre-vote uses.
     pub(super) fn announce_candidacy(&mut self, node: NodeId) {
         if matches!(&self.role, Role::Candidate(Candidate { phase: Phase::Storing, .. })) {
             self.send(node, Message::Opinion(self.opinion(0)));
@@ -186,8 +187,8 @@ impl Consensus {
         }
     }
 
-    /// A connected voter that has not responded, if such voters can complete the quorum. A connection loses no
-    /// message, so that voter is still persisting its vote.
+    /// Returns a connected voter that has not answered the vote request, if such voters could complete the quorum.
+    /// Connections lose no messages, so that voter must still be persisting its vote.
     fn awaited_voter(&self, candidate: &Candidate) -> Option<NodeId> {
         let is_awaited = |node: &NodeId| {
             self.config.members.contains(*node)
@@ -318,8 +319,8 @@ impl Consensus {
         }
     }
 
-    /// Continues the election without the server whose log was to be fetched. Any other election quorum is
-    /// sufficient (R10).
+    /// Continues the election without `node`, the voter whose log the candidate was going to fetch. Any election
+    /// quorum of the remaining voters is sufficient (R10).
     fn exclude_source(&mut self, node: NodeId) {
         self.interrupt_transfer();
         if let Role::Candidate(candidate) = &mut self.role {

@@ -25,8 +25,8 @@ impl Consensus {
         self.missed_change() && self.contact.is_none() && self.transfers.active.is_none()
     }
 
-    /// Handles a pre-vote request from `voter` on a server that cannot vote yet. The server sends its own pre-vote
-    /// request, whose response reveals the epoch of the voter's log.
+    /// Handles a pre-vote request from `voter` while this server cannot vote yet. If this server needs to copy a
+    /// log, it sends a pre-vote request back, because the response reveals the epoch of the voter's log.
     pub(super) fn seek_vote(&mut self, voter: NodeId) {
         if self.needs_source() {
             self.send(voter, Message::Propose { round: self.election.round });
@@ -41,15 +41,15 @@ impl Consensus {
         let is_source = opinion.agrees && epoch >= self.config.members.first_epoch();
         if is_source && opinion.round == self.election.round && self.needs_source() {
             self.election.round += 1;
-            // Forget the leader of any later epoch, which is gone. This is safe because this server did not vote
-            // for it, and a restart would forget it too.
+            // Forget having followed the leader of a later epoch than the copied log's, since that leader is gone.
+            // This is safe because this server did not vote for it, and a restart would have the same effect.
             self.followed = epoch;
             self.start_transfer(node, epoch, Index(0));
         }
     }
 
-    /// Whether `node` may copy this server's log as that of `epoch`. Until this server adopts a later epoch's log,
-    /// its log only grows, so all copied chunks fit together.
+    /// Whether `node`, which missed a membership change, may copy this server's log as the log of `epoch`. The log
+    /// is append-only until this server adopts a later epoch's log, so the copied chunks are consistent.
     pub(super) fn serves_catch_up(&self, node: NodeId, epoch: Epoch) -> bool {
         let first = self.config.members.first_epoch();
         let hello = self.peers.get(&node).and_then(|peer| peer.hello.as_ref());
@@ -67,7 +67,8 @@ impl Consensus {
         }
     }
 
-    /// Ends a log catch-up by starting a pre-vote at once: the voters' retries may have backed off to seconds.
+    /// Starts a pre-vote as soon as this server has caught up with a voter's log, because the other voters'
+    /// election retries may have backed off to seconds.
     pub(super) fn finish_catch_up(&mut self) {
         if self.contact.is_none() {
             self.commit_earlier_lists();
@@ -75,8 +76,9 @@ impl Consensus {
         }
     }
 
-    /// Commits the entries made under earlier cluster member lists, which is safe once the log is from an epoch of
-    /// the current list (R40). They include the entry that admits a server that joined with this list.
+    /// Commits the entries appended before the latest membership change. This is safe once this server has the log
+    /// of a leader elected under the current member list (R40). Those entries include the one that makes a newly
+    /// added server a voter.
     fn commit_earlier_lists(&mut self) {
         let first = self.config.members.first_epoch();
         if self.stored.established >= first {

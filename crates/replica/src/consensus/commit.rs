@@ -34,7 +34,8 @@ impl Consensus {
         let mut steps: Vec<_> =
             followers.flat_map(|(received, durable)| [received, durable]).collect();
         steps.push(self.marks.durable);
-        // An entry that admits a voter changes whose acknowledgements count, so also try the index before each.
+        // An entry that admits a voter changes whose acknowledgements count, so the index just before each such
+        // entry is also a candidate for the commit index.
         steps.extend(self.admissions.after(self.commit).map(Index::previous));
         steps.sort_unstable_by(|a, b| b.cmp(a));
         steps.into_iter().filter(|index| *index > self.commit).find(|&index| {
@@ -44,7 +45,7 @@ impl Consensus {
         })
     }
 
-    /// R13.1: whether the entry is durable on a majority of the members, or on half of them including the leader.
+    /// Whether the entry is durable on a majority of the members, or on half of them including the leader (R13.1).
     fn is_durable_in_quorum(&self, index: Index) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let mine = self.marks.durable >= index && self.is_admitted(index);
@@ -59,8 +60,8 @@ impl Consensus {
         commits(&self.config.members, count, mine)
     }
 
-    /// R13.2: whether every follower with a read lease has received the entry, on the connection over which the
-    /// lease was granted.
+    /// Whether every follower with a read lease has received the entry, on the connection over which the lease was
+    /// granted (R13.2).
     fn is_received_by_lease_holders(&self, index: Index) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if planted(Fault::NoWaitForLeaseHolders) {
@@ -74,9 +75,9 @@ impl Consensus {
         })
     }
 
-    /// Whether an acknowledgement from `node` counts for the entry at `index`. Its boot id (disk identity) must be
-    /// the last one that the log admitted as a voter up to that entry (R28), and the admission must be committed. A
-    /// peer that reports being a voter proves that commit (R27).
+    /// Whether an acknowledgement from `node` counts toward committing the entry at `index`. The peer's boot id
+    /// (disk identity) must be the last one that the log admitted as a voter up to that entry (R28). That admission
+    /// must also be committed, which is certain if the peer reports being a voter (R27).
     pub(super) fn counts_for(&self, node: NodeId, index: Index) -> bool {
         let Some(peer) = self.peers.get(&node) else { return false };
         let Some(hello) = peer.hello.as_ref().filter(|_| self.is_member(node)) else {
@@ -95,7 +96,8 @@ impl Consensus {
         admitted.is_some() && admitted == self.stored.boot
     }
 
-    /// Whether an acknowledgement from `node` counts for something other than an entry, such as a heartbeat.
+    /// Whether an acknowledgement from `node` counts toward quorums that concern no particular log entry, such as
+    /// for heartbeats.
     pub(super) fn counts_now(&self, node: NodeId) -> bool {
         self.counts_for(node, Index(u64::MAX))
     }
@@ -135,8 +137,9 @@ impl Consensus {
         }
     }
 
-    /// Marks the leader as settled once a commit quorum has acknowledged its initial log, even one without new
-    /// entries. The leader of a new cluster serves clients only after all servers have joined (R26).
+    /// Marks the leader as settled (established) once a commit quorum has acknowledged the log with which it
+    /// started its epoch, even if that log has no new entries. The leader of a new cluster serves clients only
+    /// after all servers have joined (R26).
     fn settle(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let (epoch, init, settled) = (leader.epoch, leader.init, leader.settled);

@@ -37,8 +37,8 @@ impl Config {
 
     /// An FNV-1a hash of the settings that must be equal on all servers: members and timings.
     ///
-    /// The grace period and the bounds may differ, because the values in the log apply. Their defaults are hashed
-    /// instead, for compatibility with older versions that compare them.
+    /// The grace period and the size limits may differ between servers, because the values in the replicated log
+    /// apply. Their defaults are hashed instead, for compatibility with older versions that compare them.
     #[must_use]
     pub fn settings(&self) -> u64 {
         let Timings {
@@ -71,7 +71,8 @@ impl Config {
 pub struct Genesis {
     /// The cluster's random id.
     pub cluster: ClusterId,
-    /// The revision before the first change. It is higher than every revision of earlier incarnations.
+    /// The initial revision of the replicated state. It is higher than every revision of earlier cluster
+    /// incarnations.
     pub first_revision: Revision,
 }
 
@@ -101,7 +102,8 @@ mod tests {
         assert_ne!(settings(4, timings, bounds), usual);
         let hold = timings.hold + Duration::from_micros(1);
         assert_ne!(settings(3, Timings { hold, ..timings }, bounds), usual);
-        // Older versions also hash the grace period and size limits. This is their hash with default settings.
+        // The settings hash must match that of older versions, which also hash the grace period and size limits.
+        // This is their hash for the default settings.
         assert_eq!(usual, 0x22b9_c369_1e38_775c);
     }
 }

@@ -30,7 +30,8 @@ impl Consensus {
     }
 
     /// Becomes the candidate for `epoch` without a pre-vote, and returns whether it did. This allows more elections
-    /// than R3–R6 and R12a do, so invariants verified with it also hold under those rules.
+    /// than replication rules R3–R6 and R12a do, so invariants that the model checker verifies with it also hold
+    /// under those rules.
     pub fn campaign(&mut self, now: Instant, epoch: Epoch) -> bool {
         self.now = now;
         let mine = self.config.members.leader(epoch) == self.config.me;

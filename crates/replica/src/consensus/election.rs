@@ -153,8 +153,8 @@ impl Consensus {
         }
     }
 
-    /// Withdraws this server's candidacy if `node` is the candidate of a higher epoch. Proposing
-    /// instead would elect a third candidate while the rival syncs, and so on without end.
+    /// Withdraws this server's candidacy if `node` is the candidate of a higher epoch. Starting another pre-vote
+    /// instead would choose a third candidate while the rival syncs its disk, and that could repeat forever.
     fn yield_to_rival(&mut self, node: NodeId, opinion: &Opinion) {
         let Role::Candidate(candidate) = &self.role else { return };
         let is_rival = |epoch| self.config.members.leader(epoch) == node;
@@ -170,8 +170,8 @@ impl Consensus {
         self.timers.set(Timer::Suspect, self.now + wait);
     }
 
-    /// Chooses a candidate once all connected servers have answered the pre-vote, or one heartbeat after enough
-    /// have, so that servers with the same view choose the same one (R6).
+    /// Chooses a candidate once all connected servers have answered the pre-vote, or one heartbeat interval after a
+    /// quorum has agreed. The wait lets servers with the same view choose the same candidate (R6).
     fn weigh_opinions(&mut self) {
         let Role::Proposer(proposer) = &self.role else { return };
         if proposer.decided || self.agreement(proposer).is_none() {
@@ -185,7 +185,8 @@ impl Consensus {
         }
     }
 
-    /// Chooses a candidate among the agreeing servers, if they form an election quorum.
+    /// Chooses a candidate among the servers that agreed to an election in the pre-vote, if they form an election
+    /// quorum.
     pub(super) fn elect_from_opinions(&mut self) {
         let Role::Proposer(proposer) = &self.role else { return };
         let Some((epoch, candidate)) = self.agreement(proposer).filter(|_| !proposer.decided)

@@ -31,7 +31,7 @@ pub struct Init {
     pub cluster: ClusterId,
     /// Every server's boot id (the random id of its persistent state) at bootstrap.
     pub boots: Vec<(NodeId, Boot)>,
-    /// The revision before the first change.
+    /// The initial revision of the replicated state, before any change is applied.
     pub first_revision: Revision,
     /// Whether the cluster starts from a backup. If so, the commands that load the backup follow this entry.
     pub restored: bool,
@@ -79,9 +79,9 @@ impl Entry {
     }
 }
 
-/// The backlog size, in bytes awaiting commit or the leader's disk, at which this command is rejected. Messages
-/// have a lower limit, so that a flood cannot delay or block registrations: even the smallest messages leave room
-/// for other entries.
+/// The log backlog at which `command` is rejected, in bytes awaiting commit or the leader's disk. Chat messages
+/// have a lower limit, so that a flood of them cannot delay or block presence registrations. Even tiny messages
+/// reach that limit before the limit on the number of entries.
 pub(super) const fn max_backlog_bytes(command: &Command) -> u64 {
     match command {
         Command::Write { write: Write::SendMessage { .. } | Write::Publish { .. }, .. } => 12 << 20,

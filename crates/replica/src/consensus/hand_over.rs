@@ -20,16 +20,16 @@ impl Consensus {
         }
     }
 
-    /// Transfers leadership if this server leads. It then stays as a follower, or keeps leading if no server takes
-    /// over in time.
+    /// Transfers leadership if this server leads, without shutting down. If no server takes over in time, it keeps
+    /// leading.
     pub(super) fn handle_hand_over(&mut self) {
         if !self.timers.is_set(Timer::Leave) {
             self.seek_successor(Timer::CancelHandOver);
         }
     }
 
-    /// Looks for a successor until `timer` fires. Returns `false` if this server is not the leader or is the only
-    /// member.
+    /// Starts a leadership transfer, which is abandoned when `timer` fires. Returns `false` if this server is not
+    /// the leader or is the only member.
     fn seek_successor(&mut self, timer: Timer) -> bool {
         match &mut self.role {
             Role::Leader(leader) if self.config.members.count() > 1 => {
@@ -48,7 +48,8 @@ impl Consensus {
         matches!(&self.role, Role::Leader(leader) if leader.leaving)
     }
 
-    /// Asks the next connected voter in turn to take over, once it has persisted the whole log.
+    /// During a leadership transfer, asks the connected voter with the next turn to lead to take over, once it has
+    /// persisted the whole log.
     pub(super) fn hand_over(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         if !leader.leaving {

@@ -107,9 +107,9 @@ pub enum Output {
         /// Whether the leader stepped down for a successor, rather than because it lost its quorum (R21).
         replaced: bool,
     },
-    /// This server follows a leader for the first time on this connection and in this epoch. Messages that must
-    /// reach the leader before any acknowledgement must be passed to
-    /// [`Consensus::report`](super::Consensus::report) immediately (R32).
+    /// This server has started following a leader, on a new connection or in a new epoch. The caller must
+    /// immediately pass its report of client sessions to [`Consensus::report`](super::Consensus::report), so that
+    /// the report reaches the leader before any acknowledgement (R32).
     Following {
         /// The leader's id.
         leader: NodeId,

@@ -43,8 +43,8 @@ pub enum Record {
         /// The index of the first entry to retain.
         keep: Index,
     },
-    /// The storage must write the newest snapshot, and then delete all older snapshots and all entries except those
-    /// after it. The stored state does not change.
+    /// Erases old data from disk. The storage must write the newest snapshot, and then delete all older snapshots
+    /// and all entries that the new snapshot covers. The logical state does not change.
     Erase,
 }
 
@@ -62,7 +62,7 @@ pub struct Adopt {
 /// What a log adopted from another server starts from: existing entries or a snapshot.
 #[derive(Clone, Debug)]
 pub enum Base {
-    /// The existing entries up to and including this index.
+    /// The new log keeps the existing entries up to and including this index.
     Keep(Index),
     /// A snapshot, which replaces the whole previous log.
     Snapshot(Arc<Snapshot>),

@@ -56,7 +56,8 @@ pub(super) struct Leader {
     /// The first entry that has not been passed to storage yet.
     unstored: Index,
     pub(super) batch: Batch,
-    /// Set if a follower has promised a higher epoch: when the leader learned of it, and that epoch (R12a).
+    /// Set if a follower rejects this leader because it voted in a higher epoch (R12a). Holds the time at which the
+    /// leader learned this, and that epoch.
     stuck: Option<(Instant, Epoch)>,
     /// Whether the leader is transferring its leadership (R24).
     pub(super) leaving: bool,
@@ -295,8 +296,8 @@ impl Consensus {
         let grant = self.grant_to(node);
         let Role::Leader(leader) = &self.role else { return };
         let epoch = leader.epoch;
-        // Echoing a follower's timestamp proves contact with a leader (R34), so echo it only while a quorum has
-        // recently confirmed this leader.
+        // A follower takes the echo of its timestamp as proof of contact with a leader (R34). So echo it only if a
+        // quorum has recently acknowledged this leader's heartbeats.
         let acked_at = self.quorum_time(self.now).unwrap_or_default();
         let is_confirmed = self.now.since(acked_at) < self.config.timings.echo_window();
         let echo = leader.followers.get(&node).and_then(|follower| follower.sent);
@@ -323,8 +324,8 @@ impl Consensus {
         let due = leader.appended.iter().rev().find(old).map_or(leader.init, |(_, last)| *last);
         let penalised = self.leases.penalties.get(&node).is_some_and(|p| p.until > self.now);
         let keeps_up = received >= self.commit.max(due);
-        // While commits wait for earlier leases to expire, a follower's own read index could be an entry that
-        // cannot commit yet. Without a lease it asks the leader, which returns an earlier one (R15).
+        // While commits wait for earlier leases to expire, grant no read lease: a follower could pick a read index
+        // that cannot commit yet. Without a lease, it asks the leader, which returns an earlier read index (R15).
         let waits = self.now < leader.commit_from;
         let serves = leader.settled && leader.complete && !waits;
         if !serves || penalised || !keeps_up || !self.counts_now(node) {
@@ -366,7 +367,8 @@ impl Consensus {
         self.is_admitted(Index(u64::MAX))
     }
 
-    /// Returns the send time of the newest heartbeat that a quorum acknowledged, and records when it advances.
+    /// Returns the send time of the newest heartbeat that a quorum acknowledged. If that time has advanced, records
+    /// the current time as the leader's latest quorum confirmation.
     fn confirm(&mut self) -> Instant {
         let time = self.quorum_time(self.now).unwrap_or_default();
         if let Role::Leader(leader) = &mut self.role
@@ -439,13 +441,14 @@ impl Consensus {
         Ok(())
     }
 
-    /// If a follower has promised a higher epoch while a commit quorum still follows this leader, campaigns for the
-    /// leader's own next epoch, at most once per second (R12a).
+    /// Recovers a follower that rejects this leader because it voted in a higher epoch (R12a). If a commit quorum
+    /// still follows this leader, the leader campaigns for an even higher epoch, at most once per second.
     fn recover_stuck(&mut self, confirmed: Instant) {
         let Role::Leader(leader) = &self.role else { return };
         let Some((since, promised)) = leader.stuck else { return };
         let waits = self.leases.forced.is_some_and(|at| self.now.since(at) < PENALTY);
-        // During a leadership transfer, the higher promise is the successor's, which is still persisting it (R24).
+        // During a leadership transfer, a follower's vote in a higher epoch is expected: it is the successor's own
+        // vote, which the successor is still persisting (R24).
         if confirmed <= since || waits || leader.leaving {
             return;
         }
@@ -464,8 +467,8 @@ impl Consensus {
             Role::Candidate(candidate) if candidate.epoch == epoch && promised > epoch => {
                 self.retry_election(Delay::HigherEpoch);
             }
-            // A voter that restarted no longer knows which process it promised, and refuses. The election continues
-            // without its promise.
+            // A voter that restarted no longer knows which candidate process it voted for in this epoch, so it
+            // refuses. The election continues without its vote.
             Role::Candidate(candidate) if candidate.epoch == epoch => {
                 candidate.refused.insert(node);
             }

@@ -17,13 +17,14 @@ use super::ids::{Epoch, PeerLink};
 use super::leader::Penalty;
 use super::timings::Timings;
 
-/// The leases that this server supports, has granted, or holds.
+/// This server's lease state: the leases that it holds or has granted, and those that rely on its acknowledgements.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Leases {
-    /// Until when this server's acknowledgements may support a lease (R15, R16). Never decreases.
+    /// The time until which a leader's lease may rely on this server's acknowledgements (R15, R16). Never
+    /// decreases.
     pub(super) hold_until: Instant,
-    /// The latest time until which this server, as the leader of any epoch, had to delay commits for earlier leases
-    /// to expire (R15).
+    /// The time until which this server, as a new leader, had to delay commits so that leases from earlier epochs
+    /// could expire (R15). It is the maximum over all epochs that this server led.
     pub(super) waits_until: Instant,
     /// The read leases that this server granted as the leader of any epoch and that may still be valid.
     pub(super) grants: Vec<Grant>,
@@ -33,7 +34,8 @@ pub(super) struct Leases {
     pub(super) confirmed: Instant,
     /// Followers that get no read lease for a while (R18).
     pub(super) penalties: BTreeMap<NodeId, Penalty>,
-    /// When this server last started a new epoch because a follower was stuck on a higher promise (R12a).
+    /// When this server last started a new epoch because a follower had voted in a higher epoch and so rejected it
+    /// as leader (R12a).
     pub(super) forced: Option<Instant>,
 }
 
@@ -41,7 +43,8 @@ pub(super) struct Leases {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Grant {
     pub(super) node: NodeId,
-    /// The connection over which the lease was granted. Only entries received on it count for this lease (R13).
+    /// The connection over which the read lease was granted. While the lease lasts, an entry can commit only after
+    /// the follower has received it on this connection (R13).
     pub(super) link: PeerLink,
     /// When the lease has certainly expired, by the leader's clock.
     pub(super) until: Instant,
@@ -57,7 +60,8 @@ pub(super) struct ReadLease {
 }
 
 impl Leases {
-    /// The state at process start. Leases that the previous process supported may remain valid for `hold` (R15).
+    /// The lease state at process start. Leases that relied on acknowledgements sent before the restart may remain
+    /// valid for the duration `hold` (R15).
     pub(super) fn new(now: Instant, hold: Duration) -> Self {
         Self {
             hold_until: now + Timings::with_margin(hold),
@@ -80,12 +84,13 @@ impl Leases {
         lease.map(|lease| (lease.epoch, ahead(lease.until, now))).hash(hasher);
     }
 
-    /// Records that this server supports a lease for `hold` from `now`, plus the clock margin (R16, R20).
+    /// Records that a leader's lease may rely on this server's acknowledgement for the duration `hold` from `now`,
+    /// plus the margin for clock drift (R16, R20).
     pub(super) fn hold(&mut self, now: Instant, hold: Duration) {
         self.hold_until = self.hold_until.max(now + Timings::with_margin(hold));
     }
 
-    /// How much longer any lease may depend on this server (R15).
+    /// The time until every lease that this server granted, acknowledged or had to wait for has expired (R15).
     pub(super) fn left(&self, now: Instant) -> Duration {
         let grants = self.grants.iter().map(|grant| grant.until).max();
         let latest = self.hold_until.max(self.waits_until).max(grants.unwrap_or_default());

@@ -99,7 +99,7 @@ pub struct Log {
     /// For each retained entry, the cumulative size of the entries up to and including it, in bytes.
     ends: VecDeque<u64>,
     runs: Vec<(Epoch, Index)>,
-    /// The newest format that this log has ever required.
+    /// The highest format version that any content of this log has ever required.
     format: Format,
 }
 
@@ -166,7 +166,7 @@ impl Log {
         end(last).unwrap_or_default().saturating_sub(before)
     }
 
-    /// The first retained index after which the entries up to `last` total at most `bytes`.
+    /// The lowest retained log index such that the entries after it, up to `last`, total at most `bytes`.
     #[must_use]
     pub fn first_within(&self, bytes: u64, last: Index) -> Index {
         let all = self.bytes_between(self.base.0, last);
@@ -328,8 +328,8 @@ mod tests {
             theirs in proptest::collection::vec(0_u64..3, 0..6),
             keep in (1_u64..5, 1_u64..5),
         ) {
-            // Epochs never decrease within a log, and each has one leader: after the shared prefix, one log uses
-            // even epochs and the other odd ones.
+            // Generate two valid diverging logs. Epochs never decrease within a log. Each epoch has only one
+            // leader, so after the shared prefix, one log uses even epochs and the other odd ones.
             let rising = |mut epochs: Vec<u64>, step: u64, from: u64| {
                 epochs.sort_unstable();
                 epochs.into_iter().map(|e| from + 2 * e + step).collect::<Vec<_>>()

@@ -25,8 +25,8 @@ pub struct Members {
     servers: Vec<(NodeId, String)>,
     /// The leader of this member list's first epoch, which is the server that appended the list to the log.
     first: NodeId,
-    /// The epoch in which the list was appended. It makes the list unique, because no entry follows a list in its
-    /// epoch.
+    /// The epoch in which this member list was appended to the log. It identifies the list, because a membership
+    /// change is always the last entry of its epoch.
     named_in: Epoch,
     /// The server that this member list adds, and the id of its disk (boot id). It is a voter from this list on.
     pub(super) joins: Option<(NodeId, Boot)>,

@@ -147,8 +147,8 @@ impl Consensus {
         self.config.members.contains(id) || planted(Fault::RemovedCounts)
     }
 
-    /// If the entry at `index` names the next member list, whether enough of those members have persisted it to
-    /// elect a leader (R40). True for any other entry.
+    /// If the entry at `index` is a membership change, whether enough of the new list's members have persisted it
+    /// to elect a leader (R40). True for any other entry.
     pub(super) fn is_in_quorum_of_next(&self, index: Index) -> bool {
         let entry = self.stored.log.entry(index).map(|entry| &entry.op);
         let Some(Op::Command(Command::Members(next))) = entry else { return true };
@@ -265,8 +265,8 @@ impl Consensus {
         self.lags().any(|(node, left)| node == id && left <= MAX_LAG)
     }
 
-    /// Switches to `members` once the entry at `index`, which names them and is the last one under the old list,
-    /// has been applied.
+    /// Switches to the member list `members` after the membership change at `index` has been applied. That entry is
+    /// the last one under the old list.
     pub fn switch_members(&mut self, now: Instant, index: Index, members: Members) {
         self.now = now;
         if self.stopped || members.number() <= self.config.members.number() {
@@ -332,12 +332,12 @@ impl Consensus {
         let last = self.stored.log.last();
         let named = self.stored.log.entry(last).map(|entry| &entry.op);
         if matches!(named, Some(Op::Command(Command::Members(next))) if next == theirs) {
-            // The membership entry must be committed, because the peer has switched to its member list. This server
-            // switches when it applies the entry.
+            // The peer already uses the member list in this server's last log entry, so that entry is known to be
+            // committed. This server switches lists when it applies the entry.
             self.committed(last);
         } else {
-            // A cluster exists, so an empty server has lost its data and must not bootstrap, even as the only
-            // member.
+            // The peer's member list shows that the cluster already exists. If this server is empty, it has lost
+            // its data and must not bootstrap a new cluster, even if it is the only member.
             self.stored.readmitted |= is_empty;
             self.take_members(theirs.clone());
         }

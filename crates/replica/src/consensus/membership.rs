@@ -45,7 +45,8 @@ impl Consensus {
         let (cluster, mut first_revision) = (genesis.cluster, genesis.first_revision);
         let restored = self.stored.restored.take().map(|state| state.limited_to(format));
         if let Some(directory) = &restored {
-            // This machine's clock may be behind that of the machine where the backup was taken.
+            // The first revision is derived from the clock, which may be behind that of the machine where the
+            // backup was taken. Make sure that it is still far above the backup's revision.
             let ahead = Revision(directory.revision().0.saturating_add(REVISIONS_AHEAD));
             first_revision = first_revision.max(ahead);
         }
@@ -76,9 +77,9 @@ impl Consensus {
         (init.boots.contains(&(node, boot)) && !withheld).then_some(entry)
     }
 
-    /// Sends the bootstrap entry (INIT) to an empty server that it lists, regardless of which server leads (R26).
-    /// If a restored backup follows INIT, the receiver then fetches it. A leader skips that case, because its
-    /// NEWEPOCH announcement already starts the transfer.
+    /// Sends the bootstrap entry (INIT) to an empty server that INIT lists, regardless of which server leads (R26).
+    /// If the cluster starts from a backup, the receiver then fetches the backup. In that case a leader sends
+    /// nothing, because its NEWEPOCH announcement already starts the transfer.
     pub(super) fn offer_init(&mut self, node: NodeId) {
         let Some(entry) = self.init_naming(node).cloned() else { return };
         let copies = matches!(&entry.op, Op::Init(init) if init.restored);
@@ -107,8 +108,9 @@ impl Consensus {
         Ok(())
     }
 
-    /// A chunk of the bootstrap entries, for a server that the first entry (INIT) lists. INIT and the commands that
-    /// load a backup are the starting log of epoch 0, so any server that has them can serve them (R26).
+    /// Returns a chunk of the bootstrap entries for `node`, if the log's first entry (INIT) lists it. The bootstrap
+    /// entries are INIT and any commands that load a backup. They form the starting log of epoch 0, so any server
+    /// that has them can serve them (R26).
     pub(super) fn bootstrap_part(&self, node: NodeId, from: &Position) -> Option<Part> {
         self.init_naming(node)?;
         let first = match from {
@@ -174,5 +176,6 @@ impl Consensus {
     }
 }
 
-/// More revisions than a cluster can have used between a backup and its shutdown.
+/// How far a restored cluster's first revision must be ahead of the backup's. It exceeds the number of revisions
+/// that the old cluster can have used after the backup was taken.
 const REVISIONS_AHEAD: u64 = 1 << 32;

@@ -160,7 +160,8 @@ impl Message {
             | Self::Ack { epoch, .. }
             | Self::ReadPoint { epoch, .. } => *epoch,
             Self::Session(message) => message.epoch,
-            // The epoch in HELLO depends on its member list, so it is validated together with that list.
+            // The valid range of the epoch in HELLO depends on the sender's member list, so it is checked later,
+            // with that list.
             Self::Hello(_)
             | Self::Alive
             | Self::Propose { .. }
@@ -253,7 +254,7 @@ pub enum Position {
     Outline(Outline),
     /// Continue with the entry at this index.
     Entry(Index),
-    /// Continue at this cursor in the snapshot with this index.
+    /// Continue a snapshot transfer. Contains the snapshot's log index and a cursor within the snapshot.
     Snapshot(Index, Cursor),
 }
 

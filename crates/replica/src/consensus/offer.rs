@@ -34,9 +34,9 @@ pub(super) struct Offers(BTreeMap<NodeId, Offer>);
 #[derive(Clone, Debug)]
 struct Offer {
     snapshot: Arc<Snapshot>,
-    /// The entries after the offered snapshot are retained until a snapshot beyond this index is taken. `None`
-    /// while the transfer's connection is open. An expired offer retains nothing, but stays usable while those
-    /// entries still exist.
+    /// The log index at which this snapshot offer to a peer expires, or `None` while the peer is connected.
+    /// Compaction retains the entries after the offered snapshot until a snapshot beyond this index is taken. An
+    /// expired offer stays usable while those entries still exist.
     until: Option<Index>,
 }
 
@@ -53,8 +53,8 @@ impl Offers {
         self.0.remove(&node);
     }
 
-    /// Limits how long the snapshot offered to `node` holds back compaction, after its connection closed while the
-    /// log ended at `last`. The server may reconnect and resume, but entries are not retained for it forever.
+    /// Sets an expiry on the snapshot offered to `node`, whose connection has closed. `last` is the log's last
+    /// index. The server may reconnect and resume the transfer, but it must not hold back log compaction forever.
     pub(super) fn link_ended(&mut self, node: NodeId, last: Index) {
         if let Some(offer) = self.0.get_mut(&node) {
             let until = Index(last.0.saturating_add(MAX_RETAINED));
@@ -90,7 +90,8 @@ impl Offers {
 }
 
 impl Consensus {
-    /// Issues [`Record::Erase`]. The entries that are retained for other servers stay in memory only.
+    /// Tells storage to delete the data that the newest snapshot replaces ([`Record::Erase`]). Entries retained for
+    /// other servers then remain only in memory.
     pub(crate) fn erase(&mut self) {
         self.store(Record::Erase);
     }

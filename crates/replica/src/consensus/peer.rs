@@ -41,7 +41,8 @@ pub(super) struct Peer {
     received: u64,
     /// The number of messages emitted for sending on this connection.
     numbered: u64,
-    /// The epoch in which this server reported its client connections over this peer connection (R32).
+    /// The epoch in which this server last sent the leader its list of connected clients over this peer connection
+    /// (R32).
     pub(super) reported: Option<Epoch>,
 }
 
@@ -192,7 +193,8 @@ impl Consensus {
         let outcome = if frame.number != expected {
             Err(Violation::Order)
         } else if ours.zip(theirs).is_some_and(|(ours, theirs)| ours != theirs) {
-            // Since the peer's HELLO, this server has joined a different cluster (R26).
+            // The peer's cluster id differs from the one that this server has adopted since it received the peer's
+            // HELLO (R26).
             Err(Violation::Cluster)
         } else if frame.message.epoch().0 > self.max_peer_epoch() {
             Err(Violation::Leader)
@@ -238,7 +240,8 @@ impl Consensus {
             node: self.config.me,
             boot,
             process: self.config.process,
-            // Report the cluster even before it is durable: a server that has copied anything is not empty (R26).
+            // Send the cluster id even before it is durable here: a server that has copied any data must not appear
+            // empty to its peers (R26).
             cluster: self.stored.log.cluster(),
             voter: self.is_voter(),
             settings: self.settings,
@@ -303,8 +306,8 @@ impl Consensus {
         }
     }
 
-    /// Closes all peer connections, so that the next HELLO announces this server's new state (R26, R42). The leader
-    /// is suspected only if the next connection stays silent too.
+    /// Closes all peer connections, so that the HELLO on the new ones announces this server's new state (R26, R42).
+    /// This does not count as losing the leader, unless the leader stays silent afterwards.
     pub(super) fn close_all_links(&mut self, why: CloseReason) {
         let contact = self.contact.take();
         for node in self.peers.keys().copied().collect::<Vec<_>>() {

@@ -23,9 +23,9 @@ pub struct ElectionRecord {
     pub pending: BTreeSet<Epoch>,
 }
 
-/// Whether the servers in `set` can elect `epoch` (R2). A majority always can. Exactly half can if it includes the
-/// leader of the newest epoch whose log one of them holds, and no epoch promised since may have been won by the
-/// other half.
+/// Whether the servers in `set` can elect a leader for `epoch` (R2). A majority always can. Exactly half can under
+/// two conditions. First, `set` includes the leader of the newest epoch whose log any of them holds. Second, the
+/// other half cannot have won any later epoch that a server in `set` voted in.
 #[must_use]
 pub fn elects(members: &Members, epoch: Epoch, set: &BTreeMap<NodeId, ElectionRecord>) -> bool {
     if planted(Fault::ElectWithoutQuorum) {
@@ -49,9 +49,9 @@ pub fn elects(members: &Members, epoch: Epoch, set: &BTreeMap<NodeId, ElectionRe
         let known = promised.filter(|promised| *promised < epoch).max().unwrap_or(newest);
         return set.contains_key(&members.leader(known.max(newest)));
     }
-    // An epoch that was promised but is not known to have elected a leader is harmless only if its candidate is
-    // among these voters. By promising `epoch`, that candidate either reports that it holds a later epoch's log or
-    // gives its own epoch up permanently.
+    // Exactly half of the servers are voting. If one of them voted in an earlier epoch with an unknown outcome, the
+    // other half may have won it. That is ruled out only if that epoch's candidate is among these voters: by voting
+    // in `epoch`, it either reports a later epoch's log or abandons its own epoch permanently.
     let between = |&&promised: &&Epoch| newest < promised && promised < epoch;
     let open = set.values().flat_map(|elections| &elections.pending).filter(between);
     set.contains_key(&members.leader(newest))
@@ -69,7 +69,7 @@ impl Stored {
     /// state.
     #[must_use]
     pub fn has_quorum_without(&self, lost: &[NodeId]) -> bool {
-        // If the log ends with the next member list, that list needs a quorum too (R40).
+        // If the log's last entry is a membership change, the new member list needs a quorum too (R40).
         let next = match self.log.entry(self.log.last()).map(|entry| &entry.op) {
             Some(Op::Command(Command::Members(next))) => Some(next.clone()),
             _ => None,
@@ -77,8 +77,8 @@ impl Stored {
         self.members().into_iter().chain(next).all(|members| self.elects_without(&members, lost))
     }
 
-    /// Whether the remaining members can elect a leader. A tie can be decided only if this server alone is the
-    /// remaining half, because it does not know other servers' promises.
+    /// Whether the members other than `lost` can elect a leader. Whether exactly half can do so depends on their
+    /// past votes, and this server knows only its own. Half therefore counts only if it is this server alone.
     fn elects_without(&self, members: &Members, lost: &[NodeId]) -> bool {
         let votes = |id: &NodeId| !lost.contains(id) && (*id != self.node || self.voter);
         let left: Vec<NodeId> = members.ids().filter(votes).collect();
@@ -124,8 +124,8 @@ mod tests {
         let four = members(4);
         assert!(elects(&four, Epoch(1), &set(&[(4, 0, &[]), (1, 0, &[])])));
         assert!(!elects(&four, Epoch(1), &set(&[(3, 0, &[]), (2, 0, &[])])));
-        // Server 3 leads epoch 1, so once a voter holds that epoch's log, winning a tie needs server 3, not server
-        // 4.
+        // Server 3 leads epoch 1. Once a voter holds that epoch's log, two of the four servers can win an election
+        // only if they include server 3. Including server 4, the leader of epoch 0, no longer helps.
         assert!(elects(&four, Epoch(5), &set(&[(3, 1, &[]), (2, 0, &[])])));
         assert!(!elects(&four, Epoch(4), &set(&[(4, 0, &[]), (2, 1, &[])])));
     }
@@ -135,8 +135,7 @@ mod tests {
         let four = members(4);
         assert!(!elects(&four, Epoch(4), &set(&[(4, 0, &[1, 4]), (1, 0, &[4])])));
         assert!(elects(&four, Epoch(4), &set(&[(4, 0, &[1, 4]), (3, 0, &[4])])));
-        // A promise for an epoch at or below the newest one known to have had a leader does not affect the
-        // election.
+        // Past votes in epochs up to the newest one known to have had a leader do not affect the election.
         assert!(elects(&four, Epoch(8), &set(&[(4, 4, &[8]), (1, 0, &[1, 4, 8])])));
     }
 
@@ -166,7 +165,7 @@ mod tests {
         assert!(has_quorum(1, &of(1), &[]));
         assert!(has_quorum(3, &of(1), &[3]) && !has_quorum(3, &of(1), &[2, 3]));
         assert!(!has_quorum(4, &of(1), &[3, 4]));
-        // The highest id leads the first epoch.
+        // The server with the highest id leads the first epoch.
         assert!(has_quorum(2, &of(2), &[1]) && !has_quorum(2, &of(1), &[2]));
         let promised = Stored { promised: Epoch(1), pending: [Epoch(1)].into(), ..of(2) };
         assert!(!has_quorum(2, &promised, &[1]), "the other one may have led since");

@@ -82,7 +82,8 @@ impl Consensus {
     /// renewed (R17, R18).
     #[must_use]
     pub fn read_lease(&self, now: Instant) -> Option<(Index, Instant)> {
-        // The servers of the next member list may already be committing entries (R40).
+        // Serve no reads once the log ends with a membership change: the new members may already be committing
+        // entries (R40).
         if self.is_closed() {
             return None;
         }
@@ -90,8 +91,8 @@ impl Consensus {
             if !self.holds_lease(now) {
                 return None;
             }
-            // A leader that is a commit quorum by itself can be replaced only with its own promise, so its lease
-            // never expires (R2, R25).
+            // If the leader is a commit quorum by itself, no other leader can be elected without its vote, so its
+            // lease never expires (R2, R25).
             let alone = commits(&self.config.members, 1, true) && self.counts_itself();
             let end = if alone {
                 Instant::from_micros(u64::MAX)

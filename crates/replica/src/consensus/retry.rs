@@ -24,7 +24,7 @@ pub enum Delay {
     CandidateSilent,
     /// The candidate received too few promises.
     TooFewPromises,
-    /// The transfer of the best log stopped.
+    /// The candidate's fetch of the most up-to-date log from a voter has stalled.
     TransferStalled,
     /// Another server has promised a higher epoch.
     HigherEpoch,

@@ -138,12 +138,12 @@ const FALSE_ALARM_WINDOW: Duration = Duration::from_secs(1);
 const FALSE_ALARM_RESET: Duration = Duration::from_secs(10);
 /// The number of false alarms that do not lengthen the timeout.
 const TOLERATED_FALSE_ALARMS: u32 = 2;
-/// The maximum extension of the failure detector's timeout, in multiples of its base value `suspect`. It leaves
-/// time for an election before clients must move to another server (R34).
+/// The maximum extension of the failure detector's timeout, in multiples of its base value `suspect`. The cap
+/// leaves time for an election before leaderless servers disconnect their clients (R34).
 const MAX_EXTENSION: u32 = 2;
-/// The multiple of this server's own scheduling delay that a peer is assumed to suffer, because sending a message
-/// takes it several scheduling turns.
+/// The factor by which this server's own scheduling delay is multiplied to estimate a peer's delay. A peer must be
+/// scheduled several times in order to send one message.
 const DELAY_FACTOR: u32 = 3;
-/// This server's recorded timer lag decays by one part in this many on each clock update. At one update per
-/// heartbeat, it halves in about a second.
+/// The decay divisor for this server's recorded timer lag: each clock update subtracts the lag divided by this
+/// value. At one update per heartbeat, the lag halves in about a second.
 const DELAY_DECAY: u32 = 64;

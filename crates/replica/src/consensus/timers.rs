@@ -18,9 +18,9 @@ pub enum Timer {
     Retry,
     /// A lease that was delaying a commit has expired (R13.2, R15).
     Commit,
-    /// A server that shuts down has waited long enough for a successor (R24).
+    /// The timeout after which a leader that is shutting down stops waiting for a successor (R24).
     Leave,
-    /// A leader that transfers leadership without shutting down has waited long enough for a successor (R24).
+    /// The timeout for finding a successor in a leadership transfer that is not part of a shutdown (R24).
     CancelHandOver,
 }
 

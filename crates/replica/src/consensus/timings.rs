@@ -28,8 +28,8 @@ pub struct Timings {
     pub grace: Duration,
     /// How long a server without contact to a leader keeps its client connections open.
     pub cutoff: Duration,
-    /// How long the leader waits beyond `grace` if some server may have client connections that it has not
-    /// reported.
+    /// The extra time, beyond the grace period, that the leader waits before expiring a session. It applies while
+    /// some server may have client connections that the leader does not know of.
     pub cutoff_wait: Duration,
 }
 
@@ -54,8 +54,8 @@ impl Timings {
     /// The keepalive interval on an idle peer connection.
     pub const ALIVE: Duration = Duration::from_millis(100);
 
-    /// How long after its last quorum confirmation a leader, which may have been replaced since, still confirms
-    /// contact to its followers (R34).
+    /// How long after its last quorum acknowledgement a leader keeps confirming to followers that they are in
+    /// contact with a leader (R34). It is limited because the leader may have been replaced since.
     #[must_use]
     pub fn echo_window(&self) -> Duration {
         2 * self.suspect

@@ -95,15 +95,15 @@ impl Interrupted {
         self.partial.as_ref().map(Incoming::digest)
     }
 
-    /// Replaces the saved partial snapshot. `None` leaves the saved one in place.
+    /// Saves a partially received snapshot in place of the previous one. Passing `None` keeps the previous one.
     fn put(&mut self, copied: Option<Incoming>) {
         if copied.is_some() {
             self.partial = copied;
         }
     }
 
-    /// Takes the saved partial snapshot if it has this identity. A different one is discarded, because its source
-    /// would have offered it again if it could.
+    /// Takes the saved partial snapshot if it is the snapshot `id`. Otherwise discards it: the sending server would
+    /// have offered the same snapshot again if it still could.
     fn resume(&mut self, id: &SnapshotId) -> Option<Builder> {
         let partial = self.partial.take()?;
         let same = partial.id == *id || planted(Fault::ResumesOtherSnapshot);
@@ -129,7 +129,8 @@ impl Interrupted {
 
 impl Incoming {
     fn digest(&self) -> impl Hash {
-        // The snapshot's identity and the cursor determine the content received so far.
+        // Hash only the snapshot's identity and the transfer cursor, which together determine the content received
+        // so far.
         (self.id.clone(), self.builder.next().clone())
     }
 }
@@ -197,7 +198,8 @@ impl Staging {
             incoming => {
                 (self.base, self.entries) = (None, Vec::new());
                 let builder = match interrupted.resume(&id) {
-                    // Resuming: an earlier transfer already delivered this first chunk.
+                    // The transfer resumes an interrupted one, which already delivered this first chunk of the
+                    // snapshot.
                     Some(builder) => builder,
                     None => {
                         let mut builder = Builder::default();
@@ -255,7 +257,8 @@ impl Staging {
             let Some(base) = self.base.take() else { return Err(Violation::Log) };
             return Ok(Progress::Complete(base, std::mem::take(&mut self.entries)));
         }
-        // Reject an empty part, or a source with fewer entries than it claims would be asked forever.
+        // Reject a part without entries. Otherwise this server would fetch forever from a peer that has fewer
+        // entries than it claims.
         if none { Err(Violation::Log) } else { Ok(Progress::Fetch(Position::Entry(self.next))) }
     }
 }

@@ -18,7 +18,8 @@ pub(super) struct CallResults {
 /// A server process that has made calls (writes outside a session).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Origin {
-    /// This process's calls (sessionless writes) with a lower number are finished, and their results are dropped.
+    /// The server process's lowest unfinished call (sessionless write) number. Results stored for lower numbers are
+    /// dropped.
     floor: u64,
     /// The log index of this server process's last applied call (write outside a session).
     last: Index,
@@ -54,7 +55,7 @@ impl CallResults {
     }
 }
 
-/// The maximum number of server processes whose call results are kept for retries. Beyond this limit or `RESULTS`,
-/// the longest idle process is evicted.
+/// The maximum number of server processes whose sessionless write results are kept for retries. When this limit or
+/// `RESULTS` is exceeded, the results of the longest idle process are evicted.
 pub(super) const ORIGINS: usize = 4096;
 const RESULTS: usize = 1_000_000;

@@ -14,8 +14,8 @@ use crate::command::{
 use crate::fault::{Fault, planted};
 
 impl Directory {
-    /// Returns the writes that remove those of a session's registrations that `allows` rejects. Empty unless the
-    /// subject's tokens were revoked since the session was opened or last checked (R47).
+    /// Returns the writes that remove a session's registrations whose usernames `allows` rejects. The list is empty
+    /// unless the subject's tokens were revoked since the session was opened or last checked (R47).
     pub fn restrictions(
         &self,
         client: &ClientId,
@@ -88,7 +88,8 @@ impl Directory {
         self.users.webhooks.expire(now_ms);
     }
 
-    /// Applies the first attempt of a call (a write outside a session); retries get the same result, or none (R45).
+    /// Applies a call (a write outside a session) at most once. A retry gets the stored result, or `None` if it is
+    /// too old to deduplicate (R45).
     pub(super) fn call(
         &mut self,
         submitted: Submitted,
@@ -186,7 +187,8 @@ impl Directory {
         result
     }
 
-    /// The client's live session, if it was neither opened nor checked after the revocation.
+    /// The client's live session, if it predates the token revocation and has not been checked against a new token
+    /// since.
     fn unverified(&self, client: &ClientId, revoked_at: Generation) -> Option<&Session> {
         let session = self.sessions.get(client)?;
         let is_older = session.generation < revoked_at && session.verified < Some(revoked_at);

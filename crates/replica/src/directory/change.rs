@@ -30,9 +30,9 @@ pub struct Change {
 /// Whether a join or leave took the user online or offline, and made the room occupied or empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Edges {
-    /// The device is the username's first to join or its last to leave.
+    /// Whether the change took the user online or offline: the device is the first to join or the last to leave.
     pub name: bool,
-    /// The room became occupied, or empty.
+    /// Whether the room gained its first user or lost its last one.
     pub room: bool,
 }
 
@@ -86,5 +86,6 @@ impl Change {
     }
 }
 
-/// The fixed size of a change, its registration and the headers of their reference-counted strings.
+/// The fixed memory overhead of one directory change, in bytes: the `Change` and `Registration` structs and the
+/// headers of their reference-counted strings.
 const FIXED_BYTES: usize = size_of::<Change>() + size_of::<Registration>() + 6 * 16;

@@ -100,7 +100,8 @@ pub enum Write {
         /// The registration's public address and metadata. The leader adds the timestamp.
         #[serde(with = "StoredPresence")]
         presence: Presence,
-        /// The token's `iat` for a log in format 4, which cannot store it in [`Command::Write`].
+        /// The JWT's `iat` claim. It is stored here for log format 4, in which [`Command::Write`] has no field for
+        /// it.
         #[serde(with = "Since::<4>")]
         issued_at_s: Option<u64>,
     },
@@ -149,7 +150,7 @@ pub enum Write {
         publication: Publication,
         /// The time in Unix milliseconds, set by the leader.
         sent_at_ms: u64,
-        /// An earlier request of the session that must have a result first.
+        /// An earlier request of the same session that must be processed before this write.
         after: Option<RequestId>,
     },
     /// Deletes a message from a room's history.
@@ -272,7 +273,7 @@ pub enum Opened {
     Live {
         /// The generation of the live session.
         generation: Generation,
-        /// A request id above all that the session has applied.
+        /// A request id higher than that of every request applied for this session.
         next_id: RequestId,
     },
     /// The client id belongs to another principal.
@@ -286,7 +287,8 @@ pub enum Opened {
 pub enum Written {
     /// The write was applied, by this attempt or an earlier one.
     Applied(Applied),
-    /// The write is older than the remembered writes, or than an applied write to the same registration.
+    /// The write is stale: its request id is older than those whose results are still stored, or a later write to
+    /// the same registration was already applied.
     Stale,
     /// The request id was already used for a write of another kind.
     Reused,
@@ -296,7 +298,8 @@ pub enum Written {
     Full,
     /// The write must follow request `after`, which has no result yet. It is not applied and no result is stored.
     Early,
-    /// The token was revoked before the write reached the log; not applied and not remembered.
+    /// The token was revoked before the write reached the log. The write was not applied and its result is not
+    /// stored.
     Revoked,
 }
 
@@ -335,8 +338,8 @@ pub enum Applied {
         kind: RequestKind,
         /// The reason for the refusal.
         refusal: Refusal,
-        /// The username and device of a refused join or leave. Even a refused request makes older ones for them
-        /// stale.
+        /// The username and device of a refused join or leave. Even though it was refused, earlier requests for the
+        /// same username and device are rejected as stale from now on.
         #[serde(with = "Since::<4>")]
         registration: Option<(Username, Device)>,
     },

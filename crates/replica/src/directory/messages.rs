@@ -42,13 +42,14 @@ pub struct MessageBounds {
     pub bytes: usize,
     /// How long a message is kept, in milliseconds.
     pub age_ms: u64,
-    /// The limit for one room or subject in bytes, or `None` for [`MessageBounds::ROOM_BYTES`].
+    /// The byte limit for the message history of one room or token subject, or `None` for
+    /// [`MessageBounds::ROOM_BYTES`].
     #[serde(with = "Since::<4>")]
     pub room_bytes: Option<usize>,
 }
 
 impl MessageBounds {
-    /// The default byte limit for one room. It cannot be changed before format 4.
+    /// The default byte limit for one room's message history. Another limit requires log format 4 or later.
     pub const ROOM_BYTES: usize = 1 << 20;
 
     fn room_limit(self) -> usize {
@@ -72,8 +73,8 @@ pub struct Messages {
     /// The inverse of `last_evicted`: rooms by the revision of their last evicted message.
     rooms_by_eviction: OrdMap<Revision, Arc<str>>,
     bytes: usize,
-    /// The revision up to which messages may have been evicted from rooms that `last_evicted` does not track, since
-    /// its size is limited.
+    /// The revision up to which messages may have been evicted from rooms missing from `last_evicted`. That map has
+    /// a size limit, so it cannot track every room.
     eviction_floor: Revision,
     /// The total size in bytes of all messages ever sent.
     total_bytes: u64,
@@ -88,8 +89,8 @@ struct Room {
     bytes: usize,
 }
 
-/// The revisions of a room's messages. It holds no `Arc`s, because every write copies a tree node and would update
-/// each reference count in it.
+/// The revisions of a room's messages. The set holds no `Arc`s to the messages: every write copies a tree node,
+/// which would update the reference count of each `Arc` in that node.
 type Timeline = OrdSet<Revision>;
 
 impl Room {
@@ -277,7 +278,7 @@ impl Messages {
         filter: impl Into<Scope<'f>>,
         inbox: Option<&Username>,
     ) -> bool {
-        // Usually nothing was evicted after `since`, so no room needs checking.
+        // Fast path: usually no message was evicted after `since`, and then no room needs checking.
         let any = self.rooms_by_eviction.get_max().is_some_and(|(last, _)| *last > since);
         self.eviction_floor > since
             || any
@@ -346,7 +347,8 @@ impl Messages {
         self.enforce_total_limit();
     }
 
-    /// Removes a message that [`Messages::page`] lists. Unlike an eviction, this does not mark a gap.
+    /// Deletes a message that [`Messages::page`] lists. Unlike an eviction, a deletion is not reported as a gap in
+    /// the history.
     pub(super) fn delete(
         &mut self,
         room: &RoomName,

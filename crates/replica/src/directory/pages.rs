@@ -32,7 +32,8 @@ impl Users {
         wire::Rooms::new(rooms, more)
     }
 
-    /// The first `limit` of [`Users::members`]. A user is never split across pages.
+    /// One page of a room's users: the first `limit` of [`Users::members`]. A user's devices are never split across
+    /// pages.
     #[must_use]
     pub fn presence_page(
         &self,
@@ -53,7 +54,8 @@ impl Users {
     }
 }
 
-/// Takes the items that fit `limit` and [`PAGE_BYTES`], at least one, and reports whether more follow.
+/// Takes one page of items, within `limit` and [`PAGE_BYTES`] but at least one item. Also returns whether more
+/// follow.
 fn take_page<T: Json>(items: impl Iterator<Item = T>, limit: usize) -> (Vec<T>, bool) {
     let (mut page, mut bytes, mut text) = (Vec::new(), 0, String::new());
     for item in items {
@@ -68,7 +70,7 @@ fn take_page<T: Json>(items: impl Iterator<Item = T>, limit: usize) -> (Vec<T>, 
     (page, false)
 }
 
-/// Counts an index entry that a read visited, for tests of its cost.
+/// Counts one index entry visited by a read, so that tests can check the cost of reads.
 #[cfg_attr(
     not(test),
     allow(clippy::missing_const_for_fn, reason = "the body is not empty in tests")

@@ -1,4 +1,5 @@
-//! User and room listings that omit reserved names, unless the requested prefix is itself reserved.
+//! User and room listings that omit usernames under prefixes reserved for protocol adapters, unless the requested
+//! prefix is itself reserved.
 //!
 //! A listing skips a reserved range in one step, so the size of that range does not affect its cost.
 
@@ -46,7 +47,8 @@ impl Users {
         })
     }
 
-    /// If a listing of `prefix` omits `name`, returns a name near the end of the omitted range.
+    /// Listings hide names under a reserved prefix. If the listing for `prefix` hides `name`, returns a name near
+    /// the end of the hidden range, so that the listing can skip ahead.
     fn hidden_until(&self, prefix: &str, name: &str) -> Option<String> {
         let reserved = self.reserved_prefix(name)?.as_str();
         (!prefix.starts_with(reserved)).then(|| format!("{reserved}{}", char::MAX))

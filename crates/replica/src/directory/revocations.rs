@@ -18,7 +18,8 @@ pub(super) struct Revocation {
     /// Tokens issued before this time are revoked, in Unix seconds.
     pub(super) issued_before: u64,
     pub(super) until_ms: u64,
-    /// The log position of the revocation, comparable to session generations.
+    /// The log position of the revocation. It has the type of a session generation, so that it shows whether a
+    /// session was opened before or after.
     pub(super) revoked_at: Generation,
 }
 

@@ -39,7 +39,8 @@ impl Rooms {
 }
 
 impl Users {
-    /// The occupied rooms after `after` for which `<room>/` starts with `prefix`, by name, with their sizes.
+    /// The occupied rooms whose name followed by `/` starts with `prefix`, each with its number of members. They
+    /// are sorted by name, starting after the room `after`.
     pub fn rooms<'a>(
         &'a self,
         prefix: &'a str,
@@ -62,7 +63,8 @@ impl Users {
         self.rooms.sizes.get(room).copied().unwrap_or(0)
     }
 
-    /// The members of exactly this room after `after`, by name.
+    /// The members of this room, excluding nested rooms. They are sorted by name, starting after the username
+    /// `after`.
     pub fn members<'a>(
         &'a self,
         room: &RoomName,

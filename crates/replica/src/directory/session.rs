@@ -10,8 +10,8 @@ use super::held::Held;
 use crate::command::{Applied, Generation, Principal, Write, Written};
 use crate::consensus::ids::{Index, Position};
 
-/// A live or ended session. It is copied on write while a snapshot shares it. That is cheap: a large registration
-/// set stays shared, and there are few results.
+/// A live or ended session. If a snapshot shares the session, a write copies it first. The copy is cheap, because a
+/// large set of registrations stays shared and a session stores few write results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Session {
     pub(super) generation: Generation,
@@ -26,7 +26,8 @@ pub(super) struct Session {
     pub(super) attached: Vec<Position>,
     /// The index of the last command in which a gateway reported a connection of this client.
     pub(super) attached_at: Index,
-    /// The last revocation after which the session's registrations were checked against a new token.
+    /// The log position of the last token revocation for which this session's registrations have been rechecked
+    /// against a new token.
     pub(super) verified: Option<Generation>,
 }
 
@@ -77,18 +78,18 @@ impl Results {
     pub(super) fn lookup(&self, request: RequestId) -> Lookup<'_> {
         match self.position(request) {
             Ok(at) => Lookup::Known(&self.retained[at].1),
-            // The session's result cache is full and the request id is below all in it, so the result would be
-            // evicted at once, and a retry would be indistinguishable from a new write.
+            // The session's cache of write results is full, and this request id is lower than every cached one. Its
+            // result would be evicted at once, so a retry could not be told apart from a new write.
             Err(0) if self.retained.len() >= limits::WINDOW => Lookup::Dropped,
             Err(_) if request <= self.dropped => Lookup::Dropped,
             Err(_) => Lookup::New,
         }
     }
 
-    /// The refusal of a new write that would break the order of the session's requests.
+    /// Returns a refusal if applying this new write would break the order of the session's requests.
     ///
-    /// The stored results are enough to find newer writes: once they are at their limit, a request older than all
-    /// of them is stale anyway.
+    /// Searching the session's stored write results for newer writes is enough. Results are evicted only when the
+    /// cache is full, and a request older than all cached ones is then refused anyway.
     pub(super) fn out_of_order(&self, request: RequestId, write: &Write) -> Option<Written> {
         match write {
             Write::Connect { username, device, .. } | Write::Disconnect { username, device } => {
@@ -120,7 +121,7 @@ impl Results {
         }
         let (Ok(at) | Err(at)) = self.position(request);
         if self.retained.is_empty() {
-            // Most sessions write once.
+            // Most sessions write only once, so allocate space for just one result.
             self.retained.reserve_exact(1);
         }
         self.retained.insert(at, (request, result));
@@ -153,7 +154,7 @@ impl Results {
         self.retained.len()
     }
 
-    /// A request id above all applied ones, capped at the maximum id.
+    /// A request id higher than that of every applied write, capped at the maximum id.
     pub(super) fn next_id(&self) -> RequestId {
         let highest = self.retained.back().map_or(0, |(newest, _)| newest.0);
         RequestId(highest.saturating_add(1).min(limits::REQUEST_ID))

@@ -42,13 +42,15 @@ enum Place {
     Room(String),
     Message(Revision),
     Members,
-    /// The position after all snapshot items, even `Record` ones. Released formats fix this variant's index.
+    /// The position after all snapshot items. It is declared before `Record` only because released formats depend
+    /// on its variant index.
     End,
     Record(#[serde(with = "OnlySince::<4>")] RecordPlace),
 }
 
 impl Place {
-    /// The bytes by which a snapshot cursor at this position exceeds the space reserved for it in [`PIECE_BYTES`].
+    /// How many bytes an encoded snapshot cursor at this position needs beyond the space that [`PIECE_BYTES`]
+    /// reserves for it.
     fn excess_bytes(&self) -> usize {
         encoded_bytes(self).saturating_sub(CURSOR_BYTES)
     }
@@ -83,8 +85,8 @@ enum Item {
     Registration(RegistrationItem),
     /// The state's counters and its session grace period, if that differs from the initial one.
     CountersAndGrace(CountersItem, Duration),
-    /// The message retention limits, eviction floor and total bytes sent. Omitted if the limits are the defaults
-    /// and no message was ever sent.
+    /// The message retention limits, the revision up to which messages may have been evicted, and the total bytes
+    /// sent. Omitted if the limits are the defaults and no message was ever sent.
     Messages(MessageBounds, Revision, u64),
     /// A room and the revision of its last evicted message.
     Room(String, Revision),

@@ -49,7 +49,7 @@ impl Webhooks {
         self.0.iter()
     }
 
-    /// Whether the log has exactly this configuration.
+    /// Whether the replicated webhook configuration consists of exactly these endpoints.
     #[must_use]
     pub fn is_configured(&self, endpoints: &[Endpoint]) -> bool {
         let active = || self.iter().filter(|backlog| backlog.missing_since_ms().is_none());
@@ -141,7 +141,8 @@ impl Directory {
         self
     }
 
-    /// Drops the cluster ids that [`Self::taken_from`] added, if a log in `format` cannot store them.
+    /// Drops the original cluster ids that [`Self::taken_from`] added to undelivered webhook events, if the log
+    /// format `format` is too old to store them.
     #[must_use]
     pub fn limited_to(mut self, format: Format) -> Self {
         if format < Format(5) {

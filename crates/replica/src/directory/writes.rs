@@ -148,7 +148,8 @@ impl Directory {
             return Applied::refused(kind, refusal);
         }
         for holder in holders {
-            // One session may hold several of the devices, so it may already have ended.
+            // One session may hold several of the user's devices, so an earlier iteration may already have ended
+            // it.
             if let Some((generation, _)) = self.live_session(&holder.0) {
                 self.expire(&holder.0, generation, Reason::Expired, effects);
                 effects.push(Effect::Ended(holder));

@@ -52,8 +52,8 @@ impl Gateway {
     fn await_session(&mut self, link: LinkId, request: Request) {
         let id = request.id();
         let Some(known) = self.links.get_mut(link) else { return };
-        // A `Hello` always requests the session through the log again: its response must reflect all earlier
-        // writes.
+        // A client's `Hello` request always goes through the log, even if the connection has a session, because the
+        // response must reflect all earlier writes.
         let needs_attach = matches!(request, Request::Open(_))
             || !matches!(known.session, LinkSession::Requested(_));
         if (needs_attach && self.queue.is_full()) || known.push_waiting(request).is_err() {
@@ -75,8 +75,8 @@ impl Gateway {
         }
     }
 
-    /// Reports a silent connection through the log. A departed gateway does not, since its departure makes the
-    /// others check all connections.
+    /// Reports a silent client connection through the log. A gateway that has left the cluster skips this, because
+    /// its departure already makes the other gateways check all their connections.
     fn suspect(&mut self, link: LinkId) {
         let Some(known) = self.links.get(link) else { return };
         if self.me.is_some() && self.state.directory.format() >= Format(4) && !self.queue.is_full()
@@ -96,7 +96,8 @@ impl Gateway {
         if !attach_requested {
             return;
         }
-        // Report the client's remaining connections to the log, so that the last one to close sends `Detach`.
+        // Record the client's remaining connections in the log, so that closing the last one appends the `Detach`
+        // operation that lets the session expire.
         for link in self.links.with(&identity, LinkSession::Without) {
             self.attach(link);
         }

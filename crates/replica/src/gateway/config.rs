@@ -19,11 +19,11 @@ pub struct Config {
     /// How long the log store may be silent before clients are disconnected, and how long an append may take before
     /// this gateway gives up its lease.
     pub cutoff: Duration,
-    /// How long the log retains entries that no gateway needs, in case a starting gateway has loaded another's
-    /// snapshot and has yet to join.
+    /// How long the log retains entries that no current gateway needs. A starting gateway may still need them, if
+    /// it has loaded another gateway's snapshot but has not joined yet.
     pub trimmed_after: Duration,
-    /// The number of bytes read that triggers an early trim. While gateways keep saving snapshots, the log stays
-    /// below about three times this size.
+    /// The log growth, in bytes, after which the log is trimmed without the usual delay. While gateways keep saving
+    /// snapshots, the log stays below about three times this size.
     pub trimmed_after_bytes: u64,
     /// How long a deleted or otherwise discarded message may stay in snapshots. The coordinator's value applies.
     pub erase_within: Duration,
@@ -32,15 +32,16 @@ pub struct Config {
 }
 
 impl Config {
-    /// The default of `timeout`.
+    /// The default time that a request waits for the log store before it fails.
     pub const TIMEOUT: Duration = Duration::from_secs(1);
-    /// The default for `cutoff`, longer than an etcd leader election.
+    /// The default time without log store contact after which a gateway disconnects its clients. It is longer than
+    /// an etcd leader election.
     pub const CUTOFF: Duration = Duration::from_secs(5);
-    /// The default for `trimmed_after`.
+    /// The default time for which the log retains entries that no gateway needs.
     pub const TRIMMED_AFTER: Duration = Duration::from_secs(60);
-    /// The default for `trimmed_after_bytes`. It must fit etcd's 2 GB quota, which includes space not yet
-    /// reclaimed.
+    /// The default log growth, in bytes, that triggers an early trim. The log must stay within etcd's 2 GB quota,
+    /// which also counts space that etcd has not reclaimed yet.
     pub const TRIMMED_AFTER_BYTES: u64 = 256 << 20;
-    /// The default of `apply_at_once`: a few milliseconds' work.
+    /// The default number of logged operations applied before other input is handled: a few milliseconds of work.
     pub const APPLY_AT_ONCE: u64 = 1_024;
 }

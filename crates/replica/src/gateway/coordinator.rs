@@ -1,8 +1,9 @@
 //! The coordinator role: one gateway expires sessions that have no connection, replicates its settings, and decides
 //! how far the log is trimmed.
 //!
-//! The coordinator is the current gateway that joined first. A second or lagging coordinator is harmless, because
-//! its actions go through the log, and an expiry names the session and its last known attachment.
+//! The coordinator is the longest-standing gateway in the cluster. A second or lagging coordinator is harmless,
+//! because its actions go through the log. Each expiry also names the session and its last known connection, so an
+//! outdated expiry is ignored.
 
 use std::time::Duration;
 
@@ -30,10 +31,10 @@ pub(super) struct Coordinator {
     scan: Option<Option<ClientId>>,
     /// When settings, retention and trimming are next checked.
     next_maintenance: Instant,
-    /// The position up to which a trim was last requested.
+    /// The log position up to which the coordinator last requested that the log be trimmed.
     trimmed: Position,
-    /// The next trim position, the time since which no gateway has needed earlier entries, and the bytes read by
-    /// then.
+    /// The next planned log trim: the log position to trim to, the time since which no gateway has needed earlier
+    /// entries, and the total log bytes read at that time.
     to_trim: (Position, Instant, u64),
     pub(super) erasure: Erasure,
 }
@@ -152,8 +153,8 @@ impl Gateway {
         if self.now.since(since) < self.config.trimmed_after && !is_long {
             return;
         }
-        // Once the log is large, ignore gateways that never reported a saved position: they may never get a
-        // snapshot, and must not let the log fill up.
+        // Once the log is large, trim it without waiting for gateways that have never reported saving their state.
+        // They may never obtain a snapshot, and must not cause the log to fill up.
         let kept = self.state.gateways.values().map(|member| member.saved_position);
         let needed = kept.filter(|kept| kept.0 > 0 || !is_long).min();
         let is_erasing = self.coordinator.trimmed < self.coordinator.erasure.marker;

@@ -25,8 +25,8 @@ pub enum Entry {
     },
     /// An encoded [`Batch`].
     Batch(Vec<u8>),
-    /// The current gateways and the log positions at which they joined. This entry stands in for compacted join and
-    /// departure entries, provided that no batch of writes was compacted with them.
+    /// The current gateways and the log positions at which they joined. This entry replaces join and departure
+    /// entries that were lost to log compaction. It is used only if no batch of writes was lost with them.
     Members(Vec<(NodeId, Position, GatewayInfo)>),
 }
 
@@ -87,8 +87,9 @@ pub enum Step {
         client: ClientId,
         /// The session generation to end. Any other generation is unaffected.
         generation: Generation,
-        /// The index of the last report of a connection of this session that the coordinator had read. A later
-        /// report cancels this expiry, so a client that reconnected briefly gets a full grace period again.
+        /// The log index of the last entry that reported a connection for this session, as far as the coordinator
+        /// had read. A later such entry cancels this expiry, so a client that reconnected briefly gets a full grace
+        /// period again.
         attached_at: Index,
     },
     /// The checksum of the coordinator's state at this applied index.

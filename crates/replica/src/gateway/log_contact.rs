@@ -21,7 +21,8 @@ pub(super) struct LogContact {
 pub(super) struct ContactLoss {
     /// The state may be stale, so clients must move to another gateway.
     pub(super) is_cut_off: bool,
-    /// The gateway must give up its lease, because it may be unusable for a long time.
+    /// The gateway must give up its membership lease, because the log store is silent and the gateway may be
+    /// unusable for a long time.
     pub(super) is_silent: bool,
 }
 
@@ -36,8 +37,9 @@ impl LogContact {
         self.loading_since = Some(now);
     }
 
-    /// Adds `ran`, the time that the process has run, to the time without log store contact, unless the state was
-    /// confirmed as current meanwhile. Returns the required actions.
+    /// Adds the elapsed running time `ran` to the time spent without log store contact. That time is reset instead
+    /// if the gateway's state was confirmed as up to date meanwhile. Returns the actions that the gateway must
+    /// take.
     pub(super) fn advance(
         &mut self,
         ran: Duration,

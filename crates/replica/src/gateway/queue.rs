@@ -63,14 +63,15 @@ impl Queue {
         self.waiting.len() >= MAX_WAITING
     }
 
-    /// Whether the outgoing queue is half full, so that the coordinator must leave the rest to client requests.
+    /// Whether the gateway's queue of log operations is at least half full. The coordinator then adds none of its
+    /// own, to leave space for client requests.
     pub(super) fn is_half_full(&self) -> bool {
         self.waiting.len() >= MAX_WAITING / 2
     }
 
-    /// Returns the next batch and its number, if the log store has appended the previous batch and there is
-    /// something to send: queued operations, or a saved-state position far past the last reported one. If a log
-    /// trim is urgent, any newly saved position is reported.
+    /// Returns the next batch and its number, if one is due. None is due until the log store has appended the
+    /// previous one. A batch is then sent if operations are queued, or to report that this gateway's saved state
+    /// has advanced far. If a log trim is urgent, any advance is reported.
     pub(super) fn poll(
         &mut self,
         format: Format,
@@ -100,8 +101,8 @@ impl Queue {
         }
     }
 
-    /// Adds `ran`, the time that the process has run, and returns how long the log store has left the last batch
-    /// unconfirmed.
+    /// Adds the elapsed running time `ran` to the wait for the log store to confirm the last batch. Returns the
+    /// total wait.
     pub(super) fn advance_wait(&mut self, ran: Duration) -> Duration {
         self.busy_for.as_mut().map_or(Duration::ZERO, |busy_for| {
             *busy_for += ran;

@@ -44,7 +44,8 @@ impl Reads {
     pub(super) fn poll(&mut self, now: Instant) -> Option<u64> {
         let is_due =
             !self.waiting.is_empty() || now >= self.current_as_of + POLL_INTERVAL || self.last == 0;
-        // Also limit the answered read index requests whose log position is not applied yet, or they would pile up.
+        // Send no new read index request while too many earlier ones still wait for their log position to be
+        // applied. They would otherwise pile up.
         if !is_due || self.in_flight.is_some() || self.known.len() >= MAX_KNOWN {
             return None;
         }

@@ -58,8 +58,8 @@ impl State {
         first.map(|(node, member)| (*node, member))
     }
 
-    /// The log position that a gateway starting from this state must save, since the state may include a request to
-    /// erase discarded messages (G17).
+    /// The log position up to which a gateway that starts from this state must save it to disk. The state may
+    /// already include a request to erase discarded messages, which requires such a save (G17).
     pub(super) fn save_point(&self) -> Position {
         if self.directory.applied() > Index(0) { self.position } else { Position(0) }
     }
@@ -69,15 +69,15 @@ impl State {
         self.directory.attached(client).iter().any(|gateway| self.is_member(*gateway))
     }
 
-    /// Whether the log entry was already applied. Gateway departures and gateway lists can share a log position,
-    /// and are safe to apply twice.
+    /// Whether the log entry was already applied. Several entries for gateway departures or member lists can share
+    /// one log position. Applying those twice is harmless.
     pub(crate) fn has(&self, at: Position, entry: &Entry) -> bool {
         let is_alone = matches!(entry, Entry::Joined { .. } | Entry::Batch(_));
         at < self.position || at == self.position && is_alone
     }
 
-    /// Starts applying the next entry. If it is a batch that takes effect, returns it so that the caller applies
-    /// its steps.
+    /// Starts applying the next log entry. If it is a batch of operations that must take effect, returns the batch
+    /// for the caller to apply.
     pub(crate) fn begin(
         &mut self,
         at: Position,
@@ -155,8 +155,8 @@ impl State {
         self.position = at;
     }
 
-    /// A cheap checksum that detects diverged states. Counters suffice, because every change takes a revision and a
-    /// refused write takes none.
+    /// A cheap checksum that detects diverged states. Hashing a few counters is enough, because every change
+    /// advances the revision and a refused write does not.
     pub(crate) fn checksum(&self) -> u64 {
         let Self { directory, gateways, .. } = self;
         let numbers = [
@@ -178,7 +178,8 @@ impl State {
         self.directory.apply(next, command, effects)
     }
 
-    /// Ends a session, unless a gateway has reported a connection of it that the coordinator had not yet seen.
+    /// Expires a session, unless a gateway has reported a new connection for it since the coordinator decided on
+    /// the expiry.
     pub(crate) fn expire(
         &mut self,
         client: ClientId,

@@ -22,7 +22,7 @@ struct World {
     gateways: Vec<Reader>,
     /// The initial state of every gateway.
     begins_with: State,
-    /// The highest trim position requested so far.
+    /// The highest log position up to which a gateway has requested that the log be trimmed.
     trimmed: Position,
 }
 
@@ -263,7 +263,8 @@ fn departed_gateway_is_ignored_and_its_sessions_expire() {
         world.link(gateway, gateway as u64, &format!("client-{gateway}"));
         world.connect(gateway, gateway as u64, 1, &format!("user-{gateway}"));
     }
-    // Pause the coordinator with a batch that reaches the log only after its departure.
+    // Pause the coordinator gateway while it has a batch of writes in flight. The batch reaches the log only after
+    // that gateway has left the cluster.
     world.gateways[0].runs = false;
     let write = Write::Sequence { count: 1 };
     let late =
@@ -558,7 +559,8 @@ fn attachments_from_an_old_log_keep_no_restored_session_alive() {
     for (index, piece) in (1..).zip(before.pieces()) {
         state.directory.apply(Index(index), Command::Load(piece), &mut Vec::new());
     }
-    // The first gateway joins at the same position as the first gateway of the old log.
+    // The new cluster's first gateway joins at the same log position as the first gateway of the backed-up cluster
+    // did.
     let mut world = World::of(state, 1);
     assert_eq!(world.users(), 1);
     world.advance(GRACE + Duration::from_secs(1));

@@ -32,28 +32,29 @@ pub struct Trimmer {
 /// A snapshot or log trimming task for the I/O driver, which reports the result to [`Trimmer::handle`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// Find the store's snapshot. An older version or an operator may have trimmed the log beyond it.
+    /// Look up the snapshot in the log store, and check that the log continues from it. An older version or an
+    /// operator may have trimmed the log too far.
     Inspect,
-    /// Write the gateway's current state to the store.
+    /// Write a snapshot of the gateway's current state to the log store.
     Snapshot,
-    /// Remove the log up to this position.
+    /// Delete the log's entries up to this position.
     Trim(Position),
 }
 
 /// The result of a snapshot or log trimming task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finished {
-    /// The store has this snapshot and all entries after it.
+    /// The log store has this snapshot and all entries after it.
     Stored(Stored),
-    /// The store's snapshot and log are not enough to rebuild the state.
+    /// The snapshot and the log in the log store are not enough to rebuild the state.
     Incomplete,
-    /// The log is trimmed.
+    /// The log was trimmed successfully.
     Trimmed,
     /// The task failed.
     Failed,
 }
 
-/// A snapshot in the store. The beginning of an untrimmed log counts as one of 0 bytes.
+/// A snapshot in the log store. If the log was never trimmed, its start counts as a snapshot of 0 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
     /// The position of the last entry that the snapshot includes.
@@ -98,12 +99,12 @@ impl Trimmer {
             return Some(Task::Trim(through));
         }
         if self.trimmed < erasure.marker {
-            // The requested trim position may advance faster than snapshots are written, so trim to each snapshot
-            // before taking the next.
+            // Trim the log up to each snapshot before taking the next one. Otherwise no trim might ever happen,
+            // because the requested trim position can advance faster than snapshots are written.
             let is_unused = self.trimmed < stored.position;
             return Some(if is_unused { Task::Trim(stored.position) } else { Task::Snapshot });
         }
-        // A large state is not rewritten to free a short log.
+        // Skip the snapshot if it would be large compared with the log that it allows to be trimmed.
         let worthwhile = (stored.bytes / 2).min(gateway.config.trimmed_after_bytes);
         (gateway.bytes_read - self.bytes_read_at_snapshot >= worthwhile).then_some(Task::Snapshot)
     }

@@ -38,7 +38,8 @@ impl Replica {
                     self.apply(next, command);
                 }
             }
-            // Take no snapshot until the cluster is in use, because an empty server may still need INIT (R26).
+            // Take no snapshot until the cluster is in use, because a server with an empty disk may still need the
+            // log's bootstrap entry, INIT (R26).
             if is_point && self.directory.applied() > Index(0) {
                 state = Some((next, self.directory.clone()));
             }
@@ -108,8 +109,9 @@ impl Replica {
         }
     }
 
-    /// Answers the requests that wait for an applied write. A result that depends on the session goes only to
-    /// writes of the same generation; others have their own entries.
+    /// Answers the requests that wait for a write that was just applied. If the result depends on the session, only
+    /// requests from the same session generation (lifetime) get it. The other requests are answered by their own
+    /// log entries.
     fn answer_write(
         &mut self,
         client: &ClientId,
@@ -163,8 +165,8 @@ impl Replica {
         self.forward_all();
     }
 
-    /// Updates client connections for the entries that a snapshot skipped: attaches those whose session was opened,
-    /// and closes those whose session ended.
+    /// Updates client connections after a snapshot install. A connection whose session was opened in the skipped
+    /// entries is attached to it. A connection whose session has ended is closed.
     fn compare_links(&mut self) {
         let last = self.directory.generation_at(self.applied);
         let (opened, ended) = self.links.compare(|identity| self.live_generation(identity), last);

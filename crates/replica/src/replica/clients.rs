@@ -123,7 +123,8 @@ impl Replica {
         let Some(known) = self.links.get(link) else { return };
         let client = known.identity.0.clone();
         if let Ok(session) = &mut session {
-            // This server may have applied more requests since the leader responded.
+            // This server may have applied more of the client's writes since the leader responded, so the next
+            // request id may be higher.
             let next_id = self.directory.next_id(&client).unwrap_or_default();
             session.next_id = session.next_id.max(next_id);
         }
@@ -225,8 +226,8 @@ impl Replica {
     pub(super) fn handle_from_leader(&mut self, following: Following, body: SessionBody) {
         match body {
             SessionBody::Attached { link, session } => {
-                // The response proves contact with the leader at or after the time when this server reported its
-                // clients.
+                // This response answers the list of client connections that this server sent. It proves that the
+                // leader was reachable no earlier than when that list was sent.
                 self.last_contact = self.last_contact.max(following.since);
                 self.handle_attached(link, session);
             }
@@ -322,8 +323,8 @@ impl Replica {
         self.outputs.push_back(Output::Client(ClientOutput::Refused { link, request, why }));
     }
 
-    /// Refuses a write that was not forwarded from this connection. The outcome is unknown if a leader may have the
-    /// same request from another of the client's connections.
+    /// Refuses a write that this server has not forwarded for this connection. If a leader may have received the
+    /// same request through another of the client's connections, the response is "outcome unknown" instead.
     fn refuse_write(&mut self, link: LinkId, request: RequestId, why: Refused) {
         let client = self.links.get(link).map(|known| &known.identity.0);
         let attempts = client.map_or(0, |client| self.writes.attempts(client, request));

@@ -44,8 +44,9 @@ impl Compactor {
 
     /// Counts the next applied entry, and returns whether a snapshot is due at its index.
     ///
-    /// These indexes depend only on the log, so servers agree on them (R11). A server that starts from an erasure
-    /// snapshot agrees again from the next multiple of `every_entries`.
+    /// Snapshot indexes depend only on the log, so all servers choose the same ones (R11). The exception is a
+    /// server that starts from an extra snapshot, taken to erase messages. It matches the others again from the
+    /// next multiple of `every_entries`.
     pub(super) fn count(&mut self, index: Index, entry: &Entry) -> bool {
         // `Entry::bytes` estimates the size in memory but omits long names, so the encoded size can be larger.
         self.bytes += entry.bytes().max(encoded_bytes(entry) as u64);
@@ -56,7 +57,8 @@ impl Compactor {
         is_point
     }
 
-    /// Resets the byte count after a snapshot from another server is installed.
+    /// Resets the count of log bytes that triggers the next snapshot, after a snapshot from another server is
+    /// installed.
     pub(super) const fn installed(&mut self) {
         self.bytes = 0;
     }

@@ -20,7 +20,7 @@ impl Replica {
     pub(super) fn begin_leading(&mut self, epoch: Epoch) {
         self.following = None;
         let config = self.consensus.config();
-        // After a membership change, a removed server may still have clients because it does not know yet.
+        // After a membership change, a removed server may not know of its removal yet and may still have clients.
         let alone = config.members.count() == 1 && config.members.number() == 0;
         let cutoff_wait = if alone { Duration::ZERO } else { config.timings.cutoff_wait };
         let waits = Waits { grace: config.timings.grace, cutoff_wait };
@@ -32,8 +32,8 @@ impl Replica {
         self.forward_all();
     }
 
-    /// Runs a new leader's startup actions once a quorum has its log and it has applied all that was committed
-    /// then, because the actions depend on the state. Returns whether it did.
+    /// Runs a new leader's startup actions, and returns whether it did. They depend on the state, so they wait
+    /// until the leader's log has reached a quorum and the entries committed by then are applied.
     pub(super) fn settle(&mut self) -> bool {
         let due = self.settles.take_if(|(_, index)| *index <= self.applied);
         if let Some((epoch, _)) = due {
@@ -52,8 +52,8 @@ impl Replica {
         let live = self.directory.live_sessions_after(None);
         let live = live.map(|(client, principal)| (client.clone(), principal.clone()));
         leading.settled(self.now, live);
-        // Replicate this leader's settings if they differ. They come first, so a server that has applied any
-        // command of a new cluster has applied them.
+        // Replicate this leader's settings if they differ from those in the state. They precede all other commands,
+        // so a server that has applied any command of a new cluster also has the settings.
         let config = self.consensus.config();
         let (bounds, grace) = (config.bounds, config.timings.grace);
         if self.directory.grace() != grace {
@@ -203,8 +203,8 @@ impl Replica {
         }
     }
 
-    /// Answers the session requests whose preceding entries are applied, if the leader may serve clients (R30).
-    /// Returns whether it handled any.
+    /// Answers clients' session requests once the log entries that preceded them are applied, provided that this
+    /// leader may serve clients (R30). Returns whether it handled any.
     pub(super) fn answer_pending_attaches(&mut self) -> bool {
         let mut done = false;
         while self.may_decide() {
@@ -228,8 +228,8 @@ impl Replica {
         done
     }
 
-    /// Whether this server leads, holds its lease, has its starting log on a quorum, and has applied all that was
-    /// committed at that point.
+    /// Whether this server may make session decisions as the leader. It must hold its lease, and its initial log
+    /// must have reached a quorum. It must also have applied the entries committed by then.
     fn may_decide(&self) -> bool {
         let settled = self.consensus.is_settled() && self.settles.is_none();
         settled && self.consensus.holds_lease(self.now)

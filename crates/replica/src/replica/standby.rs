@@ -10,8 +10,8 @@ use crate::sessions::Identity;
 use crate::sessions::message::{SessionBody, SessionMessage};
 
 impl Replica {
-    /// Reports a silent connection to the leader. Without a leader the report is dropped, since every server checks
-    /// all connections under the next one.
+    /// Reports a silent client connection to the leader. Without a leader the report is dropped, because every
+    /// server checks all its connections once a new leader is elected.
     pub(super) fn handle_suspect(&mut self, link: LinkId) {
         let Some(identity) = self.links.get(link).map(|it| it.identity.clone()) else { return };
         if self.leading.is_some() {
@@ -28,8 +28,8 @@ impl Replica {
         self.send_checks(leading.servers_of(identity), Some(identity));
     }
 
-    /// Asks the servers that share clients with a lost server to probe their standby connections, since the lost
-    /// server cannot report its own.
+    /// Handles the loss of server `node`, which can no longer report that its client connections are dead. Every
+    /// other server with a connection from one of those clients is asked to probe its standby (spare) connections.
     pub(super) fn suspect_clients_of(&mut self, node: NodeId) {
         let Some(leading) = &self.leading else { return };
         self.send_checks(leading.servers_sharing_clients(node), None);

@@ -26,7 +26,8 @@ use crate::consensus::ids::{Lsn, PeerLink};
 use crate::test_cluster::World;
 use crate::{ClientInput, ClientOutput, Format, Input, LinkId, Output, Replica};
 
-/// The grace period in milliseconds, followed by its extension after a server is lost; see `Timings::default`.
+/// The default session grace period, in milliseconds. The next constant is its extension after a server is lost.
+/// See `Timings::default`.
 const GRACE: u64 = 10_000;
 const CUTOFF_WAIT: u64 = 3_000;
 

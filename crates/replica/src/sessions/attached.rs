@@ -30,8 +30,9 @@ pub(crate) struct Waits {
 pub(crate) struct Attached {
     epoch: Epoch,
     waits: Waits,
-    /// When a quorum first had this leader's log, or the leader last lost a peer connection, whichever is later.
-    /// For a while after either, another server may have unreported client connections (R31).
+    /// The later of two times: when this leader's log first reached a quorum, and when it last lost a peer
+    /// connection. For a while afterwards, another server may have client connections that the leader does not know
+    /// about (R31).
     quiet_since: Option<Instant>,
     servers: BTreeMap<Identity, BTreeSet<NodeId>>,
     timers: Timers,
@@ -81,8 +82,9 @@ impl Attached {
         self.pending.push_back(pending);
     }
 
-    /// Records that the client's last connection to `node` has closed, and cancels its pending responses there. If
-    /// every server has reported its connections, the timer needs no extra delay.
+    /// Records that the client's last connection to server `node` has closed, and cancels the client's pending
+    /// session requests from that server. If every server has reported its connections, the session's expiry timer
+    /// gets no extra delay.
     pub(crate) fn detach(
         &mut self,
         now: Instant,
@@ -168,7 +170,8 @@ impl Attached {
 
     /// The next session request that can be answered from the state at index `applied`.
     pub(crate) fn poll_pending(&mut self, applied: Index) -> Option<PendingAttach> {
-        // A leader's log only grows, so the queue is sorted by `after`.
+        // Each request waits for the log index `after`. A leader's log only grows, so the queue is already sorted
+        // by that index.
         self.pending.pop_front_if(|pending| pending.after <= applied)
     }
 

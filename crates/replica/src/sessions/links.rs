@@ -169,8 +169,8 @@ impl Links {
         (outputs, writes)
     }
 
-    /// Marks every connection with a live session as requesting it again, after the log has recorded this gateway's
-    /// departure.
+    /// Marks every connection with a live session as having to request that session again. Called after the log has
+    /// recorded that this gateway left the cluster.
     pub(crate) fn reset_sessions(&mut self) {
         for link in self.links.values_mut() {
             if let LinkSession::Live(generation) = link.session {
@@ -212,7 +212,8 @@ impl Links {
             let live = live(&link.identity);
             match link.session {
                 LinkSession::Without if live.is_some() => opened.push(id),
-                // A session whose generation is above `last` was opened after the snapshot, so it has not ended.
+                // `last` is the highest session generation that the snapshot can contain. A session with a higher
+                // one is missing because it is newer, not because it ended.
                 LinkSession::Live(has) if live != Some(has) && has <= last => ended.push(id),
                 _ => {}
             }

@@ -10,8 +10,8 @@ use crate::consensus::ids::Epoch;
 use crate::format::OnlySince;
 use crate::{LinkId, NoSession, Since};
 
-/// A peer message about sessions. It carries the epoch of the sending or receiving leader, and is ignored in any
-/// other epoch.
+/// A peer message about client sessions, sent to or from the leader. It carries that leader's epoch, and is ignored
+/// in any other epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionMessage {
     /// The leader's epoch.
@@ -82,7 +82,7 @@ pub struct Session {
     pub generation: Generation,
     /// The session number shown to the client, derived from `generation`.
     pub number: SessionNumber,
-    /// A request id above all that the session has applied.
+    /// A request id higher than that of every write applied in this session.
     pub next_id: RequestId,
 }
 

@@ -1,8 +1,8 @@
 //! The pending writes of this server's clients. Each stays until an applied entry answers it or it times out (R22,
 //! R23).
 //!
-//! A write is forwarded again to each new leader, so the log may contain duplicates. If the directory does not
-//! store one attempt's result, that result says nothing about the other attempts.
+//! A write is forwarded again to each new leader, so the log may contain several copies of it. Some results are not
+//! stored for deduplication. Such a result for one copy says nothing about the outcome of the other copies.
 
 use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -157,8 +157,8 @@ impl Writes {
     }
 }
 
-/// When a pending write is removed, adds its count of forwarding attempts to retries of the same request on other
-/// connections, since those attempts may still be applied.
+/// Adds the forwarding attempts of a removed write to the pending retries of that request on other connections.
+/// They must keep counting, because a leader may still apply them.
 fn inherit_attempts(others: &mut VecDeque<PendingWrite>, gone: &PendingWrite) {
     for other in others.iter_mut().filter(|other| other.request == gone.request) {
         other.attempts += gone.attempts;

@@ -13,9 +13,9 @@ use crate::recovery::RetainedSegment;
 use crate::segment::{self, Size};
 
 impl<F: Folder> Journal<F> {
-    /// Continues the journal in a new segment that starts with `state` and the encoded records in `group`, and has
-    /// space for a frame of `next` bytes. The segment is a small one if disk space is short, so that a snapshot can
-    /// still free some.
+    /// Continues the journal in a new segment. The segment starts with `state` and the encoded records in `group`,
+    /// and has space for a further frame of `next` bytes. If disk space is short, the segment is small, so that a
+    /// snapshot can still be written to free space.
     pub(super) fn roll(&mut self, state: State, group: &[u8], next: u64) -> Result<(), Failed> {
         let previous = self.segment.end();
         let (node, number, last) = (self.stored.node, previous.number + 1, state.last);
@@ -41,10 +41,12 @@ impl<F: Folder> Journal<F> {
         Ok(())
     }
 
-    /// Executes [`Record::Erase`](rollcall_replica::consensus::journal::Record::Erase), when all records are durable.
+    /// Executes [`Record::Erase`](rollcall_replica::consensus::journal::Record::Erase), which removes old entries
+    /// from disk. All records must be durable first.
     ///
-    /// The new segment starts at the newest snapshot and repeats the entries after it. Once that snapshot is written,
-    /// no older segment is needed. Until then, recovery replaces these entries with their copies.
+    /// It starts a new segment that begins at the newest snapshot and holds copies of the entries after it. Once
+    /// that snapshot is written, no older segment is needed. Until then, recovery reads the older segments too, and
+    /// the copies replace the original entries.
     pub(super) fn erase(&mut self) -> Result<(), Failed> {
         let log = &self.stored.log;
         let index = log.snapshot_index();
@@ -56,7 +58,8 @@ impl<F: Folder> Journal<F> {
                 line.push(self.format, &mut group);
             }
             match self.roll(State { last: index, ..State::of(&self.stored) }, &group, 0) {
-                // The current segment is still usable, and the next sync tries again.
+                // There was no space for a new segment. The current one is still usable, and the next sync retries
+                // the erasure.
                 Err(why) if is_unallocated(&why) => {
                     return self.folder.remove(names::NEXT).or(Ok(()));
                 }
@@ -81,7 +84,9 @@ fn is_unallocated(why: &Failed) -> bool {
     why.is_full() && why.file == names::NEXT
 }
 
-/// The maximum size of a new segment while the journal is oversized, which leaves disk space for the snapshot.
+/// The maximum size of a new segment, in bytes, while the journal is overdue for a snapshot. The limit leaves disk
+/// space for that snapshot.
 const SAVING_BYTES: u64 = 1 << 20;
-/// The size of a regular segment divided by that of a small one, which is used when disk space is short.
+/// The divisor that gives the size of a small journal segment from the regular size. Small segments are used when
+/// disk space is short.
 const SMALL_PART: u64 = 16;

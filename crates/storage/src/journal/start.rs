@@ -50,8 +50,9 @@ impl<F: Folder> Journal<F> {
         let mut salts = Salts::new(seed);
         let bytes: u64 = found.iter().map(|found| found.end.offset).sum();
         let is_oversized = bytes / settings.threshold(base.map_or(0, |base| base.bytes)) >= 2;
-        // Use a small segment if the log is empty: there is little to store, and a log in a newer format starts a
-        // new segment anyway. Also use one if the journal is oversized, to leave disk space for its snapshot.
+        // Use a small segment in two cases. If the log is empty, there is little to store, and a format upgrade
+        // will start a new segment anyway. If the journal is overdue for a snapshot, that snapshot needs the disk
+        // space.
         let is_small = stored.log.last() == Index(0) || is_oversized;
         let small = Size { bytes: settings.segment_bytes.min(SMALL_BYTES), reserve: 0 };
         let smallest = Size { bytes: small.bytes.min(settings.segment_bytes / 16), reserve: 0 };

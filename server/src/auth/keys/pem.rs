@@ -48,7 +48,7 @@ fn key(block: &str) -> Result<Key, String> {
     Key::new(key, &[algorithm], sha256(bytes))
 }
 
-/// PEM names no algorithm, so an RSA key verifies all of its family.
+/// Parses an RSA public key. PEM names no algorithm, so the key is accepted for every RSA signature algorithm.
 fn rsa(der: &[u8]) -> Result<Key, String> {
     use Algorithm::{PS256, PS384, PS512, RS256, RS384, RS512};
     let [modulus, exponent] = <[UintRef<'_>; 2]>::from_der(der).map_err(|_| MALFORMED)?;

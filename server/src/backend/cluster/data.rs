@@ -32,7 +32,7 @@ pub enum DataError {
     Refused(PathBuf, OpenError),
     /// The data directory already holds server data.
     Taken(PathBuf),
-    /// The requested next sequence number is below this one, the backup's.
+    /// The requested next sequence number is lower than the backup's, which this variant holds.
     Back(u64),
     /// The sequence number counter would exceed its maximum.
     NumbersEnd,
@@ -98,8 +98,9 @@ pub fn set_aside(path: &Path, node: NodeId) -> Result<(OpenError, PathBuf), Data
     Ok((why, move_aside(&folder, path, "damaged")?))
 }
 
-/// Like [`set_aside`], for a directory that was restored from an older copy. Its files are valid but
-/// lack later votes and writes, which only the operator can know. Returns where they were moved.
+/// Like [`set_aside`], moves the files of a data directory aside, but for a directory that was restored from an
+/// older copy. Its files are valid but lack later votes and writes. The server cannot detect that, so the operator
+/// must request the move. Returns the files' new location.
 ///
 /// # Errors
 /// The directory is in use, empty, unreadable or another server's; nothing was moved.
@@ -261,8 +262,8 @@ pub fn restore(
     Ok(Restored { users, revision, next_number })
 }
 
-/// A next value of the sequence number counter that cannot have been issued yet, given that `next` was its next
-/// value `age` milliseconds ago. `None` on overflow.
+/// A safe value at which to restart the sequence number counter: higher than any number that can have been issued.
+/// `next` is the counter's value `age` milliseconds ago. Returns `None` on overflow.
 pub(crate) fn safe_next_number(next: u64, age: u64) -> Option<u64> {
     let since = age.checked_mul(NUMBERS_PER_MILLISECOND)?;
     let number = next.checked_add(MIN_SEQUENCE_GAP)?.checked_add(since)?;

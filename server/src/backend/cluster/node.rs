@@ -1,9 +1,10 @@
-//! The node: the task that owns the [`Replica`], feeds it input from shards and peers, and routes its output.
+//! The node: the task that owns the [`Replica`], feeds it input from shards (client threads) and peers, and routes
+//! its output.
 //!
-//! It makes no protocol decisions; each round feeds, stores, publishes, sends and sets the timer. Input that
-//! arrives during one round forms the next, and each shard and peer connection gets one message per round. Peer
-//! input and timeouts come first and client input is taken in bounded portions, so client load does not delay
-//! heartbeats or acknowledgements.
+//! It makes no protocol decisions. Each round of its event loop feeds input to the replica, stores records,
+//! publishes the state, sends output and sets the timer. Input that arrives meanwhile waits for the next round.
+//! Each shard and peer connection gets one message per round. Peer input and timeouts come first and client input
+//! is taken in bounded portions, so client load does not delay heartbeats or acknowledgements.
 
 mod round;
 mod stalls;
@@ -74,7 +75,7 @@ pub(crate) struct Node {
     stalls: Stalls,
     /// Callers waiting for a leadership transfer to succeed or fail.
     handovers: Vec<oneshot::Sender<()>>,
-    /// Reports why the node stopped. `None` once it has.
+    /// The channel for reporting why the replica's task stopped. `None` after that report has been sent.
     stopped: Option<oneshot::Sender<StopResult>>,
 }
 
@@ -84,7 +85,7 @@ struct Peer {
     outbox: Outbox,
 }
 
-/// The reason for a wake-up of the node.
+/// The event that woke the node (the task that drives the replica).
 enum Event {
     Peers(Vec<FromPeer>),
     Batches(Vec<Batch>),
@@ -93,7 +94,8 @@ enum Event {
     Snapshot(oneshot::Sender<StateSnapshot>),
     HandOver(oneshot::Sender<()>),
     Change(MemberChangeRequest),
-    /// A timer fired, a sessionless write arrived, or the queue to a shard (client thread) has space again.
+    /// A wake-up that carries no data. Either a timer fired, or a write without a session arrived, or the queue to
+    /// a shard (client thread) has space again.
     Nothing,
     ShardsExited,
 }
@@ -314,7 +316,7 @@ impl Node {
 
     fn finish_rounds(&mut self, inputs: usize) {
         self.finish_round(inputs);
-        // Dropping a peer connection can produce more output.
+        // Dropping a peer connection can make the replica produce more output, so repeat until none is dropped.
         while std::mem::take(&mut self.dropped_link) {
             self.finish_round(0);
         }
@@ -418,7 +420,7 @@ impl Node {
     }
 }
 
-/// Maximum client inputs per round, about 1 to 2 ms of work.
+/// The most client inputs processed in one event loop iteration, about 1 to 2 ms of work.
 const CLIENT_INPUTS_PER_ROUND: usize = 1_024;
 /// Up to this many client inputs are handled without first flushing output to peers.
 const FEW_CLIENT_INPUTS: usize = 64;

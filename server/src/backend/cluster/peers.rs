@@ -132,7 +132,8 @@ struct Current {
     format: Format,
     /// When the last message was received.
     last_received: Cell<Instant>,
-    /// Whether a protocol frame was received. Otherwise the connection's loss is logged only at debug level.
+    /// Whether a replication frame was received on this connection. If none was, the connection's loss is logged
+    /// only at debug level.
     has_received_frame: Cell<bool>,
     /// Notified when a newer connection to the same peer replaces this one.
     replaced: Notify,
@@ -176,16 +177,18 @@ impl Peers {
         &self.published.context
     }
 
-    /// The servers to dial, with each known address: first from the member list, then from
-    /// `--member`. Changing the list takes a quorum, so servers that moved need the second.
+    /// The servers to dial, with each known address. Addresses from the replicated member list come first, then
+    /// those from `--member`. The flag is needed for servers that have moved, because updating the member list
+    /// takes a quorum.
     fn to_dial(&self) -> Vec<(NodeId, String)> {
         let (servers, policy) = (self.published.servers(), self.policy());
         let known = servers.listed().chain(&self.context().config.members);
         known.filter(|(id, url)| policy.dials(*id) && !url.is_empty()).cloned().collect()
     }
 
-    /// Whether this peer must be dialled. A peer named only by `--member` was either removed, or added in a change
-    /// that this server missed, so it is dialled only while there is no leader.
+    /// Whether this peer must be dialled. A peer that is in `--member` but not in the replicated member list is
+    /// dialled only while there is no leader. Such a peer was either removed, or added in a membership change that
+    /// this server missed.
     fn needs_link(&self, id: NodeId) -> bool {
         let is_listed = self.published.servers().listed().any(|(listed, _)| *listed == id);
         // A connection may already exist, because both servers can dial while one of them joins.

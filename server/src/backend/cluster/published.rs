@@ -32,14 +32,14 @@ pub(crate) struct Published {
     view: ArcSwap<State>,
     /// Lookups may be answered from `view` until this monotonic time, in microseconds. 0 means not at all.
     readable_until: AtomicU64,
-    /// This server's role, leader and epoch as of the node's last round.
+    /// This server's role, leader and epoch as of the replica's last event loop iteration.
     leadership: ArcSwap<Leadership>,
     commit: AtomicU64,
     /// One more than the last epoch with a known leader. Used to count each election once.
     next_counted_epoch: AtomicU64,
     /// The cluster's member list, which can change at run time.
     servers: ArcSwap<Servers>,
-    /// Notified when the member list or the invited server changes.
+    /// Notified when the member list changes, or when a server is about to be added to it.
     pub(super) changed: Notify,
     /// Signals that clients must be sent the server list again.
     pub(super) server_list_changes: watch::Sender<()>,
@@ -57,7 +57,7 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// The members and the invited server, with their addresses.
+    /// The cluster's members and any server that is being added, with their addresses.
     pub(super) fn listed(&self) -> impl Iterator<Item = &(NodeId, String)> {
         self.members.servers().iter().chain(&self.invited)
     }
@@ -82,7 +82,7 @@ struct Leadership {
     epoch: u64,
     /// The cluster incarnation, once known.
     cluster: Option<ClusterId>,
-    /// The format currently allowed in the replicated log.
+    /// The format version that entries of the replicated log may currently use.
     format: Format,
     settings: Settings,
 }
@@ -205,7 +205,7 @@ impl Published {
         self.server_list_changes.send_replace(());
     }
 
-    /// Marks a server as invited so that it is dialled, unless it is already a member.
+    /// Marks a server as being added to the cluster, so that it is dialled. Does nothing if it is already a member.
     pub(crate) fn invite(&self, id: NodeId, url: String) {
         let now = self.servers.load();
         if !now.members.contains(id) {
@@ -492,10 +492,10 @@ mod tests {
             let others = published.cluster().members.into_iter().skip(1);
             others.map(|member| member.urls.join(" ")).collect::<Vec<_>>()
         };
-        // Reports from non-members are ignored.
+        // Status reports from servers outside the cluster are ignored.
         published.take_report(NodeId(9), report.clone());
         assert_eq!(urls(), ["ws://127.0.0.1:7102/ws", "ws://127.0.0.1:7103/ws"], "it is guessed");
-        // A server's own report takes precedence over URLs relayed by another server.
+        // The client URL that a server reports for itself takes precedence over one relayed by another server.
         published.take_report(NodeId(2), report.clone());
         let reported = ["ws://two.example/ws", "ws://three.example/ws"];
         assert_eq!(urls(), reported);
@@ -507,7 +507,8 @@ mod tests {
         let bad = Report { urls: vec![(NodeId(3), "nonsense".to_owned())], ..report.clone() };
         published.take_report(NodeId(2), bad);
         assert_eq!(urls(), reported);
-        // Additional URLs are relayed too, for clients that connected through this server's second URL.
+        // Servers also relay each other's secondary client URLs. A client that connected through this server's
+        // second URL needs them.
         let further =
             vec![(NodeId(2), "ws://2/ws".to_owned()), (NodeId(3), "ws://3/ws".to_owned())];
         published.take_report(NodeId(2), Report { further: further.clone(), ..report });

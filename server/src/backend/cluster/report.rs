@@ -1,5 +1,5 @@
-//! The status report that a server sends to its peers, for operators and for the URLs given to clients. Replication
-//! does not depend on it.
+//! The status report that a server sends to its peers. It provides the cluster status shown to operators and the
+//! server URLs given to clients. Replication does not depend on it.
 
 use rollcall_replica::consensus::config::MAX_MEMBERS;
 use rollcall_shared::id::NodeId;
@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{MAX_URLS, URL_BYTES};
 
-/// A server's recent status. Unknown fields are ignored, so that different versions interoperate.
+/// The status report that a server sends to its peers. Unknown fields are ignored, so that different versions
+/// interoperate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// The server's first client URL, if known.
@@ -25,7 +26,7 @@ pub(crate) struct Report {
     /// before it reaches those servers itself.
     #[serde(default)]
     pub(crate) urls: Vec<(NodeId, String)>,
-    /// The second and later client URLs of all servers, including the sender.
+    /// The additional client URLs of every server, including the sender. Each server's first URL is omitted.
     #[serde(default)]
     pub(crate) further: Vec<(NodeId, String)>,
     /// The server's software version.
@@ -33,7 +34,7 @@ pub(crate) struct Report {
     pub(crate) version: Option<String>,
 }
 
-/// Maximum size of an encoded report.
+/// The maximum size in bytes of an encoded status report from a peer.
 const MAX_BYTES: usize = 64 * 1024;
 
 const _: () = assert!(
@@ -46,7 +47,7 @@ impl Report {
         serde_json::to_string(self).expect("a report has string keys and no failing parts")
     }
 
-    /// Parses a report. Returns `None` if it is too large or invalid.
+    /// Parses a peer's status report. Returns `None` if it is too large or invalid.
     pub(super) fn decode(text: &str) -> Option<Self> {
         if text.len() > MAX_BYTES {
             return None;

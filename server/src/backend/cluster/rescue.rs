@@ -98,9 +98,10 @@ impl Remains {
     }
 }
 
-/// The value from which the sequence number counter resumes after a rescue from one server's data. It is unknown
-/// how long the other servers ran without this one, and file times change when files are copied. So a sixteenth of
-/// the remaining numbers is skipped; the first such gap covers 17 years at a million per second.
+/// The value from which the sequence number counter resumes after a cluster is rescued from one server's data. The
+/// other servers may have issued more numbers for an unknown time, and file times are no guide because copying
+/// changes them. So a sixteenth of the remaining numbers is skipped. The first such gap covers 17 years at a
+/// million numbers per second.
 const fn next_number_after_rescue(next: u64) -> u64 {
     next + NUMBERS_END.saturating_sub(next) / 16
 }

@@ -1,7 +1,7 @@
 //! The interface to durable storage for the replica's records.
 //!
-//! A storage accepts records in order and reports up to which one they are durable. The replica decides which
-//! output that releases. [`disk`] writes records to the data directory, and [`memory`] discards them.
+//! A storage accepts records in order and reports the last one that is durable. The replica then decides which of
+//! its waiting messages may be sent. [`disk`] writes records to the data directory, and [`memory`] discards them.
 
 mod disk;
 mod memory;

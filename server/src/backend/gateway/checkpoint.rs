@@ -22,15 +22,16 @@ pub(super) struct Checkpoint {
     pub(super) origin: u64,
     /// The log store's address, which still identifies the store if it has lost all of this cluster's data.
     pub(super) location: String,
-    /// The next sequence number at `time_ms`, in Unix milliseconds.
+    /// The sequence number that was next to be issued at `time_ms`, a time in Unix milliseconds.
     pub(super) next_number: u64,
     pub(super) time_ms: u64,
     pub(super) evidence: Evidence,
 }
 
 impl Checkpoint {
-    /// A checkpoint (record of how far the log was seen) derived from the replicated state alone. Data directories
-    /// of version 0.1 hold nothing else to detect a rollback with.
+    /// Builds a checkpoint (a record of how far a gateway has seen the log) from the replicated state alone. This
+    /// is for data directories of version 0.1, which have no stored checkpoint for detecting a rollback of the log
+    /// store.
     pub(super) fn of_state(log: &Log, base: &Base, state: &ReplicatedState) -> Self {
         Self {
             directory: base.directory().0,
@@ -79,7 +80,7 @@ impl CheckpointFile {
 
     pub(super) fn write(&mut self, checkpoint: &Checkpoint) -> io::Result<()> {
         let mut bytes = checkpoint.encode();
-        // Padding lets a single write replace all of the old content.
+        // Pad to at least the previous length, so that a single write overwrites all of the old content.
         self.length = self.length.max(bytes.len()).next_multiple_of(SECTOR_BYTES);
         bytes.resize(self.length, b' ');
         self.file.write_all_at(&bytes, 0)

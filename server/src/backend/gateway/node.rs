@@ -36,7 +36,7 @@ use crate::runtime::timer::Timer;
 pub(super) struct Node {
     published: Arc<Published>,
     gateway: Gateway,
-    /// The start time. Only a confirmation from the store after this time shows that the state is current.
+    /// When this gateway started. Its state counts as current only if the log store has confirmed that since then.
     started: Instant,
     /// The copy of the replicated state that was last published to readers.
     state: Arc<State>,
@@ -50,7 +50,8 @@ pub(super) struct Node {
     base: Base,
     folder: Option<DiskFolder>,
     checkpoint_file: Option<CheckpointFile>,
-    /// The log position and applied index at the last checkpoint, and when it was taken.
+    /// The log position and applied index that this gateway last wrote to its checkpoint file, and the time of that
+    /// write.
     checkpointed: Option<((Position, Index), Instant)>,
     trimmer: Trimmer,
     /// The queue of the maintenance thread, which starts with the first task.
@@ -69,9 +70,9 @@ pub(super) struct Node {
     /// The counts of applied commands and of log bytes read, as of the last local snapshot. `None` if a new
     /// snapshot is due at once.
     saved_at: Option<(u64, u64)>,
-    /// The earliest time to retry a failed save of the state, if an erasure needs one.
+    /// The earliest time to retry a failed local snapshot that is needed to erase deleted messages from disk.
     retry_save_at: Instant,
-    /// Reports why the node stopped. `None` once it has.
+    /// The channel for reporting why the gateway's task stopped. `None` after that report has been sent.
     stopped: Option<oneshot::Sender<StopResult>>,
 }
 
@@ -106,7 +107,7 @@ impl<T: Send + 'static> Pending<T> {
     }
 }
 
-/// The reason for a wake-up of the node.
+/// The event that woke the gateway's main task.
 enum WakeUp {
     Log(Option<Event>),
     Batches(Vec<Batch>),
@@ -117,7 +118,8 @@ enum WakeUp {
     Resumed,
     ClientsDrained,
     Snapshot(oneshot::Sender<ReplicatedState>),
-    /// A timer fired, a sessionless write arrived, or the queue to a shard (client thread) has space again.
+    /// A wake-up that carries no data. Either a timer fired, or a write without a session arrived, or the queue to
+    /// a shard (client thread) has space again.
     Nothing,
     ShardsExited,
 }
@@ -273,7 +275,7 @@ impl Node {
         }
     }
 
-    /// Feeds waiting calls, log store events and an expired timer to the state machine.
+    /// Feeds pending input to the state machine: writes without a session, log store events and an expired timer.
     fn feed_due(&mut self) {
         if !self.shards.is_behind() {
             self.calls.feed(|id, call, token| self.gateway.call(clock::now(), id, call, token));
@@ -469,8 +471,8 @@ impl Node {
     fn install(&mut self, state: ReplicatedState) {
         let follow = StoreRequest::Follow { after: state.position.0 };
         if self.gateway.install(state) {
-            // Save the loaded state locally at once. The log may no longer have its entries, so it would be lost if
-            // the other gateways failed.
+            // Save the loaded snapshot locally at once. The log may no longer have the entries that it covers, so
+            // this state would be lost if the other gateways failed.
             self.saved_at = None;
             self.send_to_log(follow);
         }
@@ -575,10 +577,10 @@ impl Node {
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(60);
 /// Reading from the log store pauses while this many entries wait to be applied.
 const BACKLOG: usize = 16;
-/// A local snapshot is written after this many commands.
+/// A gateway writes a local snapshot each time it has applied this many commands from the log.
 const SAVE_EVERY: u64 = 32_768;
-/// A gateway also writes a local snapshot after this many log bytes, because the log store must retain them until
-/// then.
+/// A gateway writes a local snapshot at the latest after reading this many bytes of log. The log store must retain
+/// those entries until the gateway has saved them.
 const SAVE_EVERY_BYTES: u64 = 128 << 20;
 /// The delay before retrying a failed save of the state.
 const RETRY_SAVE: Duration = Duration::from_secs(10);

@@ -39,7 +39,8 @@ pub(super) struct GatewayStatus {
     coordinator: Option<NodeId>,
     grace_ms: u64,
     bounds: Bounds,
-    /// Each gateway with the log position at which it joined and its description.
+    /// For each gateway: its node id, the log position at which it joined, and the information that it published
+    /// about itself.
     gateways: Vec<(NodeId, Position, GatewayInfo)>,
 }
 

@@ -23,11 +23,12 @@ use crate::error::LogError;
 use crate::runtime::clock;
 
 /// Starts a new cluster incarnation after the log store has lost entries. Sequence numbers continue at
-/// `next_number`, or above every number that can have been issued. `force` permits this although no gateway has
-/// detected a rollback.
+/// `next_number` if it is given, and otherwise above every number that can have been issued. With `force`, this
+/// proceeds even if no gateway has detected the loss and blocked the store.
 ///
 /// # Errors
-/// The store is unavailable, has no such directory or is not fenced, or `next_number` was issued already.
+/// The store is unavailable, has no log under the configured directory name, or is not blocked. Also fails if
+/// `next_number` was issued already.
 pub async fn resume_store(
     store: &config::Log,
     next_number: Option<u64>,
@@ -52,7 +53,8 @@ pub async fn resume_store(
         _ if base.is_restored() => return Err(io::Error::other(INCOMPLETE)),
         _ => base.state(log.begins_at, None),
     };
-    // Do a trial run first, so that a refused resume does not leave a working log store blocked.
+    // Do a trial run before blocking the log store, so that a refused `rollcall resume` does not leave a working
+    // store blocked.
     catch_up(&log, &mut state).await?;
     successor(&mut records, &base, &state, next_number).await?;
 

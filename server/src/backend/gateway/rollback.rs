@@ -13,7 +13,8 @@ use tokio::time::sleep;
 use super::checkpoint::Checkpoint;
 use super::startup::Base;
 
-/// The text of the [`RunError::Log`](crate::RunError::Log) with which a halted gateway stops once it can be restarted.
+/// The message of the [`RunError::Log`](crate::RunError::Log) with which a gateway exits when its blocked log store
+/// becomes usable again. The gateway can then be restarted.
 pub const STORE_RESUMED: &str = "the store is usable again; restart this gateway";
 
 /// The key of the log store record that halts all gateways of a cluster incarnation after a rollback.
@@ -21,8 +22,8 @@ pub(super) fn fence(base: &Base) -> String {
     format!("fence/{:016x}", base.directory().0)
 }
 
-/// The key prefix under which gateways report, in the log store, the checkpoints that prove that this cluster
-/// incarnation has lost entries.
+/// The log store key prefix under which gateways record evidence that this cluster incarnation has lost log
+/// entries. The evidence is a gateway's checkpoint, its record of how far it has seen the log.
 pub(super) fn reports(base: &Base) -> String {
     format!("report/{:016x}/", base.directory().0)
 }
@@ -56,8 +57,9 @@ async fn create(records: &mut Records, name: &str, value: &[u8]) -> io::Result<(
     Ok(())
 }
 
-/// Keeps the log store fenced (blocked for all gateways) until an operator resumes it or brings the lost entries
-/// back. A store that has lost the whole log gets an empty one with the settings of `base`, to attach the fence to.
+/// Keeps the log store blocked for all gateways until an operator resumes it or restores the lost entries. The
+/// block is a record attached to the log. If the whole log is lost, this first creates an empty one with the
+/// settings of `base`.
 pub(super) async fn wait_until_usable(log: &Log, base: &Base, checkpoints: &[Checkpoint]) {
     let attempt = async || {
         let empty = base.renewed()?.encode();

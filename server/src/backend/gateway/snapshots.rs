@@ -143,8 +143,8 @@ async fn run(
 async fn inspect(records: &mut Records, log: &Log, base: &Base) -> io::Result<Finished> {
     let now = clock::unix_millis();
     if now.abs_diff(last_active_ms(records, base).await?) >= CLOCK_INTERVAL_MS {
-        // Ignore a failed timestamp update: a store that refuses writes must still be inspected and trimmed, and an
-        // older timestamp is safe.
+        // Ignore a failure to update the store's last-activity timestamp, because an older one is safe. A store
+        // that refuses writes must still be inspected and trimmed.
         let _ = records.put(CLOCK, now.to_string().as_bytes()).await;
     }
     let stored = match Manifest::find(records, base).await? {
@@ -193,5 +193,6 @@ const MANIFESTS: &str = "manifest/";
 const CHUNKS: &str = "chunk/";
 const CLOCK: &str = "clock";
 const CLOCK_INTERVAL_MS: u64 = 10 * 60 * 1000;
-/// Well below etcd's request limit of 1.5 MiB, and small enough not to delay appends for long.
+/// The size of one chunk of a snapshot in the log store. It is well below etcd's request limit of 1.5 MiB, and
+/// small enough not to delay log appends for long.
 const CHUNK_BYTES: usize = 256 << 10;

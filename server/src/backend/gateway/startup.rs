@@ -28,11 +28,12 @@ pub(super) struct Base {
     directory: u64,
     /// A bearer token for requesting snapshots from other gateways. It proves that the requester can read the log.
     pub(super) key: String,
-    /// The revision before the first change.
+    /// The revision of the replicated state before the log's first change.
     revision: u64,
     /// The log's initial format.
     format: u32,
-    /// The session grace period. Like `max_registrations`, it comes from the gateway that created the log.
+    /// How long a session outlives its last connection. Like `max_registrations`, this setting comes from the
+    /// gateway that created the log.
     session_grace_ms: u64,
     max_registrations: usize,
     /// Identifies the backup that the replicated state starts from, if any. Gateways without that backup must load
@@ -41,7 +42,7 @@ pub(super) struct Base {
     /// The ids of the incarnations that `rollcall resume` has replaced, starting with the first.
     #[serde(default)]
     replaced: Vec<u64>,
-    /// The sequence number at which this incarnation resumed.
+    /// The first sequence number that this cluster incarnation issues, if it replaced an earlier one.
     #[serde(default)]
     first_number: u64,
     /// When this incarnation began, in Unix milliseconds. Releases before 0.3.0 omit it.
@@ -58,9 +59,9 @@ impl Base {
         Ok(Self {
             directory,
             key,
-            // Start above every revision of an earlier incarnation, assuming fewer than a million changes per
-            // second. A backup's revision can be ahead of this clock, as that of every recently restored cluster
-            // is.
+            // Derive the first revision from the clock, so that it exceeds those of earlier cluster incarnations
+            // (assuming fewer than a million changes per second). Also start above the backup's revision, which is
+            // ahead of the clock if its cluster was itself restored recently.
             revision: (now_ms << 10).max(restored.map_or(0, |state| state.revision().0 + 1)),
             format: Format::NEWEST.0,
             session_grace_ms: u64::try_from(config.tuning.session_grace.as_millis())
@@ -100,8 +101,8 @@ impl Base {
         })
     }
 
-    /// The base record of a new cluster incarnation that replaces this one and the `reported` ones, and starts from
-    /// `state`.
+    /// The base record (the log's initial state) of a new cluster incarnation that starts from `state`. It replaces
+    /// this incarnation and those whose ids are in `reported`.
     pub(super) fn successor(
         &self,
         state: &Directory,
@@ -126,8 +127,8 @@ impl Base {
         })
     }
 
-    /// Whether this cluster incarnation has replaced the given one, and issues only sequence numbers above those of
-    /// the replaced one.
+    /// Whether this cluster incarnation has replaced the given one without reusing any sequence number below
+    /// `next_number`.
     pub(super) fn supersedes(&self, directory: u64, next_number: u64) -> bool {
         self.replaced.contains(&directory) && next_number <= self.first_number
     }
@@ -152,7 +153,7 @@ impl Base {
         ClusterId(self.directory)
     }
 
-    /// Whether the replicated state started from a restored backup, which is not in the log.
+    /// Whether the replicated state started from a restored backup. The log does not contain the backup's data.
     pub(super) const fn is_restored(&self) -> bool {
         self.restored.is_some()
     }

@@ -2,7 +2,7 @@
 //!
 //! A gateway requests a snapshot at `/peer` after proving the cluster secret, like a server of the built-in
 //! cluster. The response holds the whole state, including the secret client ids. A `HEAD` request returns only the
-//! checkpoint.
+//! checkpoint, a record of how far the gateway has seen the log.
 
 use std::convert::Infallible;
 use std::io;
@@ -52,7 +52,7 @@ pub(super) struct Transfers {
 impl Transfers {
     async fn take(&self) -> Option<ReplicatedState> {
         let (to, snapshot) = oneshot::channel();
-        // Sending or receiving fails only if the node has no state to give.
+        // The channel operations fail only if the gateway's task cannot provide a snapshot.
         let _ = self.to_node.send(to).await;
         snapshot.await.ok()
     }
@@ -141,8 +141,8 @@ async fn peer_urls(log: &Log, is_peer: impl Fn(NodeId, &String) -> bool) -> Vec<
     urls
 }
 
-/// Fetches a snapshot newer than log position `position` from the log store or another gateway. Unless `is_needed`,
-/// each source is tried only once.
+/// Fetches a snapshot newer than log position `position` from the log store or another gateway. If `is_needed` is
+/// false, each source is tried only once.
 pub(super) async fn fetch(
     log: &Log,
     base: &Base,
@@ -266,7 +266,8 @@ const NO_SNAPSHOT: &str = "the log is trimmed and no snapshot is available yet; 
                            data directory, or restore a backup under a new directory name";
 /// The response header with the sender's checkpoint, as Base64 of JSON.
 const CHECKPOINT: &str = "rollcall-checkpoint";
-/// How long an unreachable gateway can delay the start of another.
+/// Timeout for asking another gateway how far it has seen the log. It bounds how long an unreachable gateway delays
+/// this one's start.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for connecting to another gateway, and for each part of its response.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,8 +12,9 @@ use rustix::time::{ClockId, clock_gettime};
 /// The current time. It never goes backwards, even across threads.
 pub(crate) fn now() -> Instant {
     static CLOCK: Clock = Clock::new();
-    // The thread may be preempted between readings. In this order, that can only shorten the apparent suspended
-    // time, and it delays the raw reading by as much, so the result is never earlier than the call.
+    // The order of the three clock readings matters, because the thread may be preempted between them. In this
+    // order, a delay can only make the computed suspended time too short. The raw clock is then read later by the
+    // same amount, so the result is never earlier than the start of this call.
     let boot = micros(ClockId::Boottime);
     let monotonic = micros(ClockId::Monotonic);
     CLOCK.at(boot, monotonic, micros(ClockId::MonotonicRaw))
@@ -35,13 +36,14 @@ impl Clock {
         Self { suspended: AtomicI64::new(i64::MIN) }
     }
 
-    /// Computes the time from three clock readings, taken in this order. `boot` and `monotonic` differ only by
-    /// suspended time.
+    /// Computes the time from three clock readings, which must be taken in the order of the parameters. `boot` and
+    /// `monotonic` differ only by the time that the machine was suspended.
     fn at(&self, boot: i64, monotonic: i64, raw: i64) -> Instant {
         let seen = boot - monotonic;
         let mut suspended = self.suspended.load(Ordering::Relaxed);
-        // Small differences are jitter between the readings. Ignoring them keeps the raw clock's rate, and means
-        // that threads write here only after a suspension.
+        // Ignore a small increase in the measured suspended time, which is only jitter between the clock readings.
+        // The result then advances at the raw clock's rate, and threads write to the shared counter only after a
+        // real suspend.
         if seen > suspended.saturating_add(JITTER) {
             suspended = self.suspended.fetch_max(seen, Ordering::Relaxed).max(seen);
         }
@@ -49,7 +51,8 @@ impl Clock {
     }
 }
 
-/// The tolerated jitter, in microseconds: longer than reading two clocks, and shorter than any suspension.
+/// The largest discrepancy between two clocks that is ignored as jitter, in microseconds. It is longer than reading
+/// both clocks takes, and shorter than any system suspend.
 const JITTER: i64 = 100;
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
-//! Encodes the addresses in user lists, and shares the encodings between the joiners of a large room.
+//! Encodes the device addresses in user lists, and caches the encodings for other clients that join the same large
+//! room.
 //!
-//! Each joiner sees a different revision, so whole lists cannot be shared. Registrations are immutable and can.
+//! Each client sees a different revision of the room, so whole lists cannot be cached. Single registrations are
+//! immutable, so they are cached instead.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, RwLock, RwLockReadGuard, Weak};
@@ -22,7 +24,8 @@ pub(super) struct Cache {
 /// A cached encoding. The weak pointer keeps the registration's memory address from being reused.
 type Entry = (Weak<Registration>, Box<str>);
 
-/// Encodes the addresses of one response part. It never waits for the cache: a busy one is skipped.
+/// Encodes the device addresses in one part of a multi-part response. If the cache of encodings is locked, it
+/// encodes without the cache instead of waiting.
 pub(super) struct Encoder<'a> {
     cache: Option<(&'a RwLock<Cache>, RwLockReadGuard<'a, Cache>)>,
     missed: Vec<Entry>,
@@ -67,6 +70,6 @@ impl<'a> Encoder<'a> {
 }
 
 const CACHE_BYTES: usize = 8 << 20;
-/// Only this many leading bytes of a response use the cache of encoded addresses, so that a huge user list does not
-/// evict its own start.
+/// Only this many leading bytes of a response use the cache of encoded device addresses. Otherwise the end of a
+/// huge user list would evict the entries for its beginning.
 pub(super) const SHARED_BYTES: usize = CACHE_BYTES / 4;

@@ -27,7 +27,8 @@ pub(super) fn frame(event: &Announcement, origin: &str, number: SubscriptionId) 
     text
 }
 
-/// An event's message type, and its JSON payload from the field after `subscription` to the closing brace.
+/// Returns an event's message type and the part of its JSON payload that all subscribers share. That part is
+/// everything after the `subscription` field, including the closing brace.
 pub(crate) fn encode(event: &Announcement) -> (&'static str, &str) {
     let tag = match event.change().event {
         Event::Connected(_) => tag::USER_CONNECTED,

@@ -1,4 +1,5 @@
-//! Encodes a [`Listing`] in parts no larger than a message, as the socket drains.
+//! Encodes a list response ([`Listing`]) in parts that each fit in one WebSocket message. Each part is encoded only
+//! when the socket is ready for it.
 
 use std::sync::{Arc, RwLock};
 
@@ -180,8 +181,8 @@ impl Space {
     }
 }
 
-/// Appends list items until this part of the response is full, provided that the response's earlier lists are
-/// complete. Returns whether this list is complete too.
+/// Appends items of a list until this part of a multi-part response is full. Appends nothing if an earlier list in
+/// the response is unfinished. Returns whether this list is finished.
 fn list<T>(
     text: &mut String,
     space: &mut Space,
@@ -209,7 +210,7 @@ fn list<T>(
 
 /// The size limit for the lists in one part of a response. It leaves space for the fields that follow them.
 const PART_BYTES: usize = limits::MESSAGE_BYTES - 1024;
-/// The initial capacity of a part's buffer, enough for a short response.
+/// The initial buffer capacity for one part of a multi-part response, enough for a short response.
 const INITIAL_CAPACITY: usize = 256;
 
 #[cfg(test)]

@@ -47,7 +47,8 @@ impl Apps {
         self.0.binary_search_by_key(&key, |app| &app.key).ok().map(|at| &self.0[at])
     }
 
-    /// The current settings of an app from before a reload, if its credentials are unchanged.
+    /// Finds the current version of a Pusher app that was loaded before a configuration reload. Returns `None` if
+    /// the app is gone or its credentials have changed.
     pub(crate) fn successor(&self, app: &App) -> Option<&Arc<App>> {
         self.by_key(&app.key).filter(|new| new.id == app.id && new.secret == app.secret)
     }
@@ -81,7 +82,8 @@ impl App {
         self.origins.iter().any(|allowed| allowed == "*" || origin_matches(origin, allowed))
     }
 
-    /// Whether the channel's subscribers are registered, so that every server can count them.
+    /// Whether the Pusher channel's subscribers are recorded in the replicated state, so that every server can
+    /// count them.
     pub(crate) fn tracks(&self, channel: &Channel) -> bool {
         match channel.kind() {
             Kind::Public => self.track_public,

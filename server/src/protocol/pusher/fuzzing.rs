@@ -8,7 +8,8 @@ use super::frames::{Request, decode};
 use super::names::{Channel, Kind};
 use super::rest::{self, Route, Signed};
 
-/// Decodes the fuzz input as a Pusher client message, and as the correctly signed content of one.
+/// Decodes the fuzz input twice: as a whole Pusher client message, and as the payload inside a correctly signed
+/// message.
 pub fn frame(bytes: &[u8]) {
     let (Ok(text), app) = (str::from_utf8(bytes), app()) else { return };
     let is_authorized = match checked(&app, text) {

@@ -21,7 +21,7 @@ pub(crate) enum Kind {
     Private,
     Encrypted,
     Presence,
-    /// The events for one signed-in user.
+    /// A Pusher channel that carries the events addressed to one signed-in user.
     User,
 }
 
@@ -45,7 +45,7 @@ impl Channel {
         Some((Self::of_room(room)?, name))
     }
 
-    /// The inverse of [`Self::room`].
+    /// The Pusher channel that a room name stands for. The inverse of [`Self::room`].
     pub(crate) fn of_room(room: &str) -> Option<Self> {
         let (_app, name) = room.strip_prefix(PREFIX)?.split_once('/')?;
         if name.starts_with(USER_CHANNEL) && !name.contains('/') {
@@ -80,7 +80,8 @@ impl Channel {
         RoomName::reserved(&room).expect("the parts are validated")
     }
 
-    /// The username of a socket id in this channel, or of an encoded user id in a presence channel.
+    /// The username under which a member of this Pusher channel is registered. `name` is an encoded user id in a
+    /// presence channel, and a socket id in any other channel.
     pub(crate) fn member(&self, app_id: &str, name: &str) -> Username {
         Username::reserved(&[self.room(app_id).as_str(), "/", name].concat())
             .expect("the parts are validated")

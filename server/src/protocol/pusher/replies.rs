@@ -49,7 +49,8 @@ pub(super) fn signed_in(user_data: &str) -> String {
     frame("pusher:signin_success", None, &json!({ "user_data": user_data }).to_string(), None)
 }
 
-/// The confirmation of a subscription. `joining` adds a member that is not registered yet.
+/// The Pusher frame that confirms a subscription. `joining` is a member to include in the member list although it
+/// is not registered yet.
 pub(super) fn subscribed(
     channel: &Channel,
     room: &RoomName,
@@ -90,7 +91,8 @@ pub(super) fn event(change: &Change) -> Option<String> {
         Event::Disconnected { .. } if change.edges.name => None,
         _ => return None,
     };
-    // A username outside any channel is a signed-in user's, so this change is a Pusher watchlist event.
+    // A username that belongs to no Pusher channel stands for a signed-in user. Its joins and leaves are therefore
+    // sent as Pusher watchlist events.
     let Some((channel, _)) = Channel::of(&change.username) else {
         return Some(watchlist(std::slice::from_ref(&change.username), |_| joined.is_some()));
     };

@@ -49,7 +49,7 @@ pub(crate) struct Socket {
 struct Joined {
     channel: Channel,
     subscription: SubscriptionId,
-    /// The socket's registration, if the channel is tracked.
+    /// The username under which the socket is registered, if the server records this channel's subscribers.
     name: Option<Username>,
 }
 
@@ -81,7 +81,7 @@ impl Socket {
     }
 
     pub(crate) fn start(&self, shard: &Shard, link: &Rc<Link>) {
-        // The configuration may have changed since the upgrade.
+        // The configuration may have been reloaded since the WebSocket upgrade.
         self.reload(link, &shard.context().access());
         self.enqueue(shard, link, Command::Establish);
     }
@@ -122,7 +122,8 @@ impl Protocol for Socket {
         if !shard.still_accepts(link) {
             return;
         }
-        // A client over the rate limit is no longer read from, which bounds how many of its messages still run.
+        // Once a client exceeds the rate limit, the server stops reading from it. That bounds how many of its
+        // excess messages are executed.
         let charged = charge(&shard.service, link, cost, Instant::now());
         let command = match (frames::decode(&self.app.borrow(), self.id.as_str(), text), charged) {
             (Ok(Request::Ping), _) if self.queue.borrow().is_none() => {
@@ -198,5 +199,6 @@ impl Sink for Socket {
     }
 }
 
-/// Reading pauses at this many queued commands. They may all be client events, which are written together.
+/// The limit on a Pusher socket's queued commands, at which the server stops reading from it. If they are all
+/// client events, they are submitted as writes at the same time.
 const QUEUED_COMMANDS: usize = WINDOW / 2;

@@ -32,7 +32,7 @@ impl Backlog {
     }
 
     /// Queues a batch of changes and the resulting state. If the queue's total cost exceeds `most`, all changes are
-    /// replaced by one `Installed` marker, a jump to the new state.
+    /// discarded. One `Installed` marker replaces them, and makes the shard skip directly to the new state.
     pub(super) fn push(&mut self, steps: Vec<Arc<[Step]>>, state: Arc<State>, most: usize) {
         for part in steps.into_iter().filter(|part| !part.is_empty()) {
             self.weight += part.iter().map(Step::weight).sum::<usize>();
@@ -47,7 +47,8 @@ impl Backlog {
         self.items.push_back(Item::State(state));
     }
 
-    /// Takes the next queued change. Returns `None` if the next item is a state or the queue is empty.
+    /// Removes and returns the next queued change. Returns `None` if the queue is empty or starts with a state
+    /// snapshot.
     pub(super) fn pop_step(&mut self) -> Option<Step> {
         let Some(Item::Steps(part, next)) = self.items.front_mut() else { return None };
         let step = part.get(*next).cloned();

@@ -36,17 +36,18 @@ impl Hub {
         !self.work.borrow().is_empty()
     }
 
-    /// Sends queued changes to subscribers until a connection may have been sent [`ANNOUNCED_BYTES`]. A
-    /// subscription that starts between two calls waits for the backend's whole batch, because it must start from a
-    /// later revision than the applied state. One that catches up between calls goes live at the end of the
-    /// history, which is the last change sent.
+    /// Sends queued changes to subscribers, and stops once any connection may have been sent [`ANNOUNCED_BYTES`].
+    ///
+    /// A new subscription that arrives between two calls waits until the backend's whole batch of changes is sent,
+    /// because it must start from a later revision than the applied state. A subscription that is replaying the
+    /// history switches to live events after the last change sent.
     pub(crate) fn announce_some(&self, links: &Links) {
         let mut announced_bytes = 0;
         while announced_bytes < ANNOUNCED_BYTES {
             let step = self.work.borrow_mut().pop_step();
             let announced = self.applied.borrow().history.newest();
             match step {
-                // The change is already part of the state from which this shard started receiving changes.
+                // Skip a change that is already included in the shard's initial state.
                 Some(step) if step.revision() <= announced => {}
                 Some(Step::Changed(announcement)) => {
                     self.note_release(announcement.change());
@@ -73,15 +74,16 @@ impl Hub {
         }
     }
 
-    /// Handles a jump to the state at `revision` whose changes are unknown or too many. Subscribers have a gap, so
-    /// their connections are closed, and they resume elsewhere or get a snapshot (R37).
+    /// Handles a skip to the state at `revision`, when the changes in between are unknown or too many to send.
+    /// Subscribers have missed events, so their connections are closed. They then resume on another server or get a
+    /// snapshot (R37).
     fn reset(&self, revision: Revision, links: &Links) {
         self.applied.borrow_mut().history.reset(revision);
         links.close_where(CloseCode::CutOff, |link| !link.state().subscriptions.is_empty());
     }
 
-    /// Sends a change to the matching live subscriptions. Returns their number, and the most bytes that any one
-    /// connection can have been sent.
+    /// Sends a change to the matching live subscriptions. Returns the number of those subscriptions, and an upper
+    /// bound on the bytes queued for any one connection.
     fn announce(&self, announcement: &Announcement) -> (u64, usize) {
         let (mut pushed, mut bytes) = (0, 0);
         let (mut frames, mut behind) = (Vec::new(), Vec::new());
@@ -105,8 +107,8 @@ impl Hub {
                 let frame = if let Some((_, frame)) = known {
                     Bytes::clone(frame)
                 } else {
-                    // A connection gets at most one WebSocket frame per subscription number, so counting each
-                    // encoding once bounds the bytes sent to any connection.
+                    // Each distinct encoding of the event is counted once. A connection gets at most one frame per
+                    // subscription number, so the sum is an upper bound on the bytes sent to any one connection.
                     let Some(frame) = link.sink.encode_event(announcement, number) else { return };
                     bytes += frame.len();
                     if frames.len() < FRAMES {
@@ -271,8 +273,8 @@ impl Hub {
         examined
     }
 
-    /// Sends the matching events among a limited number of `revisions` while the send queue is low. Returns how
-    /// many it read.
+    /// Replays the matching events among the first `max` of `revisions`, and stops early if the send queue gets
+    /// long. Returns the number of revisions examined.
     fn replay(
         &self,
         link: &Link,
@@ -322,7 +324,8 @@ impl Hub {
         state.catching_up.push_back(number);
     }
 
-    /// Notes a username with direct message subscriptions if this change may have taken it from its session.
+    /// If this change may have ended a session's ownership of a username, records the name so that its direct
+    /// message subscriptions are checked again.
     fn note_release(&self, change: &Change) {
         let keeps_owner = matches!(change.event, Event::Connected(_) | Event::Message(_));
         let mut has_inbox = false;
@@ -332,7 +335,7 @@ impl Hub {
         }
     }
 
-    /// Removes the inbox from subscriptions whose session no longer holds the inbox's name.
+    /// Stops delivering a username's direct messages to subscriptions whose session no longer holds that username.
     fn end_lost_inboxes(&self) {
         for name in std::mem::take(&mut *self.released.borrow_mut()) {
             let mut lost = Vec::new();
@@ -353,14 +356,17 @@ impl Hub {
     }
 }
 
-/// The catch-up work per connection before others get a turn, in changes examined and index entries added.
+/// The work limit for replaying missed events to one connection before other connections get a turn. Each change
+/// examined and each index entry added counts as 1.
 const CATCH_UP: usize = 1024;
 /// How many distinct encodings of one change are cached during fan-out. Further ones are encoded each time.
 const FRAMES: usize = 64;
-/// The event bytes queued per connection before sockets get to write: a small part of the send queue, but many
-/// changes.
+/// Maximum event bytes queued for a connection before the shard yields so that sockets can write. It is far below
+/// the send queue's capacity, yet large enough to batch many events.
 const ANNOUNCED_BYTES: usize = 64 * 1024;
-/// The fixed cost of announcing a change, in bytes. It counts even if the change has no subscribers.
+/// The bytes that each change counts against the fan-out budget on top of its encoded size, even if it has no
+/// subscribers.
 const CHANGE_BYTES: usize = 64;
-/// The minimum for how many changes a shard may fall behind. `history_changes` applies if it is larger.
+/// The limit on how many changes a shard may have queued for its subscribers. The `history_changes` setting is used
+/// instead if it is larger.
 const MIN_BACKLOG: usize = 4096;

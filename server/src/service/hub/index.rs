@@ -86,7 +86,7 @@ impl LiveSubscriptions {
         }
     }
 
-    /// Calls `each` for every subscription that has this name as its inbox.
+    /// Calls `each` for every subscription that receives this username's direct messages.
     pub(crate) fn for_each_inbox(
         &self,
         name: &Username,
@@ -104,7 +104,7 @@ pub(crate) struct Index {
     by_room: HashMap<RoomName, Subscribers>,
     by_user: HashMap<Subject, Subscribers>,
     by_prefix: HashMap<Prefix, Subscribers>,
-    /// How many prefixes of each length there are: only those lengths are looked up.
+    /// The number of subscribed name prefixes of each length. A lookup tries only these lengths.
     lengths: BTreeMap<usize, usize>,
 }
 
@@ -185,8 +185,9 @@ impl Index {
         }
     }
 
-    /// The buckets that can hold subscribers of `username`: one for the name, one for its room, one per prefix
-    /// length in use, and one for all users. Every subscription in them matches, so this is the whole cost.
+    /// The index buckets that can hold subscribers of `username`: one for the name, one for its room, one per
+    /// prefix length in use, and one for all users. Every subscription in them matches, so no further filtering is
+    /// needed.
     fn buckets<'a>(
         &'a self,
         username: &'a str,

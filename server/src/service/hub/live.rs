@@ -10,7 +10,8 @@ use super::{Hub, account, memory_of};
 use crate::service::link::{Feed, Link, Subscription};
 use crate::service::topic::Topic;
 
-/// A point between two events sent to subscribers. They have received exactly the events that led to `users`.
+/// A position in the stream of events sent to subscribers. At this position, they have received exactly the events
+/// that led to the state `users`.
 pub(crate) struct Position<'a> {
     hub: &'a Hub,
     pub(crate) users: &'a Users,
@@ -23,12 +24,12 @@ pub(super) struct Deferred {
 }
 
 impl Hub {
-    /// Runs the callback `step` between two events, once this shard has applied both `revision` and the backend's
-    /// current state.
+    /// Runs the callback `step` once this shard has caught up with both `revision` and the backend's current state.
+    /// No event is sent to subscribers while it runs.
     pub(crate) fn at(&self, revision: Revision, step: impl FnOnce(Position<'_>) + 'static) {
         self.enable_changes();
-        // In the middle of a batch of changes, the applied state is behind both the events already sent and the
-        // backend's revision.
+        // The shard may be partway through a batch of changes, with an applied state older than the events already
+        // sent. Waiting for the backend's current revision covers that case.
         let revision = revision.max(self.service.backend.state().users.revision());
         if self.applied.borrow().users.revision() < revision {
             return self.deferred.borrow_mut().push(Deferred { revision, step: Box::new(step) });
@@ -57,7 +58,7 @@ impl Hub {
 }
 
 impl Position<'_> {
-    /// Starts a subscription that has passed all checks. It receives events from the next one on.
+    /// Starts a subscription that has passed all checks. It receives only future events.
     pub(crate) fn subscribe(&self, link: &Rc<Link>, subscribe: Subscribe) -> SubscriptionId {
         let bytes = memory_of(&subscribe);
         let (presence, messages) = (subscribe.wants_presence(), subscribe.messages.is_some());

@@ -24,8 +24,9 @@ pub(crate) trait Sink: Any {
         None
     }
 
-    /// Whether the protocol uses [`crate::service::ops::adapter`]. Its subscriptions are never fed from the
-    /// history, and its frames do not depend on the subscription number.
+    /// Whether the connection is served by a protocol adapter, such as Pusher's (see
+    /// [`crate::service::ops::adapter`]). An adapter's subscriptions never replay the history, and its encoded
+    /// events contain no subscription number.
     fn is_adapter(&self) -> bool {
         false
     }

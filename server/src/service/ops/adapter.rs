@@ -32,7 +32,8 @@ pub(crate) struct Adapter<'a> {
     pub(crate) requests: &'a Requests,
 }
 
-/// A connection's writes in flight. The protocol adapter passes their responses here instead of to the client.
+/// Tracks the writes that a protocol adapter has in flight for one connection. Their responses are delivered here
+/// instead of to the client.
 #[derive(Default)]
 pub(crate) struct Requests {
     last_id: Cell<u64>,
@@ -60,7 +61,8 @@ impl Adapter<'_> {
         .await
     }
 
-    /// Runs the callback `step` between two events, once the shard has applied `revision`.
+    /// Runs the callback `step` once the shard has applied `revision`. No event is sent to subscribers while it
+    /// runs.
     pub(crate) async fn at<T: 'static>(
         &self,
         revision: Revision,
@@ -99,7 +101,7 @@ impl Adapter<'_> {
         self.write(Write::Disconnect { username, device }).await.map(drop)
     }
 
-    /// Checks and limits a message that goes to all subscribers except the sending device.
+    /// Validates and rate-limits a message that goes to all subscribers except the sending device.
     pub(crate) fn admit_message(&self, message: SendMessage) -> Result<Admitted, Error> {
         let SendMessage { username, device, data, to, event, store, .. } = message;
         let options =

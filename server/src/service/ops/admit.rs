@@ -22,7 +22,8 @@ use crate::service::{Service, authorize, error_texts, limits, visible};
 /// The admission checks of one shard: authorization, validation and limits.
 pub(in crate::service) struct Admission {
     service: Arc<Service>,
-    /// The number of denials whose warning is delayed to allow for a token refresh.
+    /// The number of permission denials whose logged warning is being delayed, in case the client refreshes its
+    /// token.
     deferred_denials: Rc<Cell<usize>>,
 }
 
@@ -30,7 +31,7 @@ pub(in crate::service) struct Admission {
 pub(super) enum Input {
     /// A write request, and the earlier request of its session that it follows.
     Request(Request, Option<RequestId>),
-    /// A revocation, which only HTTP offers.
+    /// A token revocation, which can be requested only through the HTTP API.
     Revoke(Revoke),
     /// A write that a protocol adapter has built for a client whose signature it has verified.
     Adapted(Write),
@@ -41,8 +42,8 @@ pub(crate) struct Admitted {
     operations: Vec<Operation>,
 }
 
-/// Why a batch of writes was refused: the index of the write at fault, unless a limit applies to all, and the
-/// error.
+/// A refused batch of writes: the index of the offending write, and the error. The index is `None` if the batch as
+/// a whole exceeded a limit.
 pub(super) struct Rejected(pub(super) Option<usize>, pub(super) Error);
 
 enum Operation {

@@ -40,8 +40,9 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Opens a `Link` (connection object) with the caller's current permissions. A configuration reload reaches
-    /// only open ones, and may have happened since the token was verified.
+    /// Opens a `Link` (connection object) with the caller's current permissions. They are recomputed here, because
+    /// the configuration may have been reloaded since the token was verified, and a reload updates only open
+    /// connections.
     pub(crate) fn open(&self, shard: &Shard, sink: Rc<dyn Sink>) -> Rc<Link> {
         let link = shard.links.open(self.address, self.url_choice, sink);
         link.state().grant = match &shard.context().access().auth {
@@ -62,7 +63,7 @@ impl Caller {
         results::called(self.commit(shard, call).await?)
     }
 
-    /// Reads a page of members, which needs the permission to subscribe to them.
+    /// Reads one page of a room's members. The caller needs permission to subscribe to the room.
     pub(crate) async fn members(&self, shard: &Shard, page: GetMembers) -> Result<Response, Error> {
         let request = Request::Subscribe(Filter::Room(page.room.clone()).into());
         let ticket = first_ticket(request.kind());
@@ -92,7 +93,8 @@ impl Caller {
         let Call::Revoke { subject, issued_before, until_ms } = call.clone() else {
             return Err(error_texts::unexpected());
         };
-        // A token that is issued after the response must be valid.
+        // Wait until the revocation's cutoff time has passed, so that a token issued after the response is not
+        // revoked too.
         let wait_ms = (issued_before * 1000).saturating_sub(clock::unix_millis());
         sleep(Duration::from_millis(wait_ms.min(1000))).await;
         results::revoked(self.commit(shard, call).await?)?;
@@ -194,7 +196,8 @@ impl Shard {
         login::check_revocation(Some(grant), &self.current_users().await?)
     }
 
-    /// A state with every write that was acknowledged before now. Waits out an election.
+    /// Returns a state that includes every write acknowledged so far. During a leader election, waits for it to
+    /// end.
     pub(crate) async fn current_users(&self) -> Result<Users, Error> {
         let attempt = |_| async { self.is_readable().await.then_some(()) };
         wait::for_leader(DEADLINE, attempt).await.ok_or_else(not_readable)?;

@@ -127,7 +127,7 @@ pub(super) fn call_refused(reason: Refused) -> Error {
     Error::new(code, if reason == Refused::OutcomeUnknown { unknown } else { message })
 }
 
-/// The error of a Pusher trigger of which some part may have been applied.
+/// The error for a Pusher trigger (publish) request whose events may have been only partly delivered.
 pub(super) fn partly_delivered() -> Error {
     let message = "the cluster stopped confirming writes, so some events may have been delivered; a \
                    retry would deliver those again";
@@ -160,7 +160,8 @@ fn response(applied: Applied, pending: &Pending) -> Result<Response, Error> {
             return Err(error_texts::no_such_message());
         }
         Applied::Refused { refusal, .. } => {
-            // `registration` names a direct message's recipient, but this refusal concerns its sender.
+            // For a direct message, `registration` is the recipient. Omit it from the error text if the refusal
+            // concerns the sender.
             let is_sender =
                 (refusal, pending.ticket.kind) == (Refusal::NotOwner, RequestKind::SendMessage);
             let (code, message) =

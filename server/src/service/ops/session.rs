@@ -40,9 +40,10 @@ impl Shard {
         Ok(())
     }
 
-    /// Whether the connection's token must be checked for revocation at a read point (read index) before a write:
-    /// its `Hello` was not checked, or the log's format cannot carry the token and this server may have missed a
-    /// revocation.
+    /// Whether a write must wait until the connection's token is checked for revocation at a read point (read
+    /// index). This is needed if the check at `Hello` did not complete. It is also needed if this server may have
+    /// missed a revocation while the cluster uses an older log format, which cannot check tokens when a write is
+    /// applied.
     fn must_confirm(&self, link: &Link) -> bool {
         let state = link.state();
         let Some(grant) = state.grant.as_ref().filter(|it| it.is_signed()) else { return false };

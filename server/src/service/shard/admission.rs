@@ -61,8 +61,8 @@ impl Shard {
         });
     }
 
-    /// Whether a `Hello` must wait for a read point (read index). An anonymous one writes nothing, so only that
-    /// shows that this server can serve it.
+    /// Whether a `Hello` must wait for a read point (read index) to check its token for revocation. An anonymous
+    /// `Hello` waits too: it writes nothing, so only a read shows that this server can serve the client.
     fn needs_confirmation(&self, grant: &Grant) -> bool {
         (grant.is_signed() || grant.is_anonymous())
             && self.service.readable().is_none_or(|state| has_revocation(grant, &state.users))
@@ -99,7 +99,8 @@ impl Shard {
                 && isolation.register("username", name).is_ok()
         };
         self.service.backend.calls().restrict(&client, subject, allows).await.map_err(|why| {
-            // An open connection would keep alive the registrations that its token no longer permits.
+            // The registrations that the token no longer permits could not be removed. Close the connection, which
+            // would otherwise keep them alive.
             link.close(Closing::AfterQueue(CloseCode::TryLater));
             not_applied(why)
         })
@@ -117,7 +118,8 @@ impl Shard {
             return;
         }
         let is_snapshot = subjects.contains(&None);
-        // An HTTP request or a waiting `Hello` is not closed here: it gets an error response of its own.
+        // Skip HTTP requests and connections whose `Hello` is still pending. They get an error response instead of
+        // being closed.
         for link in self.links.all().into_iter().filter(|link| link.sink.is_connection()) {
             let state = link.state();
             let Some(grant) = state.grant.as_ref().filter(|it| it.is_signed()) else { continue };

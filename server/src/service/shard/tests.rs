@@ -80,7 +80,7 @@ fn a_lookup_waits_for_no_write() {
     shard.handle_text(&link, LOOKUP, 1);
     shard.handle_text(&link, r#"{"type":"Ping","id":3}"#, 1);
     assert_eq!(sent(&shard, &link), [is("UserAddress", false), is("Pong", false)]);
-    // The notice of the new connection and its write request go to the backend in one batch.
+    // The backend gets one batch with two inputs: the notice of the new connection, and the write request.
     assert_eq!(shard.outbox.take().len(), 2);
 }
 
@@ -108,19 +108,20 @@ fn an_existing_name_with_invisible_characters_is_found_and_can_leave() {
 #[tokio::test]
 async fn reads_are_never_older_than_the_published_state() {
     let (backend, shard, link) = shard(true);
-    // A new state is readable before each shard is notified of it, and in between another shard may already have
-    // answered from it.
+    // The backend's new state is readable before this shard is notified of it. Another shard may already have
+    // answered from that state, so this one must use it too.
     let delivery = backend.connect("ann");
     shard.handle_text(&link, LOOKUP, 1);
     assert_eq!(sent(&shard, &link), [is("UserAddress", true)]);
-    // A subscription starts from the published state, and does not get its changes again as events.
+    // A new subscription's snapshot comes from the backend's latest state. Changes included in it are not sent
+    // again as events.
     shard.handle_text(&link, SUBSCRIBE, 1);
     assert_eq!(sent(&shard, &link), [is("Subscribed", true)]);
     shard.handle_delivery(delivery);
     assert_eq!(sent(&shard, &link), []);
     // Later changes are pushed as events.
     let delivery = backend.connect("bob");
-    // A new subscription waits until the shard has announced the published change to existing subscribers.
+    // A new subscription waits until the shard has sent the backend's latest change to the existing subscribers.
     let other = shard.links.open(link.peer, link.url_choice, Rc::new(Native::new(shard.context())));
     shard.handle_text(&other, SUBSCRIBE, 1);
     assert_eq!(sent(&shard, &other), []);
@@ -346,7 +347,8 @@ async fn the_terminations_of_a_pusher_app_count_against_its_rate_limit() {
             grant: None,
             app: app.parse().ok(),
         };
-        // A termination within the rate limit waits for the backend, so its result is `None`.
+        // A request to terminate a user's connections gives `None` if it passes the rate limit, because it then
+        // waits for the backend.
         let result = caller.terminate(&shard, "ann".parse().unwrap()).now_or_never();
         result.map(|result| result.unwrap_err().code)
     };

@@ -83,7 +83,8 @@ impl Scrape {
         self.server.register(name, help, family);
     }
 
-    /// Adds counters that are kept elsewhere, distinguished by a label.
+    /// Adds a family of counters to this metrics scrape, one per label value. The caller supplies the current
+    /// counts.
     pub(crate) fn counters<L: ToString>(
         &mut self,
         name: &str,

@@ -62,11 +62,11 @@ mod tests {
         assert_eq!(client("127.0.0.1", "192.0.2.1, 203.0.113.7"), "203.0.113.7");
         assert_eq!(client("203.0.113.9", "192.0.2.1"), "203.0.113.9");
         assert_eq!(client("127.0.0.1", "192.0.2.1:5, [2001:db8::1]:7"), "2001:db8::1");
-        // A client on a remote proxy's loopback counts as that proxy's address.
+        // If a proxy on another machine forwards a loopback address, the client gets that proxy's address.
         assert_eq!(client("10.1.1.1", "127.0.0.1"), "10.1.1.1");
         assert_eq!(client("127.0.0.1", "::1, 10.1.1.1"), "10.1.1.1");
         assert_eq!(client("127.0.0.1", "127.0.0.1"), "127.0.0.1");
-        // An invalid entry must not make a client count as the proxy itself.
+        // An invalid `X-Forwarded-For` entry must not cause the proxy's own address to be used as the client's.
         assert_eq!(client("127.0.0.1", "unknown, 10.1.1.1"), "");
         assert_eq!(client("127.0.0.1", "\u{ff}, 203.0.113.7"), "203.0.113.7");
     }

@@ -24,7 +24,8 @@ use crate::transport::sse::EventStream;
 
 pub(super) async fn open(api: Api, request: Parts) -> Result<Reply, ApiError> {
     let (mut subscribe, cursor) = (subscription(&Query(&request.uri))?, cursor(&request)?);
-    // A trial subscription decides the status code and waits out an election. Its snapshot is not encoded.
+    // Subscribe once as a trial, without encoding the snapshot. This waits for any leader election to end, and lets
+    // an error become the HTTP status code.
     api.call(Request::Subscribe(subscribe.clone())).await?;
     let service = api.exchange.service();
     let cluster = service.backend.cluster().id;
@@ -72,7 +73,8 @@ pub(super) struct Takeover {
 }
 
 impl Takeover {
-    /// Extracts an event stream's request for the socket from a response, with the headers that middleware added.
+    /// Removes and returns the marker with which a response asks to hand its socket over to an event stream. The
+    /// response's headers, including those that middleware added, move into the marker.
     pub(super) fn from_reply(reply: &mut Reply) -> Option<Self> {
         let mut takeover = Arc::into_inner(reply.extensions_mut().remove::<Arc<Self>>()?)?;
         reply.headers_mut().remove(CONTENT_LENGTH);
@@ -115,7 +117,7 @@ fn cursor(request: &Parts) -> Result<Option<Cursor>, Error> {
 }
 
 fn stream_reply(body: String) -> Reply {
-    // The second header turns off nginx's response buffering.
+    // `x-accel-buffering: no` turns off nginx's response buffering.
     let headers =
         [("content-type", "text/event-stream; charset=utf-8"), ("x-accel-buffering", "no")];
     (headers, text(StatusCode::OK, body)).into_response()

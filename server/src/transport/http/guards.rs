@@ -138,5 +138,5 @@ async fn authenticate(
     Ok(Caller { address: SocketAddr::new(from, remote.peer.port()), url_choice, grant, app: None })
 }
 
-/// The liveness check, which has a rate limit of its own.
+/// The path of the liveness check, which has its own rate limit.
 pub(super) const HEALTH: &str = "/healthz";

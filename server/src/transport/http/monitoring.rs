@@ -38,8 +38,8 @@ pub(super) async fn ready(exchange: Exchange) -> Reply {
     }
 }
 
-/// This server's view of the cluster, with more fields for operators. If a token does not unlock them, a header
-/// says why.
+/// Responds with this server's view of the cluster. Operators get additional fields. If the request's token does
+/// not grant those fields, a response header gives the reason.
 pub(super) async fn status(exchange: Exchange, headers: HeaderMap) -> Reply {
     let (remote, service) = (&exchange.remote, exchange.service());
     let available = is_available(&exchange).await;
@@ -102,6 +102,6 @@ async fn is_available(exchange: &Exchange) -> bool {
 
 /// Timeout for the read that probes availability. Longer than a read waits for a leader.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Timeout for the availability probe of a metrics scrape. It is short because a scraper polls many servers, and
-/// clients try another server after this time.
+/// Timeout for the test read with which a metrics scrape checks availability. It is short because a scraper polls
+/// many servers. Clients also switch to another server after waiting this long.
 const SCRAPE_PROBE_TIMEOUT: Duration = Duration::from_millis(250);

@@ -19,11 +19,11 @@ use crate::service::{Service, login};
 
 /// The privilege level of an HTTP request.
 pub(super) enum Privilege {
-    /// An operator, whose token may have a revocation that this server has missed.
+    /// An authenticated operator. The token may still have been revoked without this server knowing yet.
     Operator(Grant),
     /// A caller on the internal listener, who may read status and metrics but no secrets.
     Reader,
-    /// Any other caller, with the error if their token was refused.
+    /// A caller without operator privileges. Holds the error if the caller sent a token that was refused.
     Public(Option<Error>),
 }
 
@@ -81,8 +81,8 @@ pub(super) fn unauthorized(
     reply
 }
 
-/// Adds the key file's location to the response headers if the request comes directly from this
-/// machine, and returns whether it does.
+/// If the request comes directly from this machine, adds the location of the operator key file to the response
+/// headers. Returns whether the request was local.
 pub(super) fn add_key_headers(
     reply: &mut Reply,
     request: &Request<Body>,

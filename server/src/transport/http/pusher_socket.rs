@@ -54,8 +54,8 @@ pub(super) async fn open(exchange: Exchange, request: Request<Body>) -> Reply {
                 let link = Upgraded::new(stream, ahead, purpose, admission);
                 link.place(&host.shard, host.first.as_ref()).await;
             }
-            // `remote` still counts against the HTTP connection limit, which caps the refused handshakes in
-            // progress.
+            // Until the refusal is sent, `remote` keeps its slot in the HTTP connection limit. That bounds the
+            // number of concurrent refusals.
             Err(close) => drop(timeout(LINGER, refuse(stream, close)).await),
         }
     });

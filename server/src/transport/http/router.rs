@@ -81,7 +81,7 @@ impl Routes {
         Self(self.0.route(path, handler.route_layer(from_fn_with_state(kind, guards::api))))
     }
 
-    /// An application route for `EventSource`.
+    /// Adds an authenticated API route for server-sent events, adapted to the browser's `EventSource`.
     fn stream(self, path: &str, handler: MethodRouter) -> Self {
         let guarded = handler.route_layer(from_fn_with_state(Kind::Subscribe, guards::api));
         Self(self.0.route(path, guarded.route_layer(from_fn(events::for_event_source))))
@@ -98,7 +98,7 @@ impl Routes {
         self.public(path, handler.route_layer(from_fn(guards::operator)))
     }
 
-    /// An operator route that is also open on the internal listener.
+    /// Adds a route that requires operator credentials, except on the internal listener.
     fn internal(self, path: &str, handler: MethodRouter) -> Self {
         self.public(path, handler.route_layer(from_fn(guards::internal)))
     }

@@ -31,8 +31,9 @@ pub(super) async fn client_or_console(exchange: Exchange, request: Request<Body>
     }
 }
 
-/// Passes another server's request to the backend. If there is an internal listener, only gateways (servers with an
-/// external log store) accept this on the public one.
+/// Passes a peer server's connection request to the backend. If an internal listener is configured, peers must use
+/// it. Gateways (servers with an external log store) are the exception, and also accept peers on the public
+/// listener.
 pub(super) async fn peer(exchange: Exchange, request: Request<Body>) -> Reply {
     let config = &exchange.service().context.config;
     if !exchange.remote.is_inside && config.listen_inside.is_some() && config.log.is_none() {

@@ -206,7 +206,7 @@ fn the_last_server_is_waited_for() {
     rig.drain();
     assert_eq!(rig.primary(), Some(1));
     rig.advance(3000);
-    rig.expect(&[]); // One `Ping` is enough, and resending on the same connection would not help.
+    rig.expect(&[]); // The session sends nothing more: a `Ping` is already pending, and resending the request on the same connection would not help.
     rig.reply(1, 5, "UserAddress", "{}");
     rig.expect(&["done 4 ok {}"]);
 }
@@ -294,7 +294,8 @@ fn requests_of_a_lost_connection_are_resent_immediately() {
             rig.lose(1, 1006);
             0
         };
-        // The first request is already pending on connection 2. The one in its retry delay is sent immediately too.
+        // The lookup is already pending on connection 2. The registration, which was waiting for its retry, is now
+        // sent there too.
         let lines = rig.drain();
         let starts =
             ["failover ws://a ws://b: ", "2< GetUserAddress#7 ", "2< ConnectUser#8 "].into_iter();

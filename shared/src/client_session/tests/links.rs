@@ -324,7 +324,7 @@ fn the_status_needs_no_welcome() {
     rig.lookup("ann");
     rig.drain();
     rig.open(1);
-    // The lookup waits, because it may need a leader, as the `Welcome` does.
+    // Only `GetStatus` is sent before the `Welcome`. The lookup is held back, because it may need a leader.
     let hello = r#"1< Hello#1 {"members":true,"versions":[1]}"#;
     rig.expect(&[hello, "1< GetStatus#2 {}"]);
     rig.reply(1, 2, "Status", r#"{"leader":null}"#);

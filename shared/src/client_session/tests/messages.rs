@@ -209,7 +209,7 @@ fn a_resubscription_survives_a_concurrent_leave_and_rejoin() {
     rig.drain();
     rig.advance(100);
     rig.expect(&[r#"2< Subscribe#8 {"inbox":"ann","messages":5,"prefix":"a","since":5}"#]);
-    // With no write pending, the refusal means that another session took the name.
+    // The session is not re-registering the name now, so a `not_owner` error means that another session took it.
     rig.refuse(2, 8, "not_owner", false);
     rig.expect(&["ended 1 not_owner"]);
 }

@@ -322,7 +322,8 @@ fn takeover_pushed_on_every_connection_is_reported_once() {
     rig.push(1, "SessionReplaced", ann);
     rig.push(2, "SessionReplaced", ann);
     rig.expect(&["replaced ann"]);
-    // Connection 4 was still opening during the earlier takeovers, so its push is a new one.
+    // Connection 4 was not yet open for the earlier `SessionReplaced` pushes, so its push is a new event and not a
+    // duplicate.
     rig.open(4);
     rig.join(4, 3);
     rig.drain();
@@ -437,8 +438,8 @@ fn server_gets_its_share_once_its_latency_recovers() {
     assert!((240..=360).contains(&moved), "{moved}");
 }
 
-/// Without a second measurement, a returning server would attract every client whose primary connection was
-/// measured under momentary load.
+/// The client measures its primary connection's latency again before switching. Otherwise a recovered server would
+/// attract every client whose last measurement was inflated by momentary load.
 #[test]
 fn slow_primary_is_measured_again_before_switching() {
     let mut moved = 0;
@@ -469,7 +470,8 @@ fn answer_ping(rig: &mut Rig, link: u64) {
     rig.reply(link, id.parse().unwrap(), "Pong", "{}");
 }
 
-/// Covers both clients that used the lost server as their primary and those that did not.
+/// The test includes clients whose primary connection was to the lost server, and clients for which it was only a
+/// backup.
 #[test]
 fn reconnects_to_a_lost_server_are_spread_over_time() {
     let mut seconds = [0; 5];

@@ -104,7 +104,8 @@ fn since_is_omitted_in_a_new_cluster_incarnation() {
     reconnect(&mut rig, r#","cluster":"d""#);
     rig.expect(&[r#"2< Subscribe#4 {"prefix":"a"}"#]);
     check_view(&rig, watch, 5, "a1@3 a2@4");
-    // The connection is lost before the response. The old revision is not sent on the next connection either.
+    // The connection is lost before the response arrives. The next `Subscribe` also omits `since`, because that
+    // revision belongs to the old cluster incarnation.
     rig.lose(2, 1006);
     rig.advance(100);
     rig.open(3);
@@ -232,7 +233,7 @@ fn watching_in(size: u64) -> (Rig, WatchId) {
 fn move_primary(rig: &mut Rig, to: &[u64]) -> u64 {
     let (from, id) = (rig.primary().unwrap(), rig.session.next_request);
     for link in to {
-        rig.reply_to(*link, 1, "Status", "{}"); // A stray response marks the connection as healthy.
+        rig.reply_to(*link, 1, "Status", "{}"); // Any response, even an unsolicited one, marks the connection as healthy.
     }
     rig.sequence();
     let refusal = r#"{"code":"no_quorum","message":"m","retry":true}"#;
@@ -346,7 +347,8 @@ fn a_primary_that_comes_back_still_has_the_watch() {
     rig.expect(&[r#"2< Unsubscribe#7 {"subscription":4}"#]);
     rig.push(1, "UserConnected", &change(9, "a3", 6));
     rig.expect(&["+a3:d@6"]);
-    // The unused subscription was ended, so the next move subscribes again.
+    // The session cancelled its unused subscription on connection 2, so it subscribes again when that connection
+    // becomes the primary again.
     move_primary(&mut rig, &[2]);
     rig.expect(&[r#"2< Subscribe#9 {"prefix":"a","since":6}"#]);
     rig.lose(1, 1006);
@@ -394,8 +396,8 @@ fn first_snapshot_may_come_from_a_former_primary() {
     check_view(&rig, watch, 7, "a1@3 a2@6 a3@7");
 }
 
-/// A subscription that stays on connection 1, because the new primary, connection 2, has just restarted and cannot
-/// resume it. Uses seven request ids.
+/// Sets up a subscription that stays on connection 1 after connection 2 becomes the primary. The second server has
+/// just restarted and cannot resume the subscription. Uses seven request ids.
 fn staying() -> (Rig, WatchId) {
     let (mut rig, watch) = watching_in(2);
     move_primary(&mut rig, &[2]);

@@ -162,7 +162,8 @@ fn reconnect_is_advanced_when_the_last_server_goes_silent() {
     assert_eq!(late, 0, "of 200 not hastened");
 }
 
-/// `GetStatus` is called while two connections await their `Welcome`, and the first is frozen.
+/// `GetStatus` is called while two connections await their `Welcome`. The first server is frozen, so the request
+/// must be retried on the second.
 #[test]
 fn late_status_request_is_retried_without_a_primary() {
     let mut rig = Rig::new("ws://a ws://b");
@@ -195,8 +196,8 @@ fn next_id_above_the_limit_is_capped() {
     assert!(rig.session.next_request <= limits::REQUEST_ID, "{}", rig.session.next_request);
 }
 
-/// A subscription could not move to the new primary server. Its old server then loses its quorum, and so delivers
-/// no further changes.
+/// Scenario: a subscription cannot move to the client's new primary server. Its old server then loses its quorum
+/// and stops delivering events, so the subscription must leave it.
 #[test]
 fn unresumable_watch_leaves_a_server_without_quorum() {
     let mut rig = Rig::cluster(2);
@@ -212,7 +213,8 @@ fn unresumable_watch_leaves_a_server_without_quorum() {
     rig.reply(2, 5, "Subscribed", &subscribed(1, 7, &users, r#","recovered":false"#));
     rig.expect(&[r#"2< Unsubscribe#6 {"subscription":1}"#]);
     rig.reply(2, 6, "Unsubscribed", "{}");
-    // A late lookup is retried on connection 1, which reveals that its server has no quorum.
+    // A lookup gets no timely response and is retried on connection 1. The reply there reveals that this server has
+    // no quorum.
     rig.lookup("x");
     rig.advance(250);
     rig.refuse(1, 7, "no_quorum", true);
@@ -280,7 +282,8 @@ fn connections_to_new_members_are_throttled() {
     assert!(count < 50, "{count} links opened within 0 ms");
 }
 
-/// Three servers disagree about the membership, while the clock stands still.
+/// Three servers report conflicting member lists while the test clock is stopped. The client must not reconnect in
+/// a loop.
 #[test]
 fn conflicting_member_lists_cause_no_reconnect_loop() {
     let mut rig = Rig::seeded("ws://z", Token::None, 1);
@@ -311,7 +314,8 @@ fn conflicting_member_lists_cause_no_reconnect_loop() {
     assert!(count < 50, "{count} links opened within 0 ms");
 }
 
-/// Unsubscribing succeeds although the subscription's connection is silent and only the others are healthy.
+/// Unsubscribing succeeds even if the subscription's server has stopped responding while the other servers are
+/// healthy.
 #[test]
 fn unsubscribe_does_not_wait_for_a_silent_server() {
     let mut rig = Rig::cluster(3);
@@ -416,6 +420,7 @@ fn new_cluster_incarnation_is_joined_within_seconds() {
         times.push(found.unwrap());
     }
     times.sort_unstable();
-    // The closed connection is retried within 5 s. The others are then pinged, and time out after a second.
+    // The client retries the closed connection within 5 s. It then pings its other connections, which time out
+    // after one more second.
     assert!(times[199] <= 6500, "half within {} ms, all within {} ms", times[100], times[199]);
 }

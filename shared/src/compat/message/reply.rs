@@ -19,11 +19,11 @@ objects! {
         pub version: u32,
         /// The cluster incarnation. If it changes, revisions and sequence numbers restart.
         pub cluster: String,
-        /// The session incarnation.
+        /// The session's number, which changes when the client's session ends and a new one starts.
         pub session: SessionNumber,
         /// Whether the session given in `Hello` was resumed with its registrations.
         pub resumed: bool,
-        /// A request id greater than every id applied so far.
+        /// The next request id to use, greater than every id that the cluster has applied for this session.
         pub next_id: RequestId,
         /// The client's address as seen by the server.
         pub observed: Endpoint,
@@ -166,7 +166,7 @@ objects! {
         pub users: Vec<User>,
         /// The requested usernames that are offline.
         pub unknown: Option<Vec<Username>>,
-        /// More message history.
+        /// More messages from the history, continuing the previous part of the response.
         pub messages: Option<Vec<Message>>,
         /// Whether another part follows.
         pub more: bool,
@@ -178,9 +178,9 @@ objects! {
         pub node: NodeId,
         /// The cluster incarnation.
         pub cluster: String,
-        /// The session incarnation.
+        /// The session's number, which changes when the client's session ends and a new one starts.
         pub session: SessionNumber,
-        /// A request id greater than every id applied so far.
+        /// The next request id to use, greater than every id that the cluster has applied for this session.
         pub next_id: RequestId,
         /// All servers of the cluster.
         pub members: Vec<Member>,
@@ -198,7 +198,8 @@ objects! {
         pub subscription: Option<SubscriptionId>,
         /// The revision of the snapshot, in the first part.
         pub revision: Option<Revision>,
-        /// Whether the changes after `since` follow, in `Subscribed`.
+        /// In a `Subscribed` response: whether the server will replay the events after the requested `since`
+        /// revision.
         pub recovered: Option<bool>,
         /// The users that are online.
         pub users: Vec<User>,
@@ -252,7 +253,7 @@ objects! {
 
     /// Payload of `GoingAway`.
     pub struct GoingAway {
-        /// A one-word reason.
+        /// Why the server is closing the connection, in one word.
         pub reason: String,
         /// How long to wait before reconnecting to this server, in milliseconds.
         pub retry_after_ms: Option<u64>,

@@ -56,7 +56,7 @@ objects! {
         pub token: Option<String>,
         /// The protocol versions that the client supports.
         pub versions: Option<Vec<u32>>,
-        /// The session of the last `Welcome` the client processed.
+        /// The session to resume: the session number in the last `Welcome` that the client processed.
         pub session: Option<SessionNumber>,
         /// Whether to notify the client of membership changes ([`MembersChanged`](super::MembersChanged)).
         pub members: Option<bool>,

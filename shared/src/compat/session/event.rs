@@ -99,7 +99,8 @@ pub enum Event {
         /// The device of the registration.
         device: Device,
     },
-    /// A registration expired with its session, or its state was uncertain, and it was restored.
+    /// A registration was restored automatically, either because it expired with its session or because its state
+    /// on the server was uncertain.
     RegistrationRenewed {
         /// The username of the registration.
         username: Username,

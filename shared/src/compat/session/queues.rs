@@ -81,19 +81,20 @@ impl WatchQueue {
         self.0.is_replaying()
     }
 
-    /// The position after the last event read.
+    /// The position from which to resume the subscription: just after the last event read.
     #[must_use]
     pub const fn cursor(&self) -> &Cursor {
         self.0.cursor()
     }
 
-    /// Whether no event after `since` is missing; `None` without `since`.
+    /// Whether the subscription resumed from `since` without missing any event; `None` if no `since` was given.
     #[must_use]
     pub fn recovered(&self) -> Option<bool> {
         self.0.recovered()
     }
 
-    /// How often events were missed: by a failed resume, a resync or an overflow.
+    /// The number of times that the subscription missed events, because resuming failed, a new snapshot replaced
+    /// them, or this queue overflowed.
     #[must_use]
     pub const fn gaps(&self) -> u32 {
         self.0.gaps()

@@ -16,7 +16,8 @@ struct Trip {
     after: u64,
     delays: [u64; 2],
     copies: usize,
-    /// If set, every sender also sends a progress note now, which arrives after this many milliseconds.
+    /// If set, every sender sends a progress report together with this message. The value is the report's network
+    /// delay in milliseconds.
     note: Option<u64>,
 }
 
@@ -113,7 +114,7 @@ fn run(world: &World, config: &Config, join: bool) -> Result<EventLog, TestCaseE
     Ok(output)
 }
 
-/// Checks the guarantees that hold for any network behaviour.
+/// Checks the reordering buffer's guarantees that hold however the network delays, drops or duplicates messages.
 fn check_guarantees(
     world: &World,
     config: &Config,
@@ -135,7 +136,7 @@ fn check_guarantees(
                 last = *number;
                 prop_assert!(seen.insert(*number), "{number} twice");
                 prop_assert!(*time <= arrived[number] + timeout_ms, "{number} waited too long");
-                // The sender's previous message was delivered or reported missing.
+                // Check that the sender's previous message was delivered or reported missing.
                 let (sender, previous) = world.sent[number];
                 prop_assert_eq!(&**from, NAMES[usize::from(sender)]);
                 let begun =
@@ -191,7 +192,7 @@ fn check_completeness(
         first.unwrap_or(u64::MAX)
     });
     for (number, (sender, previous)) in world.sent.range(begin..) {
-        // A message is delivered exactly if it arrived.
+        // A message must be delivered if and only if it arrived.
         let delivered = seen.contains(number);
         let this = |(_, arrival): &(u64, Arrival)| match arrival {
             Arrival::Message(_, _, it) => it == number,

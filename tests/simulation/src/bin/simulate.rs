@@ -97,7 +97,8 @@ impl Options {
         }
     }
 
-    /// Whether the runs are numerous and varied enough that every counted event should occur.
+    /// Whether the simulation runs are numerous and varied enough that every event with a coverage counter should
+    /// occur at least once.
     const fn is_varied(&self) -> bool {
         self.seeds >= 4_000 && self.kind.is_none() && self.members.is_none()
     }

@@ -23,8 +23,9 @@ pub(super) fn check(
     let from = Index(truth.last().0.min(before.0).saturating_sub(RECHECKED)).next();
     let mut index = from;
     while index <= commit {
-        // A compacted entry is in a snapshot, either this server's or one from a server that committed it earlier.
-        // `applied_state` checks the latter.
+        // An entry that was compacted away is covered by a snapshot. This server either took the snapshot itself or
+        // received it from a server that committed the entry earlier. The `applied_state` invariant checks received
+        // snapshots.
         let held = consensus.entry(index);
         match (truth.entry(index), held) {
             (None, _) => match held.or_else(|| log.get(&index)) {

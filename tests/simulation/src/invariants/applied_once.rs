@@ -13,7 +13,7 @@ use rollcall_shared::limits;
 use super::{Event, Invariant, Truth};
 use crate::sim::{Request, Response};
 
-/// An independent model of the write deduplication in R23.
+/// An independent model of write deduplication (replication rule R23).
 #[derive(Default)]
 pub(super) struct AppliedOnce {
     first: BTreeMap<(ClientId, RequestId), Applied>,

@@ -1,6 +1,6 @@
-//! Invariant 15: a batch of messages is published whole and once, whether its server retries it or its client
-//! repeats the idempotency key. The result of an HTTP call (a write without a session) is the committed one, and a
-//! refused call is never applied (R45).
+//! Invariant 15, about HTTP calls (writes without a session): a batch of messages is published atomically and only
+//! once. This holds even if the server retries the call or the client repeats the idempotency key. A call returns
+//! the result that was committed, and a refused call is never applied (R45).
 
 use std::collections::{BTreeMap, BTreeSet};
 

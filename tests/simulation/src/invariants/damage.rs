@@ -36,7 +36,8 @@ impl Invariant for Damaged {
     }
 }
 
-/// Applies the lost journal `records` to the recovered state `found`. `None` if they cannot follow it.
+/// Applies the lost journal `records` to the recovered state `found`. Returns `None` if the records are not a valid
+/// continuation of that state.
 fn completed(found: &Stored, records: &[Record]) -> Option<Stored> {
     let mut stored = found.clone();
     for record in records {

@@ -21,7 +21,8 @@ use crate::sim::{Operation, Response};
 pub(super) struct History {
     /// The last entry whose effect any client has observed.
     observed: Index,
-    /// For each client, the last log index that any client had observed when its pending request started.
+    /// For each client with a pending request, the highest log index that had been observed by any client when that
+    /// request started.
     floors: BTreeMap<usize, Index>,
     /// The log indexes of each write, including duplicates.
     copies: BTreeMap<(ClientId, RequestId), Vec<Index>>,
@@ -75,7 +76,8 @@ impl History {
         let Some(position) = same.next() else {
             return Err(format!("{operation:?} is answered {written:?}: copies {copies:?}"));
         };
-        // A retried write can be in the log repeatedly. Only the first copy applies, but any may yield a rejection.
+        // A retried write can appear in the log several times. Only the first copy is applied, but a rejection may
+        // come from any copy.
         let latest = match written {
             Written::Applied(_) => position,
             _ => same.next_back().unwrap_or(position),
@@ -87,7 +89,7 @@ impl History {
     }
 }
 
-/// Checks a read's response and returns the first index at which that state was visible.
+/// Checks a read's response. Returns the first log index at which the state in the response was visible.
 fn read(
     truth: &Truth,
     operation: &Operation,

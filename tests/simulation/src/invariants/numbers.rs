@@ -16,7 +16,8 @@ pub(super) struct Numbers {
     last: u64,
     /// The sequence numbers that clients received, each with its request.
     received: BTreeMap<u64, (ClientId, RequestId)>,
-    /// For each client, the highest sequence number any client had received when its pending request started.
+    /// For each client with a pending request, the highest sequence number that had been received by any client
+    /// when that request started.
     floors: BTreeMap<usize, u64>,
 }
 
@@ -65,7 +66,7 @@ impl Invariant for Numbers {
     }
 }
 
-/// The first sequence number issued to a write, and the count.
+/// The first sequence number issued to a write, and how many numbers were issued.
 const fn numbers(written: &Written) -> Option<(u64, u64)> {
     match written {
         Written::Applied(Applied::Numbers { first, count }) => Some((*first, *count as u64)),

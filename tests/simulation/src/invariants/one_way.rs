@@ -4,7 +4,8 @@
 use super::{Event, Invariant, Truth};
 use crate::sim::{Cut, Trial};
 
-/// The scripted network partition in progress, if the leader should survive it.
+/// Checks that the leader keeps its epoch during a scripted network partition that should not depose it. Holds the
+/// partition in progress.
 #[derive(Default)]
 pub(super) struct OneWay {
     trial: Option<Trial>,

@@ -1,7 +1,7 @@
 //! Invariant 7: writes apply in the order in which they were sent on a connection.
 //!
-//! A write that is rejected at a capacity limit leaves no stored result. A duplicate that succeeds later counts as
-//! a client retry.
+//! A write that is rejected at a capacity limit leaves no result for deduplication, so a duplicate of it may
+//! succeed later. The check treats that duplicate as a client retry, which is exempt from the order.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! R28: a server exits as replaced only if the committed log has admitted another disk under its server id.
+//! Checks replication rule R28: a server may exit with the reason that it was replaced only if the committed log
+//! has admitted another disk under the same server id.
 
 use rollcall_replica::Output;
 use rollcall_replica::consensus::StopReason;
@@ -30,7 +31,8 @@ impl Invariant for Replaced {
     }
 }
 
-/// The boot ids (one per fresh disk) that the committed log admits for a server, in order.
+/// The disks that the committed log has admitted for a server, in order. Each is identified by its boot id, which
+/// is generated when a server starts with an empty disk.
 fn admitted(truth: &Truth, node: u32) -> Vec<Boot> {
     let of = |(id, boot): &(rollcall_shared::id::NodeId, Boot)| (id.0 == node).then_some(*boot);
     let admitted = |op: &Op| match op {

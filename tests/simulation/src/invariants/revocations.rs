@@ -13,9 +13,11 @@ use super::{Event, Invariant, Truth};
 
 #[derive(Default)]
 pub(super) struct Revocations {
-    /// `issued_before` and `until_ms` of each revoked subject.
+    /// The token revocation of each subject, as `(issued_before, until_ms)`: the cutoff for a token's issue time,
+    /// and when the revocation expires.
     revoked: BTreeMap<Subject, (u64, u64)>,
-    /// The first result of each HTTP call (a write without a session), which its retries repeat.
+    /// The first result of each HTTP call (a write without a session). Retries of the call must return the same
+    /// result.
     results: BTreeMap<CallId, Called>,
 }
 

@@ -59,8 +59,8 @@ fn find(given: &SubmittedData<'_>, found: &Stored) -> Result<(), String> {
     Err(format!("of what was durable, {what}; with {count} records that were not, {last}"))
 }
 
-/// Checks that the recovered state `found` equals the expected `model` apart from compaction: it may have an older
-/// snapshot, and its log may start earlier or at that snapshot.
+/// Checks that the recovered state `found` equals the expected `model`, apart from compaction. `found` may have an
+/// older snapshot. Its log may start earlier than the model's, or at its own snapshot.
 ///
 /// # Errors
 /// Describes the difference.

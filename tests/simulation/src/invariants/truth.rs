@@ -27,7 +27,8 @@ pub struct Truth {
     pub changes: Vec<Change>,
     /// The revision before the first committed change of the run.
     pub first_revision: Revision,
-    /// For each visible revision, a fingerprint of the online users and the first index at which it was visible.
+    /// For each revision that clients can observe, a hash of the online users and the first log index that produced
+    /// this revision.
     pub online: BTreeMap<Revision, (u64, Index)>,
     /// Clients whose sessions expired and that the simulator has yet to check.
     pub ended: Vec<String>,
@@ -60,7 +61,8 @@ impl Truth {
         }
     }
 
-    /// Commits a command that has no cluster log entry, as on gateways.
+    /// Commits a command to the reference log by wrapping it in an entry of epoch 0. Gateway runs need this,
+    /// because they have no consensus log entries.
     pub fn command(&mut self, command: Command) -> Index {
         self.push(&Arc::new(Entry { epoch: Epoch(0), op: Op::Command(command) }), Epoch(0));
         self.last()
@@ -138,7 +140,8 @@ impl Truth {
             Op::Command(command) => outcome = Some(self.apply(index, command, &mut state)),
         }
         if outcome == Some(Outcome::Loaded(true)) {
-            // States from before a restore completes must never be visible.
+            // A restore from a backup has completed. Clients must never see the intermediate states, so forget
+            // them.
             self.online.clear();
         }
         self.log.push(Arc::clone(entry));

@@ -146,7 +146,7 @@ impl Sim {
         } else {
             let lost = self.world.lost_disks;
             self.crash(node, DiskOutcome::Lost)?;
-            // A non-member's disk does not count as lost.
+            // The server is no longer a cluster member, so do not count its erased disk as a lost disk.
             self.world.lost_disks = lost;
         }
         Ok(())

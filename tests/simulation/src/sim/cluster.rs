@@ -31,7 +31,7 @@ pub(crate) struct Cluster {
     pub(super) probed: BTreeSet<u32>,
     /// The highest epoch that had a leader.
     pub(super) led: Option<Epoch>,
-    /// The epoch whose leader was asked to shut down. Cleared when another epoch gets a leader.
+    /// The epoch whose leader was asked to shut down. Cleared when a leader is elected in another epoch.
     pub(super) handing_over: Option<Epoch>,
     pub(super) last_process: u64,
 }
@@ -167,7 +167,7 @@ impl World for Cluster {
         }
     }
 
-    /// Returns only members, because clients do not know other servers.
+    /// Returns only the running servers that are cluster members, because clients do not know the other servers.
     fn running(&self) -> Vec<u32> {
         let is_member = |id: u32, server: &Server| {
             let config = server.replica.as_ref().map(|replica| replica.consensus().config());

@@ -60,7 +60,8 @@ counted! {
     DamageFound: "damage found",
     /// A file was corrupted without affecting the recovered state.
     DamageHarmless: "harmless damage",
-    /// Recovery truncated corrupted journal records as a torn write, because no durability marker followed them.
+    /// Recovery mistook corrupted journal records for a torn write and truncated them, because no marker after them
+    /// showed that they had been synced.
     TailLost: "tails lost",
     /// Storage sent a duplicate, stale or invalid durability notification.
     WrongSync: "wrong answers of disks",
@@ -88,7 +89,8 @@ counted! {
     Reset: "changes of settings",
     /// A server switched to a new member list.
     Members: "changes of members",
-    /// Members were lost permanently while another one had missed a membership change.
+    /// Some cluster members were stopped permanently while another member had not yet learned of a membership
+    /// change.
     MissedChange: "minorities lost after a missed change",
     /// A server restarted with a newer version.
     Upgrade: "upgrades",

@@ -86,8 +86,8 @@ impl<W: World> Sim<W> {
             0..=2 => Request::Write(Write::Sequence { count: 1 }),
             3..=5 => {
                 known.port = known.port.wrapping_add(1).max(1);
-                // Omit the address sometimes, but only if no server runs the old version, which would block the
-                // write.
+                // Sometimes register without an IP address. Do so only if no server runs the old version, which
+                // would block such a write.
                 let has_address = known.port % 8 > 0 || !all_are_new;
                 let ip = has_address.then_some([10, 0, 0, 1].into());
                 let presence = Presence { ip, port: Some(known.port), ..Presence::default() };
@@ -97,7 +97,8 @@ impl<W: World> Sim<W> {
             // Servers on the old data format do not support room or direct messages.
             7..=8 if all_are_new => {
                 let data = Data::trusted(&known.next_request.to_string());
-                // The request named in `after` may be a read, which never gets a stored write result.
+                // Sometimes make the message depend on the previous request through `after`. That request may be a
+                // read, for which servers never store a result.
                 let after = (kind == 8).then(|| RequestId(request.0 - 1));
                 Request::Write(Write::SendMessage {
                     username,
@@ -214,8 +215,8 @@ impl<W: World> Sim<W> {
         Ok(self.clients.get(client).and_then(|known| known.link))
     }
 
-    /// A client's principal: a token's subject in runs with a back end that revokes tokens, and otherwise its
-    /// client id.
+    /// The identity under which a client writes. In runs that simulate token revocation it is a token's subject. In
+    /// other runs it is the client id.
     pub(super) fn principal(&self, client: usize, id: &ClientId) -> Principal {
         if self.plan.has_backend() {
             Principal::Subject(backend::user(client as u64))
@@ -341,8 +342,8 @@ impl<W: World> Sim<W> {
         self.maybe_repeat_request(operation, answer)
     }
 
-    /// Retries a write whose session ended in the meantime (R23). Also repeats this or a much older write at
-    /// random, as if its response had been lost.
+    /// Retries a write whose session ended in the meantime (R23). At random, also resends the write that just
+    /// completed or a much older one, as if its response had been lost.
     fn maybe_repeat_request(&mut self, operation: &Operation, answer: &Response) -> Outcome {
         let Some(known) = self.clients.get_mut(operation.client) else { return Ok(()) };
         let again = match answer {
@@ -366,13 +367,14 @@ impl<W: World> Sim<W> {
 const PIPELINED: u64 = 4;
 /// One in this many completed writes is repeated.
 const REPEATS: u64 = 12;
-/// After one in this many completed writes, the client repeats its very first write.
+/// After a write completes, the client resends its very first write with a probability of 1 in this number.
 const REPEATS_EARLIEST: u64 = 25;
 /// The usernames that clients register.
 const NAMES: [&str; 6] = ["ann", "bob", "cat", "dan", "eve", "fay"];
 /// An upper bound on the clients and subscribers in a run, used to encode their index in read ids.
 pub(super) const READERS: u64 = 64;
-/// Added to a client's request id once the faults have healed, to mark its last request.
+/// An offset that marks a request id as a simulated client's final request, which is sent after the faults have
+/// healed.
 const FINAL_REQUEST: u64 = 1 << 40;
 /// The first request id for simulated `Hello` requests. The invariants do not check these.
 const HELLO: u64 = 1 << 50;

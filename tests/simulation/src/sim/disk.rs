@@ -29,7 +29,7 @@ pub(super) struct Disk {
     /// Number of records that this process submitted. `done` counts the durable ones.
     submitted: u64,
     done: u64,
-    /// How many records the fsync in flight covers, and whether it has anything to write.
+    /// For the fsync in flight: the number of records that it covers, and whether it has any data to write.
     syncing: Option<(usize, bool)>,
     pub(super) folder: Memory,
     pub(super) settings: Settings,
@@ -46,9 +46,11 @@ pub(super) struct Disk {
     /// writes are visible, but are lost if the power fails before the next process opens the directory.
     unsynced_after_kill: Option<(Stored, VecDeque<Record>)>,
     pub(super) killed: bool,
-    /// Whether the last process exited after an operation had failed or may have failed.
+    /// Whether the previous server process exited after a disk operation failed, or while an injected disk failure
+    /// was pending.
     gave_up: bool,
-    /// The records of the last group commit. `marked` is set if the journal's durability marker follows them.
+    /// The records of the journal's last group commit. `marked` is set if they are followed by the marker that
+    /// shows that they were synced.
     last_group: Vec<Record>,
     marked: bool,
     /// The snapshots submitted to storage, whose files may be on disk after a crash.
@@ -134,10 +136,12 @@ impl Disk {
         let before = self.folder.operations();
         let wrote = journal.buffered() > 0;
         self.syncing = Some((self.waiting.len(), wrote));
-        // The new group commit overwrites the journal's durability marker.
+        // The new group commit overwrites the marker at the journal's end, which showed that the preceding records
+        // were synced.
         self.marked &= !wrote;
         journal.write()?;
-        // A group commit takes one disk operation, so more mean that a new journal segment was started.
+        // A group commit takes one disk operation. Additional operations mean that a new journal segment was
+        // started.
         if self.folder.operations() > before + 1 {
             self.snapshot_thread.rolled += 1;
         }
@@ -232,8 +236,8 @@ impl Disk {
 
     /// Runs recovery to see what a restart would find.
     pub(super) fn try_recover(&self) -> Result<Recovered, OpenError> {
-        // Recovery syncs the files that it opens, so run it on a copy of the disk. After a failed sync, the
-        // unwritten data stays visible only until the file is opened.
+        // Recovery syncs the files that it opens, so run it on a copy of the simulated disk. No copy is needed
+        // after a failed sync, because opening a file then discards its unwritten data anyway.
         let copy = (self.killed && !self.gave_up).then(|| self.folder.copy());
         recover(copy.as_ref().unwrap_or(&self.folder), self.durable.node)
     }
@@ -245,7 +249,8 @@ impl Disk {
         SubmittedData { durable, waiting: Some(waiting), snapshots: &self.snapshots }
     }
 
-    /// The data that a restart must find, because recovery found it right after the crash.
+    /// The data that the server must find when it restarts: what the simulator's trial recovery found right after
+    /// the crash.
     pub(super) const fn must_still_have(&self) -> SubmittedData<'_> {
         SubmittedData { durable: &self.durable, waiting: None, snapshots: &self.snapshots }
     }
@@ -269,7 +274,8 @@ impl Disk {
         }
     }
 
-    /// The last journal records, which corruption can lose undetected because no durability marker follows.
+    /// The last journal records, if no marker after them shows that they were synced. Recovery cannot tell
+    /// corruption of these records from a torn write.
     pub(super) fn unproven(&self) -> &[Record] {
         if self.marked { &[] } else { &self.last_group }
     }

@@ -1,6 +1,7 @@
-//! Tracks cluster incarnations: the histories that each start at a bootstrap or restore (R26). A run checks the
-//! first one. A second may be bootstrapped only if nothing remains of the first or the first never served a client,
-//! and at most one of them may serve. Some runs start from a backup of an earlier incarnation.
+//! Tracks cluster incarnations. An incarnation is a cluster history that starts at a bootstrap or a restore (R26).
+//! A simulation run checks the first incarnation. A second one may be bootstrapped in two cases: no data of the
+//! first remains, or the first never served a client. At most one of the two may serve clients. Some runs start
+//! from a backup of an earlier incarnation.
 
 use std::net::SocketAddr;
 
@@ -54,7 +55,7 @@ impl Sim {
         let left = self.servers_with(first);
         self.note(|| format!("{node} begins a life; {left:?} have the first"));
         if left.is_empty() && self.truth.last() == Index(0) && !self.world.incarnations.several {
-            // The first cluster bootstrap left no data on any server, so treat this one as the first.
+            // The earlier bootstrap left no data on any server, so treat the new cluster as the run's first.
             self.world.incarnations.first = Some(cluster);
             self.invariants = invariants::all();
             return Ok(());
@@ -65,8 +66,9 @@ impl Sim {
         self.world.incarnations.several = true;
         self.invariants = invariants::of_disks();
         self.is_over = left.is_empty();
-        // Check only durable state. A server whose first records are not durable yet may still claim to be empty,
-        // but it never joins a cluster with another id, so the newly bootstrapped cluster cannot serve.
+        // Check only durable state. A server whose first records of the old cluster are not durable yet may still
+        // have reported an empty disk. That is safe: it never joins a cluster with another id, so the newly
+        // bootstrapped cluster cannot serve clients.
         let durable = |server: &Server| server.disk.durable.log.cluster();
         let served = self.world.incarnations.served;
         if served.is_some() && self.world.servers.values().any(|server| durable(server) == served) {
@@ -76,7 +78,8 @@ impl Sim {
         Ok(())
     }
 
-    /// Records that a cluster incarnation has served clients, and checks that no other one that did still exists.
+    /// Records that a cluster incarnation (the history since one bootstrap) has served clients. Checks that no
+    /// other incarnation that served clients still exists.
     fn serves(&mut self, node: u32, record: &Record) -> Outcome {
         let replica = self.world.servers.get(&node).and_then(|server| server.replica.as_ref());
         let Some(cluster) = replica.and_then(|replica| replica.consensus().cluster()) else {
@@ -103,8 +106,8 @@ impl Sim {
     }
 }
 
-/// A random state for a backup of an earlier incarnation: up to a few hundred online users, who never reconnect,
-/// and some issued sequence numbers.
+/// Creates the random contents of a backup from an earlier cluster. It has some issued sequence numbers and up to a
+/// few hundred online users, who never reconnect.
 pub(super) fn random_backup(random: &mut Random) -> Directory {
     let mut state = Directory::new(Revision(random.below(1 << 40)), Bounds::default());
     let mut index = Index(0);

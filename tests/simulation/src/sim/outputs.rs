@@ -15,7 +15,8 @@ use crate::invariants::{Event, observe};
 
 impl Sim {
     pub(super) fn drain(&mut self, node: u32) -> Outcome {
-        // The replica's new outputs may depend on state newer than that exposed to local reads, so suspend those.
+        // Suspend local reads while the replica's outputs are processed. The outputs may depend on a newer state
+        // than local reads currently see.
         if let Some(server) = self.world.servers.get_mut(&node) {
             server.readable = None;
         }
@@ -118,7 +119,8 @@ impl Sim {
         for (&node, server) in &self.world.servers {
             let now = server.clock.local(self.now);
             let point = server.replica.as_ref().and_then(|it| it.consensus().read_point(now));
-            // Local reads check only the exposed state's lease deadline, so verify that state's index too.
+            // A local read uses the state that the server last published, and checks only that state's lease
+            // deadline. So also verify that the published state's log index is recent enough.
             let published =
                 server.readable.filter(|(until, _)| now < *until).map(|published| published.1);
             for point in point.into_iter().chain(published) {

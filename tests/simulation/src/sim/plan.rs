@@ -9,35 +9,39 @@ use rollcall_storage::Settings;
 
 use crate::random::Random;
 
-/// The focus of a run.
+/// The kind of simulation run, which selects the faults that it focuses on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A mix of all faults.
     General,
-    /// Frequent client disconnects, a short grace period and leader changes (R29–R35).
+    /// A simulation run with frequent client disconnects, a short session grace period and leader changes
+    /// (R29–R35).
     Sessions,
-    /// Crashes and lost disks during bootstrap (R26).
+    /// A simulation run with crashes and lost disks during the cluster's bootstrap (R26).
     FirstStart,
-    /// Frequent snapshots, and servers that lag for a long time.
+    /// A simulation run with frequent snapshots, and servers that lag for a long time.
     Snapshots,
-    /// Frequent shutdowns, which transfer leadership (R24).
+    /// A simulation run with frequent graceful shutdowns, which transfer leadership (R24).
     HandOver,
-    /// Repeated disk loss in a running cluster (R27, R28).
+    /// A simulation run with repeated disk loss in a running cluster (R27, R28).
     LostDisks,
-    /// Flapping connections, and disks slower than the election retry interval (R8).
+    /// A simulation run with flapping connections, and disks whose latency exceeds the election retry interval
+    /// (R8).
     Liveness,
-    /// Partitions that leave a leader with only a few servers, and rapid leader changes (R15–R19).
+    /// A simulation run with rapid leader changes, and partitions that leave a leader connected to only a few
+    /// servers (R15–R19).
     Leases,
-    /// A cluster that bootstraps from a backup while servers crash, pause and lose connections (R26).
+    /// A simulation run in which the cluster bootstraps from a backup while servers crash, pause and lose
+    /// connections (R26).
     Restored,
     /// Gateways on an external log store (docs/internals/gateways.md).
     Gateways,
-    /// Servers that join, leave and change their address (R40–R43).
+    /// A simulation run in which servers join, leave and change their address (R40–R43).
     Members,
 }
 
 impl Kind {
-    /// All kinds with their command-line names.
+    /// All kinds of simulation run, with their command-line names.
     pub const ALL: [(&str, Self); 11] = [
         ("general", Self::General),
         ("sessions", Self::Sessions),
@@ -84,9 +88,10 @@ pub struct Plan {
     pub faults: FaultIntervals,
     /// One in this many peer messages is lost, duplicated or reordered. 0 means never.
     pub damage: u64,
-    /// A server crashes at one in this many outputs of its state machine. 0 means never.
+    /// After each output of its state machine, a server crashes with a probability of 1 in this number. 0 means
+    /// never.
     pub crash_within: u64,
-    /// At one in this many steps, a client drops its connection instead of sending a request.
+    /// A simulated client drops its connection instead of sending a request with a probability of 1 in this number.
     pub drops: u64,
     /// Number of entries between snapshots.
     pub snapshot_every: u64,
@@ -219,7 +224,7 @@ impl Plan {
     }
 
     fn general(seed: u64, members: Option<u32>, random: &mut Random) -> Self {
-        // Small clusters have the most interesting ties; large ones are slow to simulate.
+        // Prefer small clusters: they produce the most interesting tied votes, and large ones are slow to simulate.
         let sizes = [1, 2, 2, 3, 3, 3, 3, 4, 4, 4, 4, 5, 5, 6, 7];
         let drawn = *random.pick(&sizes).unwrap_or(&3);
         let faults = FaultIntervals {
@@ -238,7 +243,8 @@ impl Plan {
         let millis = Duration::from_millis;
         let quick = random.one_in(2);
         let timings = Timings {
-            // Short enough for sessions to expire within a run, while keeping the constraints between the timings.
+            // These timeouts are short enough for sessions to expire within a simulation run, and still satisfy the
+            // protocol's constraints on their relative lengths.
             grace: millis(if quick { 600 } else { 2_500 }),
             cutoff: millis(900),
             cutoff_wait: millis(1_900),
@@ -302,7 +308,8 @@ impl Plan {
         }
     }
 
-    /// Whether the run includes an application back end. Other runs keep a light load, which suits their faults.
+    /// Whether the simulation run includes an application back end, which sends HTTP requests. Other runs omit it,
+    /// because the faults that they focus on are best tested under light load.
     pub(super) const fn has_backend(&self) -> bool {
         matches!(self.kind, Kind::General | Kind::Gateways | Kind::Members)
             && self.seed.is_multiple_of(3)
@@ -319,7 +326,8 @@ impl Plan {
             self.faults.flap = random.between(50, 400);
         }
         if self.kind == Kind::Restored || self.has_backend() && self.delay > 200 {
-            // The state is so large that a snapshot transfer with one item per chunk would take many seconds.
+            // Use the production snapshot chunk size. This run's state is so large that transferring it one item
+            // per chunk would take many seconds.
             self.piece_bytes = Config::PIECE_BYTES;
         }
     }

@@ -22,8 +22,8 @@ impl Sim {
         3_000_000 + 40 * self.plan.delay + 25 * self.plan.fsync
     }
 
-    /// Whether all servers have applied the same entries, a leader has committed its initial log, no request is
-    /// pending and all subscribers are up to date.
+    /// Whether the cluster has converged: all servers have applied the same entries, a leader has committed the log
+    /// that its epoch started with, no request is pending and all subscribers are up to date.
     pub(super) fn is_settled(&self) -> bool {
         let mut applied =
             self.world.servers.values().map(|s| s.replica.as_ref().map(Replica::applied));
@@ -40,8 +40,9 @@ impl Sim {
     /// Whether enough disks are intact for the protocol to guarantee progress.
     pub(super) fn must_progress(&self) -> bool {
         // A server that lost its disk counts as intact again once it has persisted that it is a voter (section 6 of
-        // docs/internals/replication.md). With more losses, exactly half of the servers, or empty servers listed in
-        // the bootstrap entry (INIT), may still make progress, but that is not required here.
+        // docs/internals/replication.md). The cluster may also make progress with more lost disks: if exactly half
+        // of the servers are intact, or if the empty servers are listed in the bootstrap entry (INIT). This check
+        // does not require that.
         let disks = || self.world.servers.iter().map(|(id, server)| (*id, &server.disk.durable));
         let named = |disk: &Stored| match &disk.log.entry(disk.log.last())?.op {
             Op::Command(Command::Members(next)) => Some(next.clone()),
@@ -60,8 +61,8 @@ impl Sim {
             || 2 * disks().filter(has_vote).count() > members.count()
     }
 
-    /// If a member has missed the last membership change, permanently stops as many of the others as
-    /// the cluster must tolerate. Progress then depends on that member catching up (R44).
+    /// If a member has missed the last membership change, permanently stops other members, as many as the cluster
+    /// must be able to lose. Progress then depends on the lagging member catching up (R44).
     pub(super) fn lose_informed_minority(&mut self) -> Outcome {
         let servers = &self.world.servers;
         let disks = || servers.values().map(|server| &server.disk.durable);
@@ -81,7 +82,7 @@ impl Sim {
         if is_changing || self.world.lost_disks > 0 || informed.len() == members.count() {
             return Ok(());
         }
-        // One server must remain that knows that the membership change is committed.
+        // Keep one server running that knows that the membership change is committed.
         for node in informed.into_iter().skip(1).take((members.count() - 1) / 2) {
             self.counts.add(Count::MissedChange);
             self.note(|| format!("{node} is lost permanently"));

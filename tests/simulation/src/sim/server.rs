@@ -26,7 +26,7 @@ pub(super) struct Server {
     pub(super) replica: Option<Replica>,
     /// Whether the server joins an existing cluster instead of being an initial member.
     pub(super) joins: bool,
-    /// Identifies the current process start.
+    /// An id that distinguishes the server's current process from those before a restart.
     pub(super) process: u64,
     /// The number of resumed snapshot transfers that the replica last reported.
     pub(super) resumed_transfers: u64,
@@ -44,7 +44,8 @@ pub(super) struct Server {
     pub(super) log: BTreeMap<Index, Arc<Entry>>,
     /// The commit index at the last comparison with the reference log.
     pub(super) commit: Index,
-    /// The local time until which the server may answer reads locally, and the applied index that they see.
+    /// The server's read lease: the time on its own clock until which it may answer reads locally, and the applied
+    /// index that those reads see.
     pub(super) readable: Option<(Instant, Index)>,
 }
 
@@ -52,7 +53,7 @@ pub(super) struct Server {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     offset: u64,
-    /// Local microseconds per simulated second.
+    /// The clock's speed: how many microseconds it advances per second of simulated time.
     rate: u64,
 }
 

@@ -25,8 +25,8 @@ impl<W: World> Sim<W> {
 }
 
 impl Sim {
-    /// Checks that no expired session belongs to a client with an attached connection, unless its server is paused
-    /// or has just resumed and not yet closed its client connections.
+    /// Checks that no session expired while its client was connected. A client is exempt if its server is paused,
+    /// or has resumed too recently to have closed its client connections.
     pub(super) fn check_ended(&mut self) -> Outcome {
         for ended in std::mem::take(&mut self.truth.ended) {
             let of = |client: &&Client| client.id.as_str() == ended;
@@ -41,7 +41,7 @@ impl Sim {
         Ok(())
     }
 
-    /// The later of the time `least` and the last time that a new leader committed its initial log.
+    /// When a new leader last committed the log that its epoch started with, or the time `least` if that is later.
     pub(super) fn last_leader_since(&self, least: u64) -> u64 {
         self.world.settled.map_or(least, |(_, at)| at.max(least))
     }

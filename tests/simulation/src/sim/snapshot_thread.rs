@@ -23,7 +23,8 @@ pub(super) struct SnapshotThread {
 }
 
 impl Disk {
-    /// Collects snapshot and cleanup work from the journal. Returns whether a run of it must be scheduled.
+    /// Collects pending snapshot and cleanup work from the journal. Returns whether the simulator must schedule a
+    /// step of the snapshot thread to do that work.
     pub(super) fn plan_step(&mut self) -> bool {
         let Some(journal) = self.journal.as_mut().filter(|_| !self.broken) else { return false };
         let thread = &mut self.snapshot_thread;

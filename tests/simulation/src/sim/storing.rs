@@ -173,8 +173,8 @@ impl Sim {
         };
         if lost && let Some(server) = self.world.servers.get_mut(&node) {
             server.disk.lose();
-            // A server restarted with an empty disk is configured with all others, or it might bootstrap a new
-            // cluster.
+            // Configure a server that restarts with an empty disk with the list of all other servers. Otherwise it
+            // might bootstrap a new cluster.
             server.joins = true;
             self.world.lost_disks += 1;
             self.counts.add(Count::LostDisk);

@@ -1,5 +1,6 @@
-//! Trials that run after the faults have healed, on a fast network and fast disks: an even split, a one-way
-//! partition of one server, or absent clients. The cluster must follow the rules regardless of the earlier faults.
+//! Scripted scenarios that run after the random faults have healed, on a fast network and fast disks. Each is an
+//! even split of the cluster, a one-way partition of one server, or clients that disconnect permanently. The
+//! cluster must follow the replication rules regardless of the earlier faults.
 
 use std::collections::BTreeSet;
 
@@ -74,7 +75,8 @@ impl Sim {
         // Let messages in flight and imminent elections finish.
         let now = self.now;
         self.run_until(now + 1_000_000)?;
-        // A cluster that has not served a client yet may need all its servers (R26).
+        // Skip the partition if the cluster has not served a client yet, because it may still need all its servers
+        // to bootstrap (R26).
         let may = self.plan.members > 1 && self.world.incarnations.served.is_some();
         let leader = self.leader_of_all().filter(|_| may);
         let Some((leader, epoch)) = leader else {
@@ -110,7 +112,7 @@ impl Sim {
             working.remove(&node);
             if node == leader { Cut::Leader(node) } else { Cut::Follower(node) }
         };
-        // With two servers, the follower can never form a quorum without the leader.
+        // Skip cutting off the leader of a two-server cluster, because the follower alone can never form a quorum.
         if matches!(cut, Cut::Leader(_)) && self.plan.members == 2 {
             return None;
         }
@@ -121,7 +123,8 @@ impl Sim {
         });
         let inwards = halves || self.random.one_in(2);
         let outwards = halves || !inwards;
-        // A follower that is cut off only from the leader can still send PROPOSE (a pre-vote) to the others (R4).
+        // Sometimes cut a follower off from the leader only. It can then still send PROPOSE (a pre-vote) to the
+        // other servers (R4).
         let partial = matches!(cut, Cut::Follower(_)) && self.random.one_in(2);
         for cut_off in all.difference(&working) {
             for other in working.iter().filter(|other| !partial || **other == leader) {

@@ -261,7 +261,7 @@ impl<W: World> Sim<W> {
     }
 }
 
-/// A subscriber reconnects at one in this many steps.
+/// At each of its steps, a simulated subscriber reconnects with a probability of 1 in this number.
 const MOVES: u64 = 12;
 /// One in this many reconnecting subscribers discards its last revision.
 const FORGETS: u64 = 5;

@@ -172,7 +172,7 @@ fn resume_must_continue_at_since_or_return_a_current_snapshot() {
         "a picture at 20",
     );
     ledger.subscribed(&mut feed, &lookup, &snapshot(3, 30, 30)).expect("it is current");
-    // Changes covered by the snapshot need not be pushed.
+    // The subscriber need not receive individual events for changes that its snapshot already includes.
     ledger.compare(&feed).expect("it was told everything");
 }
 
@@ -303,7 +303,8 @@ fn resuming_subscriber_must_receive_all_retained_messages() {
         let late = resubscribed([third.clone()], 30, lost);
         assert_violation(subscribes(&mut ledger, 10, &late), "Some((20,");
     }
-    // With `recovered`, missed messages must be pushed instead of listed in the reply.
+    // If the subscribe reply has `recovered` set, missed messages must follow as events instead of being listed in
+    // the reply.
     let mut twice = subscribed([third], 20);
     twice["recovered"] = json!(true);
     assert_violation(subscribes(&mut ledger, 20, &twice), "recovered from 20");

@@ -1,5 +1,5 @@
-//! Generates each client's timed actions as a pure function of a seed, and the users that must be online at the
-//! end.
+//! Generates timed actions for each test client as a pure function of a seed. Also computes which users must be
+//! online at the end.
 //!
 //! The final state does not depend on timing: each device belongs to one client id, and a client that returns with
 //! its old id registers immediately.

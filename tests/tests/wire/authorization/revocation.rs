@@ -112,7 +112,8 @@ async fn lagging_server_refuses_a_revoked_token() {
     assert!(reply.as_ref().is_none_or(|it| it["type"] == "Error"), "{reply:?}");
     reader.close_code().await;
     assert_eq!(reader.unread().find(|it| it["type"] != "Error"), None);
-    // This write commits after the earlier join through the same server, so the lookup would see that join.
+    // Use a write as a barrier. It goes through the same server as the earlier join attempt, so if that join had
+    // been applied, the lookup below would see it.
     cluster.wait_ready().await;
     log_in(cluster.server(3), &backend()).await.register("marker", 1).await;
     assert!(!app.is_online("team/ann").await);
@@ -180,8 +181,8 @@ async fn a_revoked_token_does_nothing_while_the_cluster_restarts() {
     socket.submit("Hello", json!({ "token": eve })).await;
     let last = socket.submit("Publish", json!({ "room": "team", "data": 3 })).await;
     let restart = async {
-        // Without a quorum, `/readyz` returns once its read point (read index) request has failed, while the other
-        // requests are still waiting.
+        // Use `/readyz` as a delay. Without a quorum it returns only when its read index request has failed, and
+        // the test's other requests are then still waiting.
         get(cluster.server(1), "/readyz").await;
         cluster.restart_all(&[2, 3]).await;
     };
@@ -239,7 +240,8 @@ async fn without_a_quorum_operators_need_a_credential_that_cannot_be_revoked() {
 
 #[tokio::test]
 async fn member_command_repeats_a_change_that_got_503() {
-    // A real leader returns 503 only in the moment between losing its quorum and noticing it.
+    // Use a fake leader, because a real one returns 503 only in the moment between losing its quorum and noticing
+    // it.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("ws://{}/ws", listener.local_addr().unwrap());
     let status = json!({

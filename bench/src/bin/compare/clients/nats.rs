@@ -14,7 +14,7 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct Nats {
-    /// An incomplete NATS operation. The protocol ignores WebSocket message boundaries.
+    /// The bytes of a partly received NATS protocol message, which may span several WebSocket messages.
     partial: Vec<u8>,
     /// The messages published during a reconnect, to be sent once it completes.
     buffered: Option<String>,
@@ -27,7 +27,8 @@ pub(super) struct Nats {
 /// An ordered consumer, which the client recreates after a gap or two missed heartbeats.
 #[derive(Default)]
 struct Consumer {
-    /// How often the consumer was recreated. Also its NATS subscription id; subscription 0 receives responses.
+    /// How often the JetStream consumer was recreated. This number is also the consumer's NATS subscription id.
+    /// Subscription 0 is reserved for responses.
     serial: usize,
     was_created: bool,
     stream_sequence: usize,
@@ -165,7 +166,8 @@ impl Nats {
         Ok(Some(end + 1))
     }
 
-    /// A failed consumer creation is retried at its deadline. A failed publish is not retried, and counts as lost.
+    /// Handles a JetStream response. A failed request to create a consumer is retried when its timeout expires. A
+    /// failed publish is not retried, and counts as lost.
     fn handle_response(&mut self, context: &mut Context, subject: &str, body: &[u8]) {
         if subject.ends_with(".create") && after(body, r#""created""#).is_some() {
             self.note_activity(context);

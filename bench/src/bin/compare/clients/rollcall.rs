@@ -1,7 +1,9 @@
-//! A Rollcall user. The production client session opens the sockets, picks the primary and handles heartbeats.
+//! A simulated Rollcall user for benchmarks. The production client session opens the sockets, picks the primary
+//! connection and handles heartbeats.
 //!
-//! In the idle and failover workloads the session handles everything else too. In the others, room traffic bypasses
-//! it, because the generator does not parse the JSON of other products either.
+//! In the idle and failover workloads the session handles all other traffic too. In the other workloads, room
+//! messages bypass the session and its JSON parsing. That keeps the comparison fair, because the load generator
+//! does not parse the JSON of other products either.
 
 use std::time::Duration;
 
@@ -113,8 +115,8 @@ impl Rollcall {
                     context.push(Action::Fail(format!("a server advertised the unknown URL {url}")))
                 }
             },
-            // The client libraries ask for responses in small chunks, but this workload measures the largest
-            // responses.
+            // Turn off the chunking of responses that the client libraries request, because the memory workload
+            // measures the cost of the largest responses.
             Output::Send { link, text } if context.plan.workload == Workload::Memory => {
                 let mut request: Map<_, _> =
                     serde_json::from_str(&text).expect("requests are JSON objects");
@@ -148,7 +150,8 @@ impl Rollcall {
     }
 }
 
-/// Handles room traffic without the client session, on the connection that was primary at the join.
+/// Sends and receives room messages directly, bypassing the client session. It uses the connection that was primary
+/// when the user joined the room.
 #[derive(Default)]
 struct Bypass {
     connection: u64,
@@ -156,7 +159,8 @@ struct Bypass {
     resumes: usize,
     /// The last message's revision. Tracked only in the resume workload.
     revision: usize,
-    /// When data last arrived that bypassed the client session, if the session has not been notified yet.
+    /// The arrival time of the latest data that bypassed the client session. `None` once the session has been told
+    /// about it.
     received: Option<Duration>,
 }
 
@@ -225,7 +229,7 @@ fn registration(context: &Context) -> String {
     format!(r#"{{"username":"{}/{}"}}"#, context.room(), context.name())
 }
 
-/// The subscription that `join` makes in the client libraries.
+/// Builds the payload of the subscription request that the client libraries send when joining a room.
 fn subscription(context: &Context, extra: &str) -> String {
     let (room, name) = (context.room(), context.name());
     format!(
@@ -255,7 +259,7 @@ fn instant(time: Duration) -> Instant {
     Instant::from_millis(0) + time
 }
 
-/// The session derives its request ids from this time.
+/// A fixed wall-clock time in Unix milliseconds, from which the client session derives its request ids.
 const UNIX_MS: u64 = 1_800_000_000_000;
 /// Ids of requests that bypass the client session start here, above all of the session's own request ids.
 const BYPASS_IDS: usize = 2_000_000_000_000_000;

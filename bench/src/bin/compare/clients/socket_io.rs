@@ -6,7 +6,8 @@ use crate::client::{Action, Client, Context, Input};
 
 #[derive(Default)]
 pub(super) struct SocketIo {
-    /// While reconnecting: the events to send afterwards.
+    /// The outgoing events that are held back until a reconnect completes. `None` unless the client is
+    /// reconnecting.
     buffered: Option<Vec<String>>,
 }
 
@@ -25,7 +26,8 @@ impl Client for SocketIo {
             Input::Message(_, packet) => self.receive(context, packet),
             Input::Closed(_) => {
                 self.buffered.get_or_insert_default();
-                // `reconnectionDelay` is 1 s and `randomizationFactor` is 0.5.
+                // Reconnect after 0.5 to 1.5 s, as `socket.io-client` does with its default `reconnectionDelay` and
+                // `randomizationFactor`.
                 context.push(Action::Timer(
                     context.now + Duration::from_millis(fastrand::u64(500..1500)),
                 ));

@@ -22,13 +22,13 @@ pub(super) struct Login {
 
 #[derive(Debug)]
 struct Token {
-    /// `None` if etcd has authentication disabled.
+    /// The auth token as a request header value, or `None` if etcd has authentication disabled.
     header: Option<AsciiMetadataValue>,
     renew_at: Instant,
 }
 
 impl Login {
-    /// Returns `None` if no user is configured.
+    /// Creates the etcd login state, or returns `None` if no etcd user is configured.
     pub(super) fn new(settings: &Settings) -> Option<Arc<Self>> {
         let user = settings.user_name()?.to_owned();
         let password = settings.password().unwrap_or_else(|| String::new().into());
@@ -42,7 +42,8 @@ impl Login {
     ) -> Result<Option<AsciiMetadataValue>, Status> {
         if let Some(token) = &mut *self.token() {
             if token.renew_at <= Instant::now() {
-                // One renewal at a time. If it fails, the next starts after its timeout.
+                // Allow only one token renewal at a time. If this one fails, the next starts once its timeout has
+                // passed.
                 token.renew_at = Instant::now() + TIMEOUT_MAX;
                 let (login, connection) = (Arc::clone(self), connection.clone());
                 tokio::spawn(
@@ -88,7 +89,8 @@ impl Login {
     }
 }
 
-/// The remaining lifetime of a JWT. Unknown for etcd's simple tokens, and if the clocks disagree too much.
+/// The remaining lifetime of a JWT. Returns `None` for etcd's simple (non-JWT) tokens, or if clock skew makes the
+/// token look expired.
 fn lifetime(token: &str) -> Option<Duration> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let expiry = serde_json::from_slice::<serde_json::Value>(&claims).ok()?["exp"].as_u64()?;

@@ -26,7 +26,7 @@ pub(super) async fn are_dedicated(clients: [&Client; 2]) -> Result<bool, Error> 
     Ok(processes[0] != processes[1])
 }
 
-/// Warns about the one durability setting that a session cannot override.
+/// Warns if PostgreSQL runs with `fsync = off`, the one durability setting that a database session cannot override.
 pub(super) async fn check_fsync(client: &Client) -> Result<(), Error> {
     // Warn only once, because a halted gateway reopens the store every second.
     static HAS_WARNED: AtomicBool = AtomicBool::new(false);

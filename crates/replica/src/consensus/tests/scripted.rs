@@ -72,7 +72,8 @@ impl Scripted {
         scripted
     }
 
-    /// A voter that holds INIT and `writes` writes of epoch 0, led by the highest id.
+    /// Creates a voting follower whose log has the bootstrap entry (INIT) and `writes` writes. It is in epoch 0,
+    /// which the server with the highest id leads.
     fn voter(me: u32, members: u32, writes: u64) -> Self {
         let mut scripted = Self::new(me, members, first_boot(me));
         let leader = members;

@@ -81,8 +81,8 @@ fn a_slow_survivor_that_is_needed_costs_one_round_and_two_syncs() {
     }
 }
 
-/// A slow candidate looks like a hung one, so each server beyond the majority may start an election round. Those
-/// rounds overlap.
+/// A candidate with a slow disk is indistinguishable from a hung one. There may therefore be one extra election
+/// round for each surviving server beyond a majority, but those rounds run concurrently.
 #[test]
 fn with_all_disks_slow_an_election_takes_four_syncs_in_sequence() {
     for members in 3..=7 {
@@ -152,7 +152,8 @@ fn a_hung_survivor_is_bypassed_when_another_server_returns() {
     }
 }
 
-/// Server 4 reaches a majority only with the hung server 1, while servers 2, 3 and 5 could elect a leader.
+/// Test scenario: the candidate, server 4, can reach a majority only with the vote of server 1, whose disk hangs.
+/// Servers 2, 3 and 5 could elect a leader without them.
 #[test]
 fn a_candidate_does_not_wait_forever_for_a_hung_voter() {
     let mut world = cluster(5, 0);

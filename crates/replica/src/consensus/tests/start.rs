@@ -26,7 +26,8 @@ fn bootstrap_waits_for_every_server() {
     assert_eq!(world.leader(), Some(3));
 }
 
-/// An empty server that INIT lists may return late, and must then get INIT from any server that has it.
+/// An empty server that the bootstrap entry (INIT) lists may reconnect late. It must then be able to get INIT from
+/// any server that has it.
 #[test]
 fn the_first_entry_is_kept_until_the_cluster_is_in_use() {
     let mut world = World::new(3);

@@ -33,7 +33,8 @@ pub enum Call {
         /// The revision of the message.
         revision: Revision,
     },
-    /// Revokes a subject's tokens. Neither value of an existing revocation is lowered.
+    /// Revokes a subject's tokens. If the subject already has a revocation, its cutoff time and expiry can only
+    /// increase.
     Revoke {
         /// The subject whose tokens are revoked.
         subject: Subject,
@@ -46,11 +47,13 @@ pub enum Call {
     Restrict {
         /// The session's client.
         client: ClientId,
-        /// The log position of the token revocation. A session's registrations are checked once per revocation.
+        /// The log position of the token revocation. A session's registrations are checked against its new token
+        /// once per revocation.
         revoked_at: Generation,
         /// The usernames whose registrations end.
         usernames: Vec<Username>,
-        /// Whether this is the last of the writes that check the session's registrations after the revocation.
+        /// Whether this is the last in the series of writes that remove the session's unauthorized registrations
+        /// after a token revocation.
         is_last: bool,
     },
     /// Declares all webhook endpoints that are configured on the server that delivers webhooks.
@@ -129,7 +132,7 @@ pub struct Submitted {
     pub id: CallId,
     /// The sending process's lowest unanswered call number. Results stored for lower numbers can be dropped.
     pub floor: u64,
-    /// The index of the last command that the sending server had applied before its first attempt.
+    /// The log index of the last command that the sending server had applied when it first submitted this write.
     pub since: Index,
     /// The time in Unix milliseconds, set by the leader or the gateway.
     pub at_ms: u64,

@@ -16,14 +16,15 @@ pub enum Scope<'a> {
     Usernames(&'a [Username]),
     /// The rooms of all names with this prefix, which may be empty.
     Prefix(&'a str),
-    /// Exactly this room.
+    /// Selects one room, without the rooms nested under it.
     Room(&'a RoomName),
-    /// The messages to this subject.
+    /// The messages addressed to this user, identified by JWT subject.
     User(&'a Subject),
 }
 
 impl Scope<'_> {
-    /// The values in `histories` for the rooms that this scope or the recipient `inbox` selects, each once.
+    /// Returns the value in `histories` of each room that this subscription scope covers, and of the room of
+    /// `inbox` (the recipient of direct messages). No room is returned twice.
     pub(crate) fn select<'m, T: Clone>(
         self,
         histories: &'m OrdMap<Arc<str>, T>,
@@ -31,8 +32,8 @@ impl Scope<'_> {
     ) -> impl Iterator<Item = &'m T> {
         let mut keys: BTreeSet<Cow<'_, str>> = match self {
             Self::Usernames(names) => names.iter().map(|it| room_of(it.as_str()).into()).collect(),
-            // A subscription's prefix can end in the middle of a member's name, so include the room that contains
-            // it.
+            // A subscription's username prefix can end in the middle of a name, so also include the room of such
+            // names: the prefix up to its last slash.
             Self::Prefix(prefix) => [room_of(prefix).into()].into(),
             Self::Room(room) => [format!("{room}/").into()].into(),
             Self::User(subject) => [subject_key(subject).into()].into(),
@@ -74,5 +75,6 @@ pub(super) fn subject_key(subject: &Subject) -> String {
     format!(" {subject}")
 }
 
-/// A message history key that sorts after the keys of all token subjects, and not after any username.
+/// A range bound in the map of message histories. The keys of per-subject histories sort before it, and the keys of
+/// rooms do not.
 const AFTER_SUBJECTS: &str = "!";

@@ -33,7 +33,8 @@ pub enum BadPiece {
     OutOfSequence,
     /// The chunk's items are out of order, or its next cursor is not at its last item.
     Order,
-    /// A revision, index or sequence number is impossible: it exceeds its counter or is used twice.
+    /// A revision, log index or sequence number in the snapshot is invalid: it is used twice, or is above the
+    /// highest one issued.
     Number,
     /// A session's stored write results are out of order, or too many or too few.
     Results,
@@ -119,8 +120,8 @@ impl Builder {
             last = place;
         }
         self.next = match piece.next {
-            // A snapshot must contain the counters, and an empty chunk with a next cursor would be requested
-            // forever.
+            // Reject an empty chunk. A snapshot contains at least the state's counters, and an empty chunk that is
+            // not the last would be requested again forever.
             _ if last == Place::Start => return Err(BadPiece::Order),
             None => Cursor(Place::End),
             Some(next) if next.0 == last && next != self.next => next,
@@ -244,8 +245,8 @@ impl Builder {
     }
 
     pub(super) fn check_revision(&self, revision: Revision) -> Result<(), BadPiece> {
-        // A state restored from a backup keeps its old revisions, which may precede this cluster's `first`
-        // revision.
+        // A state restored from a backup keeps its old revisions, which may be lower than the revision at which
+        // this cluster started.
         let is_above_first = self.directory.first < revision || self.directory.earlier_entries > 0;
         let fits = is_above_first && revision <= self.directory.revision();
         if fits { Ok(()) } else { Err(BadPiece::Number) }

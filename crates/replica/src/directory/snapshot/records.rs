@@ -65,8 +65,8 @@ impl Directory {
         &'a self,
         place: &'a RecordPlace,
     ) -> impl Iterator<Item = Record> + 'a {
-        // Each kind of record resumes at the cursor if it points into that kind; kinds before the cursor yield
-        // nothing.
+        // Snapshot records are ordered by kind. Kinds before the cursor are skipped, and the kind that the cursor
+        // points into resumes after the cursor.
         let is_due = move |record: &Record| record.place() > *place;
         macro_rules! section {
             ($variant:ident($key:ty), $map:expr) => {{

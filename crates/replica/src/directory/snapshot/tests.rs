@@ -268,7 +268,7 @@ fn builder_rejects_numbers_beyond_the_counters() {
     // Invalid snapshot: the session ended before it was opened.
     assert_eq!(session(C, |s| s.generation = Generation(10)), number);
     assert_eq!(session(C, |s| s.generation = Generation(9)), number);
-    // The session would have been opened by an entry that opened another one.
+    // Invalid snapshot: two sessions claim to have been opened by the same log entry.
     assert_eq!(session(B, |s| s.generation = Generation(1)), number);
     assert_eq!(session(C, |s| s.generation = Generation(2)), number);
     // One entry may end several sessions, but an ended session cannot hold registrations.

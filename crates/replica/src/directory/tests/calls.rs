@@ -119,7 +119,8 @@ fn uncovered_registrations_end_once_after_each_revocation() {
     assert_eq!((due.len(), app.users().registrations()), (2, 2));
     let Some(Effect::Changed(Change { event, .. })) = app.effects.last() else { panic!() };
     assert_eq!(*event, Event::Disconnected { reason: Reason::Expired, online: false });
-    // A late post-revocation check from another connection must not undo a join that a new token allowed.
+    // After a revocation, a check removes the registrations that the new token does not allow. A late duplicate of
+    // that check, from another connection, must not undo a join made since.
     app.join("ann", "0/x");
     app.call(due[0].clone());
     assert_eq!((calls(&app, "ann").len(), app.users().registrations()), (0, 3));

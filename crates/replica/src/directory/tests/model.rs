@@ -55,7 +55,7 @@ enum Step {
     Expire { client: usize, generations_ago: usize },
 }
 
-/// A request id, relative to the client's highest so far.
+/// A generated request id, given as an offset from the client's highest id so far.
 #[derive(Clone, Copy, Debug)]
 enum Number {
     Above(u64),

@@ -7,7 +7,7 @@ use super::app::{App, message};
 use crate::command::{Call, Called, Command, Idempotency, Publication, Token, Write, Written};
 use crate::directory::Outcome;
 
-/// Eve holds `team/eve`, and the room has a message at revision 2.
+/// Creates a test state in which Eve has joined room `team` as `team/eve`. The room has a message at revision 2.
 fn app() -> App {
     let mut app = App::new();
     app.apply(&Command::Format(Token::SINCE));

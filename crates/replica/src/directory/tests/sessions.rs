@@ -386,11 +386,13 @@ fn ended_sessions_are_evicted_at_the_total_result_limit() {
     directory.max_ended_results = 10;
     let first = run_session(&mut directory, "a", 4);
     let second = run_session(&mut directory, "b", 4);
-    // A reopened session's results do not count toward the limit until it ends again. Then all of them do.
+    // The limit covers only the write results stored by ended sessions. A reopened session's results stop counting,
+    // and all count again once it ends.
     run_session(&mut directory, "a", 1);
     assert_eq!(directory.ended_results, 9);
     assert!(matches!(take(&mut directory, "b", second, 1), Written::Applied(_)));
-    // The eleventh result exceeds the limit, so the session that ended first is evicted.
+    // Ended sessions now store eleven write results, which exceeds the limit. The session that ended first is
+    // evicted.
     run_session(&mut directory, "c", 2);
     assert_eq!(take(&mut directory, "b", second, 1), Written::NotCurrent);
     assert!(matches!(take(&mut directory, "a", first, 1), Written::Applied(_)));

@@ -96,7 +96,8 @@ impl Backlog {
         self.progress.cursor
     }
 
-    /// The revision of the last undelivered or dropped webhook event, or else of the last delivered one.
+    /// The revision of the endpoint's newest webhook event that is queued or was dropped. If there is none, the
+    /// revision of the last delivered event.
     #[must_use]
     pub fn newest(&self) -> Revision {
         let dropped = self.gap().map_or(self.progress.cursor, |(_, to)| to);
@@ -139,7 +140,8 @@ impl Backlog {
         self.progress.missing_since_ms
     }
 
-    /// The next events after `after`: as many revisions as fit `max_bytes` with separators, and at least one.
+    /// The next batch of webhook events after revision `after`. It holds the events of as many revisions as fit
+    /// into `max_bytes`, counting separators, but always those of at least one.
     #[must_use]
     pub fn batch(&self, after: Revision, max_bytes: usize) -> Option<Batch> {
         let gap = self.gap_after(after).map(|(from, to)| {
@@ -149,8 +151,8 @@ impl Backlog {
         Batch::fill(gap.into_iter().chain(queued), &self.progress, max_bytes)
     }
 
-    /// Like [`Self::batch`] with a custom event encoding, which does not report dropped events and may omit others.
-    /// An empty batch must still be acknowledged.
+    /// Like [`Self::batch`], but encodes each webhook event with `encode`, which may skip events. Dropped events
+    /// are not reported as a gap. The batch may therefore be empty, but it must still be acknowledged.
     pub fn batch_with(
         &self,
         after: Revision,

@@ -1,4 +1,5 @@
-//! Tests of attaching connections to sessions: reports, snapshots, refusals and expiry (R29–R33).
+//! Tests of attaching client connections to sessions: reporting connections to the leader, snapshot installs,
+//! refused sessions and expiry (R29–R33).
 
 use rollcall_shared::id::{RequestId, SessionNumber};
 use rollcall_shared::time::Instant;

@@ -84,7 +84,8 @@ fn losing_a_server_expires_only_sessions_attached_nowhere_else() {
     assert!(left.get(&"both".parse().unwrap()).is_some());
 }
 
-/// Once every server has reported its connections, none can be unknown, so the grace period is not extended.
+/// Once every server has reported its client connections, the leader knows them all, so it does not extend the
+/// session grace period.
 #[test]
 fn disconnect_soon_after_startup_expires_after_the_grace_period() {
     for id in 1..=3 {

@@ -1,5 +1,6 @@
-//! Tests the order of session messages on a peer connection: none precedes the handshake and the report of client
-//! connections (R32), and no response to an earlier connection's request is sent.
+//! Tests the order of session messages on a peer connection. A server completes the handshake and lists its client
+//! connections before it sends any other session message (R32). A request from an earlier peer connection is never
+//! answered on a new one.
 
 use rollcall_shared::id::{NodeId, RequestId};
 
@@ -106,7 +107,8 @@ fn attach_response_uses_only_the_requesting_peer_connection() {
     assert_eq!(received(&mut world, 1, link).len(), 1);
 }
 
-/// A message sent on the closed connection would have no frame number, and the peer would treat it as corrupt.
+/// Messages queued for a closed peer connection must be dropped. They would be sent without a frame sequence
+/// number, which the peer treats as corruption.
 #[test]
 fn messages_queued_for_a_closed_peer_connection_are_dropped() {
     let mut world = World::started(3);

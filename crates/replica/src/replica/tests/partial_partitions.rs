@@ -56,7 +56,8 @@ fn check(members: u32, cut: &[Pair], noticed: bool, millis: u64) {
     assert!(is_quorum(members, &answer), "of {members} without {cut:?} only {answer:?} work");
 }
 
-/// If a partition closes no connections, the half second allowed for a commit starts when it is detected.
+/// A connected quorum must commit within half a second of a partition. If the partition closes no connections, that
+/// time starts when the servers detect it.
 #[test]
 fn connected_quorum_commits_within_half_a_second() {
     let silent = u64::try_from(Timings::default().suspect.as_millis()).unwrap();

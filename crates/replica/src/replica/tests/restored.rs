@@ -75,7 +75,8 @@ fn restored_session_expires_if_its_client_does_not_reconnect() {
     assert_eq!(online(&world, 1), 0);
 }
 
-/// Session generations of a new incarnation must not collide with restored ones, which are indexes of the old log.
+/// A session's generation (lifetime id) is derived from a log index. After a restore, new generations must not
+/// collide with those from the old cluster's log.
 #[test]
 fn restored_sessions_have_lower_generations_than_new_ones() {
     let old = previous_incarnation();

@@ -1,4 +1,4 @@
-//! A write's token travels with it from any server into the log (R47).
+//! Tests that a write's token details reach the log from any server, so that revocations apply to the write (R47).
 
 use rollcall_shared::id::RequestId;
 

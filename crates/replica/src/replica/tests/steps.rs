@@ -111,8 +111,8 @@ fn committed_backlog_is_applied_in_rounds() {
     assert_eq!(replica.consensus().stored().log.snapshot_index(), Index(192));
 }
 
-/// Applying a fraction per round bounds the backlog of a follower that receives more than `AT_ONCE` entries per
-/// round.
+/// A follower may receive entries faster than `AT_ONCE` per round of applying. It also applies a fixed fraction of
+/// the waiting entries each round, so their number stays bounded.
 #[test]
 fn each_round_applies_a_sixteenth_of_a_large_backlog() {
     let world = with_writes(2000);
@@ -141,7 +141,7 @@ fn a_leader_is_settled_once_all_is_applied() {
     replica.handle_timeout(now);
     round(&mut replica, now, &mut stored);
     assert!(replica.consensus().is_settled() && replica.live_sessions() == 1);
-    // Let the replay take longer than the grace period.
+    // Make replaying the log take longer than the session grace period.
     for _ in 0..20 {
         now = now + Duration::from_secs(1);
         replica.handle_timeout(now);

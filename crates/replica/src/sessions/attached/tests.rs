@@ -62,8 +62,8 @@ proptest! {
     ) {
         let mut attached = attached();
         let mut now = 0;
-        // The reference model: which clients are connected to which servers, when each session without a connection
-        // expires, and since when no leader change or peer disconnect has occurred.
+        // The reference model tracks three things: the servers that each client is connected to, the expiry time of
+        // each session without a connection, and the time of the last leader change or peer disconnect.
         let mut attachments = BTreeSet::new();
         let mut ends = [None; 3];
         let mut quiet = None;

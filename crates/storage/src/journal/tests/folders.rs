@@ -75,8 +75,8 @@ fn recovery_truncates_a_torn_tail_permanently() {
 /// The durability marker is not synced, so the next group or the next segment may reach the disk without it.
 #[test]
 fn recovery_tolerates_a_lost_mark() {
-    // Place the durability marker at each offset within a sector, and lose the first sectors of the marker and of
-    // the following write.
+    // Try each offset within a disk sector for the marker that declares earlier records durable. The crash loses
+    // the first sectors of the marker and of the next write.
     for (extra, lost) in (0..128).flat_map(|extra| [0, 1, 2].map(|lost| (extra, lost))) {
         let (folder, mut journal) = promised(SETTINGS);
         promise(&mut journal, 500..500 + 4 * extra);
@@ -117,7 +117,8 @@ fn opening_syncs_the_writes_of_a_killed_process() {
     assert_eq!(difference(&found, &before, &run.server.snapshots), None);
 }
 
-/// After each start, the previous segment has its end marker, whether or not the new segment replaced others.
+/// After each restart, the previous journal segment is marked as having a successor, so a missing newest segment is
+/// detected. This holds even if the restart merged older segments into the new one.
 #[test]
 fn a_newest_segment_that_is_missing_is_noticed_after_a_start() {
     for (rewrite_bytes, segments) in [(0, 4), (300, 2)] {
@@ -139,7 +140,8 @@ fn a_newest_segment_that_is_missing_is_noticed_after_a_start() {
     }
 }
 
-/// The server first adopts (copies) a leader's empty log. Only a log adopted after that may make it a voter.
+/// The server first copies a leader's empty log, and later a snapshot. During recovery, the snapshot must not make
+/// the server a voter before the point at which it was copied.
 #[test]
 fn a_snapshot_makes_no_voter_before_it_was_adopted() {
     let mut tried = 0;

@@ -59,8 +59,8 @@ fn snapshots_keep_a_journal_short() {
         largest = largest.max(process.journal.snapshots.base.map_or(0, |base| base.bytes));
     }
     assert!(written > 1500);
-    // The bound allows for the records that make a snapshot due, as many again while nothing is committed, and two
-    // snapshots while one replaces the other.
+    // The bound on disk usage has three main parts: the records that trigger a snapshot, the same amount again
+    // while commits are stalled, and two snapshots while one replaces the other.
     let bound = 2 * largest.max(settings.snapshot_after) + 2 * largest + 4 * settings.segment_bytes;
     assert!(largest > 1000 && most <= bound, "{most} of {bound}, snapshot {largest}");
 }

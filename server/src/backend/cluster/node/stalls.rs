@@ -1,6 +1,6 @@
 //! Finds and logs what delays a failover: a stalled disk, a stalled event loop and election retries.
 //!
-//! Only observes. The replica measures silence by itself (R3).
+//! This module only observes. The replica detects unresponsive peers by itself (replication rule R3).
 
 use std::time::Duration;
 
@@ -23,9 +23,10 @@ pub(super) struct Stalls {
     given: Lsn,
     /// Since when the storage has had pending records without completing any.
     storing_since: Option<Instant>,
-    /// The number of election delays at the last check, used to log only new ones.
+    /// How many delays of an election had been counted at the last check, so that only new ones are logged.
     delays: u64,
-    /// An event loop stall that is not logged yet, with its cause. `of_disk` is the same for a disk stall.
+    /// The cause and duration of an event loop stall that is not logged yet. `of_disk` holds the duration of an
+    /// unlogged disk stall.
     of_loop: Option<(&'static str, Duration)>,
     of_disk: Option<Duration>,
 }
@@ -58,13 +59,13 @@ impl Stalls {
         }
     }
 
-    /// Records that a journal record was passed to the storage in this round.
+    /// Notes that a journal record was passed to the storage in this event loop iteration.
     pub(super) fn handle_store(&mut self) {
         self.given = Lsn(self.given.0 + 1);
         self.storing_since.get_or_insert(self.turned);
     }
 
-    /// Records that the storage reported the records up to `through` as durable in this round.
+    /// Notes that the storage reported the records up to `through` as durable in this event loop iteration.
     pub(super) fn handle_stored(&mut self, through: Lsn) {
         let waited = self.storing_since.map(|since| self.turned.since(since));
         self.of_disk = waited.filter(|waited| *waited >= STALL).or(self.of_disk);

@@ -120,7 +120,8 @@ async fn dial(peers: &Peers, to: NodeId, url: &str) -> Result<Dialled, DialError
     };
     let other = recognise(peers, to, &response)?;
     let chosen = response.headers().get(SEC_WEBSOCKET_PROTOCOL).and_then(|it| it.to_str().ok());
-    // The handshake above has already failed if the peer chose no offered subprotocol.
+    // The WebSocket handshake fails unless the peer chooses one of the offered subprotocols, so the choice is valid
+    // here.
     let format = choose(chosen.into_iter()).unwrap_or_default();
     Ok((other, format, socket, address))
 }

@@ -167,7 +167,8 @@ async fn write(
 ) -> End {
     let mut reports = interval(REPORT_INTERVAL);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The report goes first because it lists client URLs, which the peer may have to give to clients right away.
+    // Send this server's status report first. It lists client URLs, which the peer may have to give to clients
+    // right away.
     let report = peers.published.report();
     if let Err(error) = sink.send(Message::text(report.encode())).await {
         return end_of(&error);

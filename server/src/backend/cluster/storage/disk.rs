@@ -404,7 +404,8 @@ mod tests {
             disk.shared.writing.0.store(2 * step + 1, Ordering::Relaxed);
             assert!(advance(&mut disk, 8).await.is_pending());
         }
-        // An idle disk is not stalled either, even if something else delays the journal thread.
+        // While no disk operation is in progress, the disk does not count as stalled, even if something else delays
+        // the journal thread.
         disk.shared.writing.0.store(1000, Ordering::Relaxed);
         assert!(advance(&mut disk, 30).await.is_pending());
         disk.shared.stored(Lsn(1));

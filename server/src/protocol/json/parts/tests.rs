@@ -14,7 +14,8 @@ use rollcall_shared::wire::{self, Filter, Part, Presence};
 use super::*;
 use crate::protocol::json::ResponseTo;
 
-/// A directory with one user per entry of `devices`, with that many devices and maximum-size names and metadata.
+/// Builds a presence state with one user for each number in `devices`. Each user has that many devices, and names
+/// and metadata of maximum size.
 fn directory(devices: &[usize]) -> Directory {
     let mut directory = Directory::new(Revision(0), Bounds::default());
     let client = ClientId::new("c").unwrap();

@@ -53,7 +53,7 @@ impl ChannelList {
         Ok(Self { prefix: [PREFIX, &app.id, "/", prefix].concat(), app, info })
     }
 
-    /// The response in parts, because the API has no pagination.
+    /// Produces the channel list in chunks. It can be large, because Pusher's API has no pagination.
     pub(crate) fn answer(self, users: Users) -> impl Iterator<Item = String> + Send {
         let Self { app, prefix, info } = self;
         let (mut after, mut separator) = (None::<RoomName>, "");
@@ -62,7 +62,8 @@ impl ChannelList {
             for (room, _) in users.rooms(&prefix, after.as_ref()).take(ROOMS_PER_PART) {
                 last = Some(room);
                 if let Some(channel) = Channel::of_room(room.as_str()).filter(|it| app.tracks(it)) {
-                    // The name of a channel whose subscribers are counted needs no JSON escaping.
+                    // Channels whose subscribers are counted have names without special characters, so no JSON
+                    // escaping is needed.
                     part += &format!(
                         r#"{separator}"{channel}":{}"#,
                         info.counts(&app, &channel, &users)
@@ -155,7 +156,8 @@ impl Info {
             counts["user_count"] = users.room_size(&room).into();
         }
         if self.subscription_count {
-            // Outside presence channels, each socket is registered under its own name.
+            // In a presence channel, each socket is a device of its user. In other channels, each socket is
+            // registered as a separate user.
             let devices = || users.members(&room, None).map(|(_, user)| user.devices().len()).sum();
             let sockets = if is_presence { devices() } else { users.room_size(&room) };
             counts["subscription_count"] = sockets.into();

@@ -23,7 +23,8 @@ impl Signed {
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let (name, value) = (decode(name), decode(value));
-            // With an escaped separator, two different queries would have the same signature.
+            // The signature covers the decoded query. Reject an escaped `&` or `=` that would let two different
+            // queries have the same signature.
             let problem = if name.contains(['&', '=']) || value.contains('&') {
                 "contains an escaped separator; remove it"
             } else if parameters.insert(name.clone(), value).is_some() {
@@ -48,7 +49,7 @@ impl Signed {
         app.filter(|app| id.is_none_or(|id| id == app.id)).cloned().ok_or_else(unknown)
     }
 
-    /// Checks everything but the body, so that an unsigned body is never read.
+    /// Verifies a signed request except for its body, so that the body of an unauthenticated request is never read.
     pub(crate) fn verify(
         &self,
         app: &App,

@@ -30,7 +30,7 @@ pub(super) struct Worker<'a> {
 
 enum Failure {
     Refused(Refusal),
-    /// A transient failure. SDKs repeat a request only on a new connection, so the socket closes.
+    /// A transient failure. The socket is closed, because Pusher SDKs retry a request only after reconnecting.
     Temporary,
 }
 
@@ -279,7 +279,8 @@ impl Target {
 
     fn start(&self, at: &Position<'_>, link: &Rc<Link>) -> Result<SubscriptionId, Refusal> {
         let users = at.users;
-        // If concurrent joins all passed `check_space` and overfilled the channel, the earliest in the log stay.
+        // Concurrent joins can all pass the capacity check (`check_space`) and overfill the channel. Only the
+        // members who joined earliest in log order may then stay.
         if users.room_size(&self.room) > self.max_members
             && let Some(user) = self.member().and_then(|name| users.get(name))
         {
@@ -346,5 +347,6 @@ fn over_limit(error: Error) -> Refusal {
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 /// An estimate of the most bytes that one member adds to an encoded member list.
 const MEMBER_BYTES: usize = 2 * (META_BYTES + RESERVED_NAME_BYTES);
-/// Measuring a full channel's member list costs about as much as this many small requests.
+/// The rate limit cost of a refused join, in small requests. Measuring a full channel's member list takes about
+/// that much work.
 const REFUSED_JOIN_COST: u64 = 100;

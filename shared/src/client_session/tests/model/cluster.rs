@@ -18,7 +18,7 @@ pub(super) struct Cluster {
     /// The changes after the revision `evicted_through`.
     history: Vec<(u64, &'static str, Value)>,
     evicted_through: u64,
-    /// The directory at each revision, for servers that lag behind.
+    /// A snapshot of the registered names at each revision, used to simulate servers that lag behind.
     snapshots: BTreeMap<u64, BTreeMap<String, Entry>>,
     outcomes: BTreeMap<u64, (&'static str, Value)>,
 }

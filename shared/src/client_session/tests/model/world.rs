@@ -474,7 +474,8 @@ impl World {
             self.send_to_client(link, &push);
         }
         if evicted {
-            // A real server would have queued the evicted changes already, or else closed the connection.
+            // The subscriber missed changes that were evicted from the history. A real server would either have
+            // queued them before the eviction or closed the connection.
             self.close_link(link, 4000);
         }
     }

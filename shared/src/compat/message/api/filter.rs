@@ -8,7 +8,7 @@ use crate::message;
 /// Selects the users and messages of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Filter {
-    /// These users; empty for a subscription to an inbox only.
+    /// The users with these names; empty for a subscription to direct messages only.
     Usernames(Vec<Username>),
     /// Users whose name has this prefix.
     Prefix(Prefix),
@@ -16,7 +16,7 @@ pub enum Filter {
     All,
     /// The members of this room, without nested rooms.
     Room(RoomName),
-    /// No users, only the messages published to this subject.
+    /// Selects no presence events, only the messages published to this token subject (user).
     User(Subject),
 }
 
@@ -39,7 +39,8 @@ impl Filter {
         }
     }
 
-    /// Whether the filter selects `message`. Direct messages reach only an inbox.
+    /// Whether the filter selects `message`. Direct messages never match: they need the subscription's `inbox`
+    /// option.
     #[must_use]
     pub fn matches_message(&self, message: &Message) -> bool {
         match &message.user {

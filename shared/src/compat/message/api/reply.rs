@@ -13,7 +13,8 @@ objects! {
         pub subject: Option<Subject>,
         /// The client's permissions; older servers omit them.
         pub rights: Option<Rights>,
-        /// The heartbeat interval of a standby connection, in milliseconds; older servers omit it.
+        /// The heartbeat interval, in milliseconds, of a connection that the client has marked as an unused spare
+        /// (standby). Older servers omit it.
         pub standby_heartbeat_ms: Option<u64>,
     }
 
@@ -33,7 +34,7 @@ objects! {
         pub admin: bool,
         /// Rooms that the client may publish to and delete messages from.
         pub publish: Option<Vec<String>>,
-        /// Subjects that the client may publish to.
+        /// Token subjects (users) that the client may publish to.
         pub publish_users: Option<Vec<String>>,
         /// Rooms that the client may join and read, as literal names.
         pub rooms: Option<Vec<String>>,
@@ -58,22 +59,22 @@ objects! {
         pub sent_at_ms: u64,
         /// The application's name for the message.
         pub event: Option<EventName>,
-        /// Whether the message came from `Publish` rather than from a member.
+        /// Whether the message was sent with a `Publish` request rather than by a registered user.
         pub published: Option<bool>,
-        /// The subject that the message was published to.
+        /// The token subject (user) that the message was published to.
         pub user: Option<Subject>,
         /// `false` if the message is not retained; otherwise absent.
         pub store: Option<bool>,
     }
 
-    /// The fields of a message that `Change` lacks.
+    /// The fields of a published message that the frozen event type `Change` lacks.
     #[derive(Default)]
     pub struct MessageExtras {
         /// The application's name for the message.
         pub event: Option<EventName>,
-        /// Whether the message came from `Publish` rather than from a member.
+        /// Whether the message was sent with a `Publish` request rather than by a registered user.
         pub published: Option<bool>,
-        /// The subject that the message was published to.
+        /// The token subject (user) that the message was published to.
         pub user: Option<Subject>,
         /// `false` if the message is not retained; otherwise absent.
         pub store: Option<bool>,

@@ -80,7 +80,7 @@ objects! {
     pub struct Publish {
         /// The room to publish to. Specify either `room` or `user`.
         pub room: Option<RoomName>,
-        /// The subject to publish to.
+        /// The token subject (user) to publish to.
         pub user: Option<Subject>,
         /// The message content.
         pub data: Data,
@@ -123,7 +123,7 @@ objects! {
 }
 
 impl RequestKind {
-    /// Whether the request changes replicated state, and so is remembered for retries.
+    /// Whether the request changes replicated state, so that its result is stored for retries.
     #[must_use]
     pub const fn is_write(self) -> bool {
         matches!(
@@ -138,7 +138,7 @@ impl RequestKind {
         )
     }
 
-    /// The same request type in the previous release's table, if it exists there.
+    /// The same request type in the previous release's `RequestKind` enum, if it exists there.
     #[must_use]
     pub fn released(self) -> Option<message::RequestKind> {
         message::RequestKind::ALL.get(self as usize).copied()
@@ -206,10 +206,10 @@ pub fn page_size(limit: Option<u32>) -> Result<usize, Error> {
 }
 
 impl Publish {
-    /// The username under which subscribers receive the message.
+    /// The sender's username that subscribers see on the message.
     ///
     /// # Errors
-    /// `invalid_argument` unless there is exactly one target and the username is valid.
+    /// `invalid_argument` unless exactly one of `room` and `user` is set and the resulting username is valid.
     pub fn sender(&self) -> Result<Username, Error> {
         let current: wire::Publish = self.clone().into();
         Ok(current.sender()?)

@@ -17,9 +17,10 @@ pub(super) struct Obligations {
     links: BTreeMap<LinkId, Link>,
     /// Requests that await a response, by process, with the time at which each started waiting.
     owed: BTreeMap<(u64, PendingResponse), u64>,
-    /// How often a gateway process received each write, and how often it reported the write as not applied.
+    /// Two counts per gateway process and write: how often the process received the write, and how often it
+    /// reported the write as not applied.
     attempts: BTreeMap<(u64, ClientId, RequestId), (u32, u32)>,
-    /// The gateway process whose log batch applied each write.
+    /// For each applied write, the gateway process that had appended it to the log.
     done_by: BTreeMap<(ClientId, RequestId), u64>,
     /// The gateway process that registered with the log store at each log position.
     joined: BTreeMap<Position, u64>,

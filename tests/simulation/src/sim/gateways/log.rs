@@ -58,7 +58,7 @@ impl Default for Log {
 }
 
 impl Log {
-    /// Whether the store has all entries after its snapshot.
+    /// Whether the log store still holds every entry that follows its snapshot.
     pub(super) fn is_complete(&self) -> bool {
         self.snapshot.position >= self.trimmed
     }

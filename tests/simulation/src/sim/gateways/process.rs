@@ -19,7 +19,7 @@ use crate::sim::server::Clock;
 /// A simulated machine that runs one gateway.
 pub(super) struct Machine {
     pub(super) gateway: Option<Gateway>,
-    /// Identifies the current process start.
+    /// An id that distinguishes the current process from earlier ones on this simulated machine.
     pub(super) process: u64,
     pub(super) clock: Clock,
     pub(super) paused_until: Option<u64>,
@@ -31,7 +31,8 @@ pub(super) struct Machine {
     /// The encoded snapshot on disk and its position. It survives a restart.
     pub(super) snapshot: Option<(Position, Vec<u8>)>,
     pub(super) trimmer: Trimmer,
-    /// The coordinating gateway's running snapshot or trim task, and the replicated state when it started.
+    /// The snapshot or log trim that this gateway is performing as the coordinator, and the replicated state when
+    /// that task started.
     pub(super) task: Option<(Task, State)>,
     /// The snapshot being written to disk.
     saving: Option<(Position, Vec<u8>)>,

@@ -114,7 +114,8 @@ impl Sim<Gateways> {
     /// closes those too and checks that no more log entries are appended.
     pub(super) fn check_quiescence(&mut self) -> Outcome {
         self.counts.add(Count::Absence);
-        // Sessions abandoned before the configured grace period reached the log still use the initial grace period.
+        // Wait out the default session grace period. It still applies to sessions that were abandoned before the
+        // configured grace period was written to the log.
         self.pass(u64::try_from(INITIAL_GRACE.as_micros()).unwrap_or(u64::MAX))?;
         for client in 0..self.clients.len() {
             if !self.world.second_links.contains_key(&client) && self.random.one_in(2) {
@@ -156,8 +157,8 @@ impl Sim<Gateways> {
         let last = self.world.log.last();
         self.pass(3_000_000)?;
         let more = self.world.log.after(last).count();
-        // Erasing messages from storage logs one marker entry and one report per gateway. Expiring messages trigger
-        // at most one erasure per second.
+        // Erasing messages from storage appends one marker entry to the log, plus one entry per gateway to confirm
+        // the erasure. Message expiry triggers at most one erasure per second.
         let erasures = if self.plan.compaction().erase_within.as_secs() < 60 { 4 } else { 1 };
         if more > MAX_IDLE_ENTRIES + erasures * (1 + self.world.machines.len()) {
             return Err(self.failure("all comes to rest", format!("{more} entries for nothing")));

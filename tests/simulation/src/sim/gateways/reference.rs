@@ -146,8 +146,8 @@ impl Sim<Gateways> {
         Ok(self.truth.outcome(index).cloned())
     }
 
-    /// Checks that a gateway between two entries has the reference state for its position, and so agrees with all
-    /// others.
+    /// Checks that a gateway's state equals the reference model's at the same log position, so that all gateways
+    /// agree. Skips a gateway that is partway through applying a log entry.
     pub(super) fn check_state(&mut self, node: u32) -> Outcome {
         let Gateways { machines, reference: reading, .. } = &mut self.world;
         let Some(machine) = machines.get(&node) else { return Ok(()) };

@@ -3,7 +3,7 @@
 use super::*;
 use crate::consensus::message::Opinion;
 
-/// One of three servers after losing its disk. It has copied 8 entries, of which 5 are committed.
+/// A test server in a cluster of three that lost its disk. It has since copied 8 entries, of which 5 are committed.
 fn blank_of_three() -> Scripted {
     let mut blank = Scripted::new(1, 3, Boot(99));
     blank.link(3);
@@ -65,8 +65,9 @@ fn a_blank_server_follows_only_the_newest_leader() {
     assert_eq!(blank.take_closed(), []);
 }
 
-/// The leader sends NEWEPOCH once per connection and answers each FETCH once. A transfer must therefore survive a
-/// brief suspicion of the leader, in a new epoch or in the current one.
+/// The leader sends its NEWEPOCH announcement once per connection and answers each FETCH once. A log transfer must
+/// therefore continue when the follower briefly suspects that the leader has failed. This is tested in a new epoch
+/// and in the current one.
 #[test]
 fn a_transfer_continues_while_the_leader_is_suspected() {
     for epoch in [0, 1] {

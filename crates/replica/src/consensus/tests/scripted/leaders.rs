@@ -36,7 +36,8 @@ fn beats(leader: &mut Scripted, peers: &[u32]) {
     }
 }
 
-/// R18: a follower that delayed no write gets a new lease as soon as it reconnects.
+/// Tests replication rule R18: a follower whose read lease delayed no write gets a new lease as soon as it
+/// reconnects.
 #[test]
 fn only_a_follower_whose_lease_delayed_a_write_is_penalised() {
     for waited in [false, true] {
@@ -69,7 +70,8 @@ fn only_a_follower_whose_lease_delayed_a_write_is_penalised() {
     }
 }
 
-/// R28: a server replaced by another with the same id does not lead, even if it has the best log.
+/// Tests replication rule R28: a server replaced by another with the same id does not lead, even if it has the best
+/// log.
 #[test]
 fn a_superseded_server_does_not_lead() {
     let mut old = Scripted::voter(1, 3, 3);

@@ -240,7 +240,8 @@ fn a_transfer_resumes_in_a_new_epoch() {
     assert_eq!(follower.core.last(), Index(51));
 }
 
-/// R11: the snapshot of an interrupted transfer is offered again, but not indefinitely.
+/// Tests replication rule R11: after an interrupted transfer, the leader offers the same snapshot again, but not
+/// indefinitely.
 #[test]
 fn retention_for_an_interrupted_transfer_is_limited() {
     let (mut leader, mut follower) = broken_after(5);
@@ -266,8 +267,8 @@ fn retention_for_an_interrupted_transfer_is_limited() {
     assert_eq!(follower.core.resumed_transfers(), 1, "that is another snapshot");
 }
 
-/// R11: no entries are retained for a transfer from an earlier epoch, although its snapshot is offered while it is
-/// usable.
+/// Tests replication rule R11: a snapshot transfer from an earlier epoch does not hold back log compaction. Its
+/// snapshot is still offered for as long as the entries after it exist.
 #[test]
 fn entries_are_retained_only_for_transfers_of_this_epoch() {
     let (mut leader, _) = broken_after(5);

@@ -87,7 +87,8 @@ impl SnapshotThread<'_> {
         Ok(())
     }
 
-    /// Does a small amount of work. Returns how long to pause before the next step, or `None` if no work is left.
+    /// Does a small piece of the snapshot thread's work. Returns how long to pause before the next piece, or `None`
+    /// if no work is left.
     fn step(&mut self) -> Result<Option<Duration>, Failed> {
         let started = Instant::now();
         if !self.removal.is_done() {
@@ -149,7 +150,7 @@ impl SnapshotThread<'_> {
     }
 }
 
-/// The snapshot thread pauses this many times as long as it has worked.
+/// The snapshot thread's ratio of pause time to work time, which limits its CPU use.
 const PAUSE_FACTOR: u32 = 3;
 /// The longest that the snapshot thread pauses between two pieces of work.
 const MAX_PAUSE: Duration = Duration::from_millis(100);

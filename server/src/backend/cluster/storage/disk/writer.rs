@@ -30,7 +30,8 @@ struct Writer<'a> {
     /// When to retry a snapshot or an erasure that failed for lack of disk space.
     retry_snapshot_at: Option<Instant>,
     is_snapshotting: bool,
-    /// The value of [`Journal::discarded_bytes`] when the running removal of obsolete files started.
+    /// While obsolete files are being removed: the total size of discarded journal segments
+    /// ([`Journal::discarded_bytes`]) when that removal started.
     removing: Option<u64>,
     /// The total size of the obsolete segments that have been removed from disk.
     removed: u64,
@@ -72,8 +73,8 @@ impl<'a> Writer<'a> {
             if !records.is_empty() && !self.must_wait() {
                 self.write_group(&mut records)?;
             } else if self.journal.buffered() > 0 || self.journal.must_erase() {
-                // A completed snapshot leaves a record in the journal's buffer, which is flushed even if no other
-                // record waits.
+                // Completing a snapshot appends a record to the journal's buffer. Flush it even if no other record
+                // is waiting.
                 self.write_group(&mut VecDeque::new())?;
             }
             self.delegate();
@@ -88,8 +89,8 @@ impl<'a> Writer<'a> {
         self.journal.bytes() + self.journal.discarded_bytes() - self.removed
     }
 
-    /// Whether records must wait until the snapshot thread has freed space. Otherwise a flood of writes could outrun
-    /// it and fill the disk. Clients get `overloaded` if the wait is long.
+    /// Whether journal writes must wait until the snapshot thread has freed disk space. Without this wait, a flood
+    /// of writes could fill the disk faster than snapshots free it. Clients get `overloaded` if the wait is long.
     fn must_wait(&self) -> bool {
         let is_full = self.bytes_on_disk() >= 2 * self.journal.threshold();
         let is_freeing = self.is_snapshotting || self.removing.is_some();
@@ -145,7 +146,8 @@ impl<'a> Writer<'a> {
     /// Hands background work to the snapshot thread.
     fn delegate(&mut self) {
         let (urgency, bytes) = (self.journal.urgency(), self.journal.bytes());
-        // Snapshots become urgent halfway between the snapshot threshold and the size at which writes are paused.
+        // The snapshot thread stops pausing once the journal reaches 1.5 times the size at which a snapshot is due.
+        // At twice that size, writes must wait.
         let is_large = self.bytes_on_disk() >= self.journal.threshold() * 3 / 2;
         self.shared
             .is_urgent
@@ -195,9 +197,11 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// At this [`Journal::urgency`] or above, warn that snapshots are not keeping up.
+/// The threshold for warning that snapshots are not keeping up. It applies to [`Journal::urgency`], the journal's
+/// size as a multiple of the size at which a snapshot is due.
 const WARN_FROM: u64 = 4;
-/// A group of records is written once it reaches the segment size divided by this number.
+/// Limits the size of a group commit: one group of records is about the journal segment size divided by this number
+/// at most.
 const GROUPS_PER_SEGMENT: u64 = 4;
 /// The delay before retrying a segment preallocation or a snapshot that failed for lack of disk space.
 const SPARE_RETRY_DELAY: Duration = Duration::from_secs(10);
